@@ -11,45 +11,45 @@ import sys
 
 
 def escape(text):
-    return re.sub(r'([\\_*]|^[-#|`])', r'\\\1', text)
+    return re.sub(r"([\\_*]|^[-#|`])", r"\\\1", text)
 
 
 def read_help(program):
-    done = subprocess.run([program, '--help'], capture_output=True, text=True, check=True)
-    return '```\n%s```\n' % done.stdout
+    done = subprocess.run([program, "--help"], capture_output=True, text=True, check=True)
+    return "```\n%s```\n" % done.stdout
 
 
 def format_block(block):
     """A title, a text, or settings that stand below the text that describes them."""
-    if block.startswith('## '):
-        return '## %s\n' % block[3:].upper()
-    settings = re.findall(r'^#(\w+) = (.*)$', block, re.M)
-    text = re.sub(r'^#\w+ = .*\n?', '', block, flags=re.M)
-    paragraphs = re.split(r'\n\n+', re.sub(r'^# ?', '', text, flags=re.M).strip('\n'))
-    indent = '\t' if settings else ''
-    lines = ['*%s* = %s' % (escape(name), escape(value)) for name, value in settings]
-    blocks = ['++\n'.join(lines)] if lines else []
+    if block.startswith("## "):
+        return "## %s\n" % block[3:].upper()
+    settings = re.findall(r"^#(\w+) = (.*)$", block, re.M)
+    text = re.sub(r"^#\w+ = .*\n?", "", block, flags=re.M)
+    paragraphs = re.split(r"\n\n+", re.sub(r"^# ?", "", text, flags=re.M).strip("\n"))
+    indent = "\t" if settings else ""
+    lines = ["*%s* = %s" % (escape(name), escape(value)) for name, value in settings]
+    blocks = ["++\n".join(lines)] if lines else []
     for paragraph in paragraphs:
-        if paragraph.startswith('  '):
-            blocks.append('```\n%s\n```' % paragraph)
+        if paragraph.startswith("  "):
+            blocks.append("```\n%s\n```" % paragraph)
         elif paragraph:
-            blocks.append('\n'.join(indent + escape(line) for line in paragraph.split('\n')))
-    return '\n\n'.join(blocks) + '\n'
+            blocks.append("\n".join(indent + escape(line) for line in paragraph.split("\n")))
+    return "\n\n".join(blocks) + "\n"
 
 
 def read_settings(path):
-    with open(path, encoding='utf-8') as file:
-        return '\n'.join(format_block(block) for block in re.split(r'\n\n+', file.read().strip()))
+    with open(path, encoding="utf-8") as file:
+        return "\n".join(format_block(block) for block in re.split(r"\n\n+", file.read().strip()))
 
 
-def main(source, origin=''):
-    with open(source, encoding='utf-8') as file:
+def main(source, origin=""):
+    with open(source, encoding="utf-8") as file:
         page = file.read()
-    for mark, read in (('@help@\n', read_help), ('@settings@\n', read_settings)):
+    for mark, read in (("@help@\n", read_help), ("@settings@\n", read_settings)):
         if mark in page:
             page = page.replace(mark, read(origin))
     sys.stdout.write(page)
 
 
-if __name__ == '__main__':
+if __name__ == "__main__":
     main(*sys.argv[1:])

@@ -19,8 +19,9 @@ from http_client import Connection, make_request, parse_head
 from rounds import SECONDS, note, time_round
 
 ROUNDS, FEW, MANY, SAMPLES = (
-    int(os.environ.get(name) or default) for name, default in
-    (("ROUNDS", 3), ("FEW", 1000), ("MANY", 10000), ("SAMPLES", 500)))
+    int(os.environ.get(name) or default)
+    for name, default in (("ROUNDS", 3), ("FEW", 1000), ("MANY", 10000), ("SAMPLES", 500))
+)
 SPARE_CONNECTIONS = 200
 TTL_MS = 50
 REQUESTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "requests.lua")
@@ -32,8 +33,9 @@ class Varved:
     def __init__(self):
         # Followers may take three quarters of the connections.
         limit = max(FEW, MANY) * 4 // 3 + SPARE_CONNECTIONS
-        self.daemon = Daemon(env={"VARVE_MAX_CONNECTIONS": str(limit),
-                                  "VARVE_HTTP_THREADS": None}).start()
+        self.daemon = Daemon(
+            env={"VARVE_MAX_CONNECTIONS": str(limit), "VARVE_HTTP_THREADS": None}
+        ).start()
         self.port, self.process = self.daemon.port, self.daemon.process
 
     def close(self):
@@ -53,8 +55,13 @@ class Etcd(EtcdProcess):
 
     def __init__(self):
         self.dir, self.port = tempfile.mkdtemp(), free_port()
-        super().__init__(self.name, "http://127.0.0.1:%d" % self.port,
-                         "http://127.0.0.1:%d" % free_port(), self.dir + "/data", self.dir + "/log")
+        super().__init__(
+            self.name,
+            "http://127.0.0.1:%d" % self.port,
+            "http://127.0.0.1:%d" % free_port(),
+            self.dir + "/data",
+            self.dir + "/log",
+        )
         self.launch("--heartbeat-interval=20", "--election-timeout=100")
         try:
             until(self.serves, self.log_tail)
@@ -68,8 +75,12 @@ class Etcd(EtcdProcess):
 
     def watch(self, prefix):
         """`prefix` ends with a slash. Its range ends at "0", the character after that."""
-        return "/v3/watch", {"create_request": {"key": b64(prefix.encode()),
-                                                "range_end": b64(prefix[:-1].encode() + b"0")}}
+        return "/v3/watch", {
+            "create_request": {
+                "key": b64(prefix.encode()),
+                "range_end": b64(prefix[:-1].encode() + b"0"),
+            }
+        }
 
     def put(self, key):
         name = b64(key.encode())
@@ -93,9 +104,22 @@ def resident_kib(server):
 
 
 def put_rate(server):
-    output = subprocess.run(["wrk", "-t1", "-c32", "-d%d" % SECONDS, "-s", REQUESTS,
-                             "http://127.0.0.1:%d" % server.port, "--", server.name + "-put"],
-                            check=True, capture_output=True, text=True).stdout
+    output = subprocess.run(
+        [
+            "wrk",
+            "-t1",
+            "-c32",
+            "-d%d" % SECONDS,
+            "-s",
+            REQUESTS,
+            "http://127.0.0.1:%d" % server.port,
+            "--",
+            server.name + "-put",
+        ],
+        check=True,
+        capture_output=True,
+        text=True,
+    ).stdout
     _, rate, _, _, errors = re.search(r"RESULT (.*)", output)[1].split()
     assert errors == "0", output
     return float(rate)
@@ -114,6 +138,7 @@ def idle(count):
             follow(stack, server, "idle/%d/" % number)
         note("memory", f"{count:,} followers", server.name, (resident_kib(server) - before) / count)
         yield
+
     return add_followers
 
 
@@ -123,7 +148,8 @@ def reading(stack, server):
     conn = follow(stack, server, "bench/")
     conn.socket.setblocking(True)
     reader = stack.enter_context(
-        subprocess.Popen(["cat"], stdin=conn.socket.fileno(), stdout=subprocess.DEVNULL))
+        subprocess.Popen(["cat"], stdin=conn.socket.fileno(), stdout=subprocess.DEVNULL)
+    )
     stack.callback(reader.kill)
     yield
     assert reader.poll() is None, "the follower was disconnected"
@@ -144,8 +170,9 @@ def time_puts(stack, server, row, with_followers):
 def note_delays(row, server, seconds):
     seconds.sort()
     for name, share in (("median", 0.5), ("p99", 0.99)):
-        note("delays", "%s, %s" % (row, name), server.name,
-             1000 * seconds[int(share * len(seconds))])
+        note(
+            "delays", "%s, %s" % (row, name), server.name, 1000 * seconds[int(share * len(seconds))]
+        )
 
 
 def delays(stack, server):
@@ -170,8 +197,12 @@ def expiries(stack, server):
     conn, late = stack.enter_context(Connection(server.port)), []
     for _ in range(max(SAMPLES // 25, 1)):
         expiry = time.monotonic() + TTL_MS / 1000
-        answer = conn.request("PUT", "/kv/lock?sync=false&ttl_ms=%d" % TTL_MS, b"held",
-                              [("Content-Type", "application/octet-stream")])
+        answer = conn.request(
+            "PUT",
+            "/kv/lock?sync=false&ttl_ms=%d" % TTL_MS,
+            b"held",
+            [("Content-Type", "application/octet-stream")],
+        )
         assert answer.status == 200, answer
         answer = conn.request("GET", "/kv/lock?wait=10", None, [("If-None-Match", "*")])
         assert answer.status == 404, answer

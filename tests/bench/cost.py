@@ -30,8 +30,11 @@ from http_client import make_request
 KEYS = 1000
 COUNTED_TURNS, TIMED_TURNS = 3, 21
 COLD_READS = 32  # in a turn; each reads a block that nothing has read before
-DOCUMENT = {"rows": [{"id": number, "name": "row number %d" % number, "tags": ["a", "b"]}
-                     for number in range(20)]}
+DOCUMENT = {
+    "rows": [
+        {"id": number, "name": "row number %d" % number, "tags": ["a", "b"]} for number in range(20)
+    ]
+}
 
 
 def key(family, number):
@@ -87,18 +90,27 @@ KINDS = {
     "GET of a document": Kind(128, lambda n: get("/kv/document?encoding=json")),
     "GET of 100 KB": Kind(16, lambda n: get("/kv/large")),
     "GET of 4 KB, cold": Kind(COLD_READS, lambda n: get("/kv/" + key("cold", n)), is_cold=True),
-    "GET on a new connection": Kind(16, lambda n: get("/kv/" + scattered("small", n),
-                                                      [("Connection", "close")]), reconnects=True),
+    "GET on a new connection": Kind(
+        16,
+        lambda n: get("/kv/" + scattered("small", n), [("Connection", "close")]),
+        reconnects=True,
+    ),
     "page of 10 x 100 B": Kind(128, lambda n: page("small", n, 10)),
     "page of 50 x 1 KB": Kind(32, lambda n: page("medium", n, 50)),
-    "batch of 100 gets": Kind(32, lambda n: batch(
-        [{"op": "get", "key": scattered("small", 100 * n + offset)} for offset in range(100)])),
+    "batch of 100 gets": Kind(
+        32,
+        lambda n: batch(
+            [{"op": "get", "key": scattered("small", 100 * n + offset)} for offset in range(100)]
+        ),
+    ),
     "PUT of 100 B": Kind(128, lambda n: put(scattered("written", n), random_value(100))),
-    "PUT of a document": Kind(128, lambda n: put(scattered("written", n),
-                                                 {"value": DOCUMENT, "encoding": "json"})),
+    "PUT of a document": Kind(
+        128, lambda n: put(scattered("written", n), {"value": DOCUMENT, "encoding": "json"})
+    ),
     "PUT of 100 KB": Kind(8, lambda n: put(scattered("written", n), random_value(100_000))),
-    "PUT for one follower": Kind(32, lambda n: put("followed", random_value(100)),
-                                 is_followed=True),
+    "PUT for one follower": Kind(
+        32, lambda n: put("followed", random_value(100)), is_followed=True
+    ),
     "DELETE": Kind(128, lambda n: make_request("DELETE", "/kv/" + scattered("written", n))),
     "batch of 100 puts": Kind(16, lambda n: puts(written(100 * n, 100), 100)),
     "batch of 1,000 puts": Kind(4, lambda n: puts(written(0, 1000), 100)),
@@ -107,8 +119,14 @@ KINDS = {
 SETUPS = {
     "": list(KINDS),
     ", with TLS": ["GET of 100 B", "GET on a new connection"],
-    ", beside idle followers": ["GET of 100 B", "GET of 4 KB, cold", "page of 10 x 100 B",
-                                "PUT of 100 B", "PUT for one follower", "batch of 1,000 puts"],
+    ", beside idle followers": [
+        "GET of 100 B",
+        "GET of 4 KB, cold",
+        "page of 10 x 100 B",
+        "PUT of 100 B",
+        "PUT for one follower",
+        "batch of 1,000 puts",
+    ],
 }
 
 
@@ -116,8 +134,9 @@ class Server:
     """A varved with one event loop, and with the keys that the kinds read."""
 
     def __init__(self, program, setup, options):
-        self.daemon = Daemon(["--http-threads=1",
-                              "--max-connections=%d" % (2 * options.followers + 100)], env={})
+        self.daemon = Daemon(
+            ["--http-threads=1", "--max-connections=%d" % (2 * options.followers + 100)], env={}
+        )
         self.daemon.program = program
         self.vgdb_prefix = "--vgdb-prefix=" + os.path.join(self.daemon.dir, "vgdb")
         if "TLS" in setup:
@@ -127,16 +146,23 @@ class Server:
 
         self.connection = self.daemon.start().connect()
         self.load()
-        self.followers = [self.follow("prefix=idle/%d/" % number)
-                          for number in range(options.followers if "followers" in setup else 0)]
+        self.followers = [
+            self.follow("prefix=idle/%d/" % number)
+            for number in range(options.followers if "followers" in setup else 0)
+        ]
 
     def use_callgrind(self):
-        self.daemon.launcher = ["valgrind", "--tool=callgrind", "--collect-systime=yes",
-                                "--callgrind-out-file=" + os.path.join(self.daemon.dir, "counts"),
-                                self.vgdb_prefix]
+        self.daemon.launcher = [
+            "valgrind",
+            "--tool=callgrind",
+            "--collect-systime=yes",
+            "--callgrind-out-file=" + os.path.join(self.daemon.dir, "counts"),
+            self.vgdb_prefix,
+        ]
         # Otherwise each byte of a long memset or memcpy would count as an instruction.
         self.daemon.env["GLIBC_TUNABLES"] = ":".join(
-            "glibc.cpu.x86_rep_%s_threshold=100000000" % name for name in ("stosb", "movsb"))
+            "glibc.cpu.x86_rep_%s_threshold=100000000" % name for name in ("stosb", "movsb")
+        )
 
     def load(self):
         """Puts the cold keys into a table file, and leaves the others in the memtable."""
@@ -197,8 +223,9 @@ class Server:
 def calls_of_vdso(profile):
     """Counts the system calls, such as clock_gettime, that enter the kernel only under valgrind."""
     total = 0
-    for number in re.findall(r"fn=\((\d+)\) \w*(?:clock_gettime|gettimeofday|getcpu|time_syscall)",
-                             profile):
+    for number in re.findall(
+        r"fn=\((\d+)\) \w*(?:clock_gettime|gettimeofday|getcpu|time_syscall)", profile
+    ):
         for block in re.findall(r"^fn=\(%s\).*?\n\n" % number, profile, re.M | re.S):
             own_lines = re.sub(r"calls=.*\n.*", "", block)
             total += sum(map(int, re.findall(r"^[-+*\d]+ \d+ (\d+)", own_lines, re.M)))
@@ -222,8 +249,10 @@ def measure(servers, kind, is_timed):
     measure_turn = time_turn if is_timed else count_turn
     samples = {server: [] for server in servers}
     with contextlib.ExitStack() as stack:
-        followers = {server: kind.is_followed and stack.enter_context(server.follow("key=followed"))
-                     for server in servers}
+        followers = {
+            server: kind.is_followed and stack.enter_context(server.follow("key=followed"))
+            for server in servers
+        }
         for turn in range(1 + (TIMED_TURNS if is_timed else COUNTED_TURNS)):
             requests = [kind.make(turn * kind.per_turn + offset) for offset in range(kind.per_turn)]
             for server in random.sample(servers, len(servers)):
@@ -231,8 +260,10 @@ def measure(servers, kind, is_timed):
 
     # The first turn only warms up. Timers add to a count, but nothing takes away from it.
     choose = statistics.median if is_timed else min
-    return [[choose(totals) / kind.per_turn for totals in zip(*samples[server][1:])]
-            for server in servers]
+    return [
+        [choose(totals) / kind.per_turn for totals in zip(*samples[server][1:])]
+        for server in servers
+    ]
 
 
 def print_row(cells):
@@ -248,8 +279,9 @@ def format_cells(costs):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--time", action="store_true")
     parser.add_argument("--beside", type=os.path.abspath)
     parser.add_argument("--followers", type=int, help="default: 8,000 with --time, else 2,000")

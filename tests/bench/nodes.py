@@ -21,8 +21,9 @@ from harness import until
 from http_client import make_request
 from rounds import SECONDS, note, time_round
 
-ROUNDS, LOAD_MIB = (int(os.environ.get(name) or default)
-                    for name, default in (("ROUNDS", 3), ("LOAD_MIB", 1024)))
+ROUNDS, LOAD_MIB = (
+    int(os.environ.get(name) or default) for name, default in (("ROUNDS", 3), ("LOAD_MIB", 1024))
+)
 CLIENTS = 1, 32, 256
 GRPC_CONNECTIONS_MAX = 8  # etcd's clients share connections, which is faster
 FAILOVERS = 5
@@ -32,8 +33,13 @@ REQUESTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "requests.lu
 VALUES = os.path.join(os.path.dirname(REQUESTS), "values.lua")
 ENTRY_BYTES = os.environ.get("ENTRY_BYTES") or "auto"
 # (clients, bytes of a value, kind of its content)
-DISTANT_PUTS = ((32, 100, ""), (32, 16000, ""), (16, 100000, ""), (16, 100000, " of JSON"),
-                (1, 1000000, ""))
+DISTANT_PUTS = (
+    (32, 100, ""),
+    (32, 16000, ""),
+    (16, 100000, ""),
+    (16, 100000, " of JSON"),
+    (1, 1000000, ""),
+)
 ELECTIONS = "--heartbeat-interval=50", "--election-timeout=500"  # as a node sets them
 MIB = 1 << 20
 # Fields of etcd's PutRequest and RangeRequest, in protobuf's encoding.
@@ -43,8 +49,9 @@ SERIALIZABLE = b"\x38\x01"  # field 7, true
 
 
 def run(*command):
-    return subprocess.run([str(word) for word in command], check=True, capture_output=True,
-                          text=True).stdout
+    return subprocess.run(
+        [str(word) for word in command], check=True, capture_output=True, text=True
+    ).stdout
 
 
 def new_group(site, separate_etcd=()):
@@ -81,8 +88,15 @@ def pids_of_group(group):
 
 
 def run_wrk(node, clients, *args):
-    return run("wrk", "-t1", "-c%d" % clients, "-d%ds" % SECONDS,
-               "-H", "Authorization: Bearer " + node.token, *args)
+    return run(
+        "wrk",
+        "-t1",
+        "-c%d" % clients,
+        "-d%ds" % SECONDS,
+        "-H",
+        "Authorization: Bearer " + node.token,
+        *args,
+    )
 
 
 def wrk(node, target, clients, kind):
@@ -98,9 +112,22 @@ def h2load(site, member, clients, call, message):
     with open(site.dir + "/message", "wb") as file:
         file.write(struct.pack(">BI", 0, len(message)) + message)  # gRPC: not compressed, length
     connections = min(clients, GRPC_CONNECTIONS_MAX)
-    found = run("h2load", "-c", connections, "-m", clients // connections, "-D", SECONDS,
-                "-d", file.name, "-H", "content-type: application/grpc", "-H", "te: trailers",
-                "%s/etcdserverpb.KV/%s" % (member.url, call))
+    found = run(
+        "h2load",
+        "-c",
+        connections,
+        "-m",
+        clients // connections,
+        "-D",
+        SECONDS,
+        "-d",
+        file.name,
+        "-H",
+        "content-type: application/grpc",
+        "-H",
+        "te: trailers",
+        "%s/etcdserverpb.KV/%s" % (member.url, call),
+    )
     return int(re.search(r"(\d+) succeeded, 0 failed", found)[1])
 
 
@@ -117,8 +144,9 @@ def rates(site):
         before = int(member.try_request("kv/range", key="AA==")["header"]["revision"])
         value_field = VALUE_TAG + bytes([100]) + os.urandom(100)
         puts = h2load(site, member, clients, "Put", KEY_K + value_field)
-        assert int(member.try_request("kv/range",
-                                      key="AA==")["header"]["revision"]) >= before + puts
+        assert (
+            int(member.try_request("kv/range", key="AA==")["header"]["revision"]) >= before + puts
+        )
         return puts / SECONDS
 
     def etcd_gets(at, clients, message):
@@ -158,12 +186,15 @@ def failover(site):
         # A node restarts its etcd with growing pauses, so the whole machine is restarted.
         leader.kill()
         leader.node.start()
-        until(lambda: "header" in leader.member.try_request("kv/range", key="AA=="),
-              "the member is back")
+        until(
+            lambda: "header" in leader.member.try_request("kv/range", key="AA=="),
+            "the member is back",
+        )
 
 
 def delayed(url, round_trip_s=DISTANCE_S):
     """The URL of a proxy that delays the bytes of each direction, but passes as many as come."""
+
     def receive(source, under_way):
         with contextlib.suppress(OSError):
             while data := source.recv(MIB):
@@ -195,6 +226,7 @@ def delayed(url, round_trip_s=DISTANCE_S):
 
 def increments(nodes, seconds):
     """Lets a client at each of these nodes send INCR of one key. Returns the waits of each."""
+
     def increment(node):
         conn, waits = node.resp(), []
         while (begin := time.monotonic()) < end:
@@ -212,18 +244,36 @@ def increments(nodes, seconds):
 def json_lines(size):
     """Records with recurring names, of which lz4 leaves about a third."""
     states = "new", "paid", "shipped", "returned"
-    return "".join(json.dumps({"order": random.randrange(10**7), "state": random.choice(states),
-                               "customer": "customer-%d" % random.randrange(10**5),
-                               "total": random.randrange(10**5) / 100}) + "\n"
-                   for _ in range(size // 60)).encode()[:size]
+    return "".join(
+        json.dumps(
+            {
+                "order": random.randrange(10**7),
+                "state": random.choice(states),
+                "customer": "customer-%d" % random.randrange(10**5),
+                "total": random.randrange(10**5) / 100,
+            }
+        )
+        + "\n"
+        for _ in range(size // 60)
+    ).encode()[:size]
 
 
 def varved_puts(site, node, clients, source, size):
     """Puts per second, of values that are cut from `source`."""
     with open(site.dir + "/values", "wb") as file:
         file.write(source)
-    found = run_wrk(node, clients, "--timeout=60s", "-s", VALUES, node.address_url,
-                    "--", file.name, size, os.urandom(4).hex())
+    found = run_wrk(
+        node,
+        clients,
+        "--timeout=60s",
+        "-s",
+        VALUES,
+        node.address_url,
+        "--",
+        file.name,
+        size,
+        os.urandom(4).hex(),
+    )
     rate, errors = re.search(r"^RESULT (.*)", found, re.M)[1].split()
     assert errors == "0", found
     node.request("PUT", "/raw/last", b"")  # so that nothing is left to slow the next measurement
@@ -232,12 +282,14 @@ def varved_puts(site, node, clients, source, size):
 
 def etcd_puts(site, member, clients, value):
     """Puts per second. Compacts afterwards, as varve does."""
+
     def revision():
         return int(member.request("kv/range", key="AA==")["header"]["revision"])
 
     # A varint of four bytes. Each has 7 bits of the length, and all but the last have the top bit.
-    length = bytes(len(value) >> shift & 127 | (128 if shift < 21 else 0)
-                   for shift in (0, 7, 14, 21))
+    length = bytes(
+        len(value) >> shift & 127 | (128 if shift < 21 else 0) for shift in (0, 7, 14, 21)
+    )
     before = revision()
     puts = h2load(site, member, clients, "Put", KEY_K + VALUE_TAG + length + value)
     assert revision() >= before + puts
@@ -302,8 +354,9 @@ def load(site):
     def write(writer):
         with group.nodes[writer % 3].connect() as conn:
             for number in range(LOAD_MIB * MIB // VALUE_BYTES // writers):
-                request = make_request("PUT", "/raw/%02d/%09d" % (writer, number),
-                                       os.urandom(VALUE_BYTES))
+                request = make_request(
+                    "PUT", "/raw/%02d/%09d" % (writer, number), os.urandom(VALUE_BYTES)
+                )
                 until(lambda: conn.send(request) or conn.response().status == 200, "a write")
 
     group, writers, disk = new_group(site).start(), 16, 0
@@ -315,11 +368,19 @@ def load(site):
             disk = max(disk, *(disk_mib(member.data_dir) for member in members))
         for job in jobs:
             job.result()
-    note("figures", "load of %d MiB, MiB/s" % LOAD_MIB, "varved",
-         LOAD_MIB / (time.monotonic() - begin))
+    note(
+        "figures",
+        "load of %d MiB, MiB/s" % LOAD_MIB,
+        "varved",
+        LOAD_MIB / (time.monotonic() - begin),
+    )
     note("figures", "etcd's disk at most, MiB", "varved", disk)
-    note("figures", "etcd's memory at most, MiB", "varved",
-         max(peak_mib(member.pid) for member in members))
+    note(
+        "figures",
+        "etcd's memory at most, MiB",
+        "varved",
+        max(peak_mib(member.pid) for member in members),
+    )
 
     # The third node loses its store, which also makes room on the disk.
     machine = group.machines[2]
@@ -331,8 +392,12 @@ def load(site):
         assert machine.node.process.poll() is None, machine.node.log_tail()
         time.sleep(0.1)
     note("figures", "fetch by a new node, ms", "varved", 1000 * (time.monotonic() - begin))
-    note("figures", "its memory above a new node's, MiB", "varved",
-         peak_mib(machine.node.process.pid) - idle_mib)
+    note(
+        "figures",
+        "its memory above a new node's, MiB",
+        "varved",
+        peak_mib(machine.node.process.pid) - idle_mib,
+    )
 
 
 def main():

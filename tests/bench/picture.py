@@ -35,11 +35,17 @@ def draw(rows):
             y += LINE
             width = round(BAR_WIDTH * rate / best)
             colour = "#1f6fb2" if name == "varve" else "#aab2ba"
-            parts += [text(BARS_LEFT - 8, y, name, ' text-anchor="end"'),
-                      f'<rect x="{BARS_LEFT}" y="{y - 12}" width="{width}" height="15" '
-                      f'fill="{colour}"/>',
-                      text(BARS_LEFT + width + 6, y, f"{rate:,.0f}")]
-    return "\n".join([
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{y + LINE}" '
-        'font-family="sans-serif" font-size="13" fill="#222">',
-        '<rect width="100%" height="100%" fill="#fff"/>', *parts, "</svg>"])
+            parts += [
+                text(BARS_LEFT - 8, y, name, ' text-anchor="end"'),
+                f'<rect x="{BARS_LEFT}" y="{y - 12}" width="{width}" height="15" fill="{colour}"/>',
+                text(BARS_LEFT + width + 6, y, f"{rate:,.0f}"),
+            ]
+    return "\n".join(
+        [
+            f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{y + LINE}" '
+            'font-family="sans-serif" font-size="13" fill="#222">',
+            '<rect width="100%" height="100%" fill="#fff"/>',
+            *parts,
+            "</svg>",
+        ]
+    )

@@ -44,7 +44,7 @@ def section(page, name):
 
 
 def replace(page, match, text):
-    return page[:match.start(1)] + text + page[match.end(1):]
+    return page[: match.start(1)] + text + page[match.end(1) :]
 
 
 def figure(page, name, row, column, table_title=""):
@@ -52,8 +52,9 @@ def figure(page, name, row, column, table_title=""):
     for table in re.findall(r"(?:^\|.*\n)+", section(page, name)[1], re.M):
         if not table.startswith("| " + table_title):
             continue
-        heads, *lines = ([cell.strip() for cell in line[1:-1].split("|")]
-                         for line in table.splitlines())
+        heads, *lines = (
+            [cell.strip() for cell in line[1:-1].split("|")] for line in table.splitlines()
+        )
         for cells in lines:
             if cells[0] == row and column in heads and cells[heads.index(column)]:
                 return float(cells[heads.index(column)].split()[0].replace(",", ""))
@@ -65,14 +66,17 @@ def speed_rows(page):
         own, *others = (
             label + (f"{value:.1f} us" if name == "engine" else f"{round(value, -2):,.0f}")
             for column, label in STORES[name].items()
-            for value in [figure(page, name, row, column)])
+            for value in [figure(page, name, row, column)]
+        )
         yield f"| {title} | {own} | {', '.join(others)} |\n"
 
 
 def wear_rows(page):
     def cell(scenario, table_title):
-        own, other = (figure(page, "wear", scenario, column, table_title)
-                      for column in ("varve, tiered", "RocksDB"))
+        own, other = (
+            figure(page, "wear", scenario, column, table_title)
+            for column in ("varve, tiered", "RocksDB")
+        )
         return f"{own:.2f} (RocksDB {other:.2f})"
 
     for title, scenario in WEAR_SHOWN:
@@ -80,8 +84,13 @@ def wear_rows(page):
 
 
 def measured(command, path):
-    commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], cwd=HERE, check=True,
-                            capture_output=True, text=True).stdout.strip()
+    commit = subprocess.run(
+        ["git", "rev-parse", "--short", "HEAD"],
+        cwd=HERE,
+        check=True,
+        capture_output=True,
+        text=True,
+    ).stdout.strip()
     output = re.sub(r"(?m)^Installing:.*\n", "", pathlib.Path(path).read_text(encoding="utf-8"))
     return f"`{command}`\non {commit}, {datetime.date.today()}.\n\n{output.strip()}\n"
 
@@ -95,8 +104,9 @@ def main(name=None, *run):
     front = replace(front, picture.TABLE.search(front), "".join(speed_rows(page)))
     front = replace(front, WEAR_TABLE.search(front), "".join(wear_rows(page)))
     readme.write_text(front, encoding="utf-8")
-    (HERE / "figures.svg").write_text(picture.draw(picture.read_rows(front)) + "\n",
-                                      encoding="utf-8")
+    (HERE / "figures.svg").write_text(
+        picture.draw(picture.read_rows(front)) + "\n", encoding="utf-8"
+    )
 
 
 if __name__ == "__main__":

@@ -16,8 +16,9 @@ from history import RAW_FIELD
 from rounds import SECONDS, note, processor_seconds
 
 ROUNDS, MEGABYTES, NODES = (
-    int(os.environ.get(name) or default) for name, default in
-    (("ROUNDS", 2), ("MEGABYTES", 100), ("NODES", 1)))
+    int(os.environ.get(name) or default)
+    for name, default in (("ROUNDS", 2), ("MEGABYTES", 100), ("NODES", 1))
+)
 WORK = sys.argv[1]
 SCRIPT = """
 local keys, requests = {%s}, {}
@@ -41,16 +42,32 @@ def shard(groups):
 def load(groups, number, entrance):
     """Sends PUTs for the keys of `groups[number]` to a node of the group `entrance`. Returns how
     many it has taken."""
-    keys = ['"k%d"' % i for i in range(10000 * len(groups))
-            if slot_of("k%d" % i) * len(groups) // SLOTS == number]
+    keys = [
+        '"k%d"' % i
+        for i in range(10000 * len(groups))
+        if slot_of("k%d" % i) * len(groups) // SLOTS == number
+    ]
     path = "%s/%d.lua" % (WORK, number)
     with open(path, "w", encoding="ascii") as file:
         file.write(SCRIPT % ",".join(keys))
-    text = subprocess.run(["wrk", "-t1", "-c32", "-d%d" % SECONDS, "-s", path,
-                           "-H", "Content-Type: application/octet-stream",
-                           "-H", "Authorization: Bearer " + entrance.site.token,
-                           entrance.nodes[0].address_url],
-                          capture_output=True, text=True, check=True).stdout
+    text = subprocess.run(
+        [
+            "wrk",
+            "-t1",
+            "-c32",
+            "-d%d" % SECONDS,
+            "-s",
+            path,
+            "-H",
+            "Content-Type: application/octet-stream",
+            "-H",
+            "Authorization: Bearer " + entrance.site.token,
+            entrance.nodes[0].address_url,
+        ],
+        capture_output=True,
+        text=True,
+        check=True,
+    ).stdout
     if "Non-2xx" in text:
         raise AssertionError(text)
     return int(re.search(r"(\d+) requests in", text)[1])
@@ -58,14 +75,20 @@ def load(groups, number, entrance):
 
 def measure_writes(row, groups):
     machines = [machine for group in groups for machine in group.machines]
-    programs = {"varved": [machine.node.process.pid for machine in machines],
-                "etcd": [machine.member.pid for machine in machines]}
+    programs = {
+        "varved": [machine.node.process.pid for machine in machines],
+        "etcd": [machine.member.pid for machine in machines],
+    }
     before = {name: processor_seconds(some) for name, some in programs.items()}
     count = sum(load(groups, number, group) for number, group in enumerate(groups))
     note("writes", row, "PUTs per second of a group", count / SECONDS / len(groups))
     for name, some in programs.items():
-        note("writes", row, "us of %s for each, on a machine" % name,
-             (processor_seconds(some) - before[name]) * 1e6 / count / NODES)
+        note(
+            "writes",
+            row,
+            "us of %s for each, on a machine" % name,
+            (processor_seconds(some) - before[name]) * 1e6 / count / NODES,
+        )
 
 
 def measure_forwarding(groups):
@@ -73,8 +96,12 @@ def measure_forwarding(groups):
     before = processor_seconds([groups[0].nodes[0].process.pid])
     count = load(groups, 1, groups[0])
     note("writes", "forwarded", "PUTs per second of a group", count / SECONDS)
-    note("writes", "forwarded", "us of varved for each, on a machine",
-         (processor_seconds([groups[0].nodes[0].process.pid]) - before) * 1e6 / count)
+    note(
+        "writes",
+        "forwarded",
+        "us of varved for each, on a machine",
+        (processor_seconds([groups[0].nodes[0].process.pid]) - before) * 1e6 / count,
+    )
 
 
 def longest_wait(groups, command):
@@ -92,15 +119,29 @@ def longest_wait(groups, command):
 
 def measure_moves(groups, value_bytes):
     count = MEGABYTES * 1000000 // value_bytes
-    varve(groups[0], "import", given="".join(
-        '{"key":"k%09d","value":"%s"}\n' % (i, b64(random.randbytes(value_bytes)))
-        for i in range(count)) + '{"count":%d}\n' % count)
+    varve(
+        groups[0],
+        "import",
+        given="".join(
+            '{"key":"k%09d","value":"%s"}\n' % (i, b64(random.randbytes(value_bytes)))
+            for i in range(count)
+        )
+        + '{"count":%d}\n' % count,
+    )
     shard(groups)
     row = "values of %d bytes" % value_bytes
     for turn in range(1, ROUNDS + 1):
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            command = pool.submit(varve, groups[0], "cluster", "move", "0-%d" % (SLOTS - 1),
-                                  "--json", "--to", groups[turn % 2].name)
+            command = pool.submit(
+                varve,
+                groups[0],
+                "cluster",
+                "move",
+                "0-%d" % (SLOTS - 1),
+                "--json",
+                "--to",
+                groups[turn % 2].name,
+            )
             note("moves", row, "longest wait of a write, ms", longest_wait(groups, command) * 1000)
         move = json.loads(command.result())
         note("moves", row, "MB per second, from start to end", MEGABYTES * 1000 / move["ms"])

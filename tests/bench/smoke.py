@@ -1,8 +1,8 @@
 #!/usr/bin/python3
 """Shows with tiny sizes that the benchmarks still work. The gate runs it; nothing is measured.
 
-    smoke.py BUILD verify ENGINE    runs varve-bench, which checks what it reads back
-    smoke.py BUILD script NAME      runs NAME.sh of this folder, and checks its tables
+smoke.py BUILD verify ENGINE    runs varve-bench, which checks what it reads back
+smoke.py BUILD script NAME      runs NAME.sh of this folder, and checks its tables
 """
 
 import json
@@ -18,8 +18,12 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 
 
 def run_varve_bench(*options):
-    return subprocess.run([os.path.join(BUILD, 'tests/bench/varve-bench'), f'--engine={NAME}',
-                           *options], capture_output=True, text=True, check=False)
+    return subprocess.run(
+        [os.path.join(BUILD, "tests/bench/varve-bench"), f"--engine={NAME}", *options],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 class VerifiedRun(unittest.TestCase):
@@ -27,91 +31,184 @@ class VerifiedRun(unittest.TestCase):
         """varve-bench fails if a key is missing or out of order, or has another key's value. With
         --verify, each full scan also compares all values with a model of the last writes."""
         keys = 2000
-        memtable = '64K'  # the smallest; the keys fill several, so that reads meet tables too
-        one_op_per_key = ['fillseq', 'readseq', 'filluniquerandom', 'overwrite', 'readrandom',
-                          'readhot', 'readmissing', 'seekrandom', 'readwhilewriting', 'readseq',
-                          'readreverse', 'deleterandom']
-        after_deletes = ['readseq', 'compact', 'readreverse']
-        ycsb = ['ycsba', 'ycsbb', 'ycsbc', 'ycsbd', 'ycsbe', 'ycsbf']
-        workloads = [*one_op_per_key, *after_deletes, *ycsb, 'readseq']
+        memtable = "64K"  # the smallest; the keys fill several, so that reads meet tables too
+        one_op_per_key = [
+            "fillseq",
+            "readseq",
+            "filluniquerandom",
+            "overwrite",
+            "readrandom",
+            "readhot",
+            "readmissing",
+            "seekrandom",
+            "readwhilewriting",
+            "readseq",
+            "readreverse",
+            "deleterandom",
+        ]
+        after_deletes = ["readseq", "compact", "readreverse"]
+        ycsb = ["ycsba", "ycsbb", "ycsbc", "ycsbd", "ycsbe", "ycsbf"]
+        workloads = [*one_op_per_key, *after_deletes, *ycsb, "readseq"]
 
-        done = run_varve_bench(f'--num={keys}', f'--memtable-bytes={memtable}', '--verify',
-                               '--json', '--benchmarks=' + ','.join(workloads))
+        done = run_varve_bench(
+            f"--num={keys}",
+            f"--memtable-bytes={memtable}",
+            "--verify",
+            "--json",
+            "--benchmarks=" + ",".join(workloads),
+        )
 
-        self.assertEqual((done.returncode, done.stderr), (0, ''))
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
         reports = [json.loads(line) for line in done.stdout.splitlines()]
-        self.assertEqual([report['workload'] for report in reports], workloads)
-        last = {report['workload']: report for report in reports}
-        for report in reports[:len(one_op_per_key)] + [last[name] for name in ycsb]:
-            self.assertEqual(report['ops'], keys, report['workload'])
+        self.assertEqual([report["workload"] for report in reports], workloads)
+        last = {report["workload"]: report for report in reports}
+        for report in reports[: len(one_op_per_key)] + [last[name] for name in ycsb]:
+            self.assertEqual(report["ops"], keys, report["workload"])
 
         # An operation of a scan is a key that it has found. As many random deletes as there are
         # keys miss each key with a probability of 1 / e, which is 0.37.
-        keys_left = reports[len(one_op_per_key)]['ops']
+        keys_left = reports[len(one_op_per_key)]["ops"]
         self.assertAlmostEqual(keys_left / keys, 0.37, delta=0.05)
-        self.assertEqual(last['readreverse']['ops'], keys_left)
+        self.assertEqual(last["readreverse"]["ops"], keys_left)
 
         # Of YCSB's workloads, only D and E add keys, and they write nothing else.
-        inserted = last['ycsbd']['puts'] + last['ycsbe']['puts']
+        inserted = last["ycsbd"]["puts"] + last["ycsbe"]["puts"]
         self.assertGreater(inserted, 0)
-        self.assertEqual(last['readseq']['ops'], keys_left + inserted)
+        self.assertEqual(last["readseq"]["ops"], keys_left + inserted)
 
     def test_run_fails_if_the_store_lacks_keys(self):
         """If varve-bench accepted wrong results, a run that passes would prove nothing."""
-        complaints = {'readrandom': 'was written but is not found',
-                      'seekrandom': 'was written but is not found by a seek',
-                      'readseq': 'read 1000 entries, but 2000 keys were written'}
+        complaints = {
+            "readrandom": "was written but is not found",
+            "seekrandom": "was written but is not found by a seek",
+            "readseq": "read 1000 entries, but 2000 keys were written",
+        }
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        filled = run_varve_bench(f'--db={folder}', '--num=1000', '--benchmarks=fillseq')
-        self.assertEqual((filled.returncode, filled.stderr), (0, ''))
+        filled = run_varve_bench(f"--db={folder}", "--num=1000", "--benchmarks=fillseq")
+        self.assertEqual((filled.returncode, filled.stderr), (0, ""))
 
         for workload, complaint in complaints.items():
             with self.subTest(workload):
-                done = run_varve_bench(f'--db={folder}', '--use-existing-db', '--num=2000',
-                                       f'--benchmarks={workload}')
+                done = run_varve_bench(
+                    f"--db={folder}", "--use-existing-db", "--num=2000", f"--benchmarks={workload}"
+                )
 
                 self.assertEqual(done.returncode, 1)  # a failed run; 2 would be a wrong option
                 self.assertIn(complaint, done.stderr)
 
 
 # The settings of all scripts. Each script explains its own at its top.
-TINY_SIZES = {'ROUNDS': '1', 'NUM': '50', 'THREADS': '2', 'SECONDS_EACH': '1', 'SIZES': '500 1000',
-              'WRITES': '300', 'READS': '300', 'KEYS': '1000', 'SECONDS_MOST': '1',
-              'SECONDS_STEADY': '1', 'MEMTABLE': '64K', 'LENGTH': '30'}
-SCENARIOS = ['cache', 'retention', 'retention-8-logs', 'retention-by-range', 'builds', 'purge',
-             'queue', 'slow-queue', 'lock-and-update', 'sessions', 'text-log', 'documents',
-             'overwrites']
+TINY_SIZES = {
+    "ROUNDS": "1",
+    "NUM": "50",
+    "THREADS": "2",
+    "SECONDS_EACH": "1",
+    "SIZES": "500 1000",
+    "WRITES": "300",
+    "READS": "300",
+    "KEYS": "1000",
+    "SECONDS_MOST": "1",
+    "SECONDS_STEADY": "1",
+    "MEMTABLE": "64K",
+    "LENGTH": "30",
+}
+SCENARIOS = [
+    "cache",
+    "retention",
+    "retention-8-logs",
+    "retention-by-range",
+    "builds",
+    "purge",
+    "queue",
+    "slow-queue",
+    "lock-and-update",
+    "sessions",
+    "text-log",
+    "documents",
+    "overwrites",
+]
 # For each script, the titles of its tables and their rows.
 TABLES = {
-    'lmdb': {
-        'read': [f'{state}, {read}' for state in ('compacted', 'fresh', 'compacted, 4 families')
-                 for read in ('get', 'seek', 'next')],
-        'two threads': ['get', 'seek']},
-    'engine': {
-        'workload': ['fillseq', 'fillrandom', 'fillsync', 'overwrite', 'readrandom', 'readmissing',
-                     'readseq', 'seekrandom', 'readrandom, compacted', 'readhot, compacted',
-                     'readseq, compacted', 'fillsync, 2 threads', 'readrandom, 2 threads',
-                     'readwhilewriting, 2 threads']},
-    'growth': {
-        'workload': ['fillseq', 'filluniquerandom', 'overwrite', 'readrandom',
-                     'readrandom: bytes from the device', 'readmissing', 'readseq', 'seekrandom',
-                     'compact, seconds', 'readrandom, compacted',
-                     'readrandom, compacted: bytes from the device', 'readhot, compacted',
-                     'readseq, compacted']},
-    'ingest': {'what': ['load', 'as fast as it goes', 'at a steady rate']},
-    'scenarios': {'write amplification': SCENARIOS, 'space amplification': SCENARIOS,
-                  'processor time': SCENARIOS},
+    "lmdb": {
+        "read": [
+            f"{state}, {read}"
+            for state in ("compacted", "fresh", "compacted, 4 families")
+            for read in ("get", "seek", "next")
+        ],
+        "two threads": ["get", "seek"],
+    },
+    "engine": {
+        "workload": [
+            "fillseq",
+            "fillrandom",
+            "fillsync",
+            "overwrite",
+            "readrandom",
+            "readmissing",
+            "readseq",
+            "seekrandom",
+            "readrandom, compacted",
+            "readhot, compacted",
+            "readseq, compacted",
+            "fillsync, 2 threads",
+            "readrandom, 2 threads",
+            "readwhilewriting, 2 threads",
+        ]
+    },
+    "growth": {
+        "workload": [
+            "fillseq",
+            "filluniquerandom",
+            "overwrite",
+            "readrandom",
+            "readrandom: bytes from the device",
+            "readmissing",
+            "readseq",
+            "seekrandom",
+            "compact, seconds",
+            "readrandom, compacted",
+            "readrandom, compacted: bytes from the device",
+            "readhot, compacted",
+            "readseq, compacted",
+        ]
+    },
+    "ingest": {"what": ["load", "as fast as it goes", "at a steady rate"]},
+    "scenarios": {
+        "write amplification": SCENARIOS,
+        "space amplification": SCENARIOS,
+        "processor time": SCENARIOS,
+    },
 }
 # For each script, the columns that all its tables have.
 COLUMNS = {
-    'lmdb': ['varve', 'LMDB', 'vs. LMDB'],
-    'engine': ['varve', 'varve, crc in software', 'LevelDB', 'RocksDB', 'vs. better peer',
-               'the same, crc in software'],
-    'growth': ['varve, 500 keys', 'varve, 1000 keys'],
-    'ingest': ['operations per second', 'seconds', 'p50 us', 'p99 us', 'p99.9 us', 'longest us',
-               'longest pause ms', 'silent seconds', 'write amplification'],
-    'scenarios': ['varve, tiered', 'varve, leveled', 'RocksDB', 'tiered/RocksDB',
-                  'leveled/RocksDB'],
+    "lmdb": ["varve", "LMDB", "vs. LMDB"],
+    "engine": [
+        "varve",
+        "varve, crc in software",
+        "LevelDB",
+        "RocksDB",
+        "vs. better peer",
+        "the same, crc in software",
+    ],
+    "growth": ["varve, 500 keys", "varve, 1000 keys"],
+    "ingest": [
+        "operations per second",
+        "seconds",
+        "p50 us",
+        "p99 us",
+        "p99.9 us",
+        "longest us",
+        "longest pause ms",
+        "silent seconds",
+        "write amplification",
+    ],
+    "scenarios": [
+        "varve, tiered",
+        "varve, leveled",
+        "RocksDB",
+        "tiered/RocksDB",
+        "leveled/RocksDB",
+    ],
 }
 
 
@@ -119,17 +216,17 @@ def parse_markdown_tables(text):
     """Returns the title, the columns and the rows of each table. A row is a list of its cells, of
     which the first is its name."""
     tables = []
-    for table in re.findall(r'(?:^\|.*\n)+', text, re.M):
-        (title, *columns), _rule, *rows = (line[2:-2].split(' | ') for line in table.splitlines())
+    for table in re.findall(r"(?:^\|.*\n)+", text, re.M):
+        (title, *columns), _rule, *rows = (line[2:-2].split(" | ") for line in table.splitlines())
         tables.append((title, columns, rows))
     return tables
 
 
 def may_be_empty(row_name, column, cells):
-    if 'crc in software' in column:
-        return 'threads' in row_name  # engine.sh measures that with one thread only
-    if column.endswith('/RocksDB'):
-        return cells['RocksDB'] == '0'  # it has flushed nothing, so there is no ratio
+    if "crc in software" in column:
+        return "threads" in row_name  # engine.sh measures that with one thread only
+    if column.endswith("/RocksDB"):
+        return cells["RocksDB"] == "0"  # it has flushed nothing, so there is no ratio
     return False
 
 
@@ -138,10 +235,15 @@ class Script(unittest.TestCase):
         """results.py finds the figures for README.md by the names of rows and columns."""
         environment = dict(os.environ, SHOW_BUILD=BUILD, **TINY_SIZES)  # so it builds nothing
 
-        done = subprocess.run(['sh', os.path.join(HERE, NAME + '.sh')], env=environment,
-                              capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            ["sh", os.path.join(HERE, NAME + ".sh")],
+            env=environment,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
 
-        print(done.stdout, done.stderr, sep='')
+        print(done.stdout, done.stderr, sep="")
         self.assertEqual(done.returncode, 0)
         tables = parse_markdown_tables(done.stdout)
         self.assertEqual([title for title, _, _ in tables], list(TABLES[NAME]))
@@ -152,8 +254,8 @@ class Script(unittest.TestCase):
                 cells = dict(zip(columns, figures, strict=True))
                 for column, cell in cells.items():
                     if not may_be_empty(row_name, column, cells):
-                        self.assertRegex(cell, r'^\d', f'{title}: {row_name}: {column}')
+                        self.assertRegex(cell, r"^\d", f"{title}: {row_name}: {column}")
 
 
-if __name__ == '__main__':
-    unittest.main(argv=[sys.argv[0], {'verify': 'VerifiedRun', 'script': 'Script'}[MODE]])
+if __name__ == "__main__":
+    unittest.main(argv=[sys.argv[0], {"verify": "VerifiedRun", "script": "Script"}[MODE]])

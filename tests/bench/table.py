@@ -52,8 +52,9 @@ def ratio(cells, row, own, others, less_is_better):
 
 def paired_ratio(cells, row, own, others, less_is_better):
     rounds = zip(cells[row, own], *(cells[row, other] for other in others))
-    return cell([min(peers) / mine if less_is_better else mine / max(peers)
-                 for mine, *peers in rounds])
+    return cell(
+        [min(peers) / mine if less_is_better else mine / max(peers) for mine, *peers in rounds]
+    )
 
 
 def main():
@@ -61,8 +62,9 @@ def main():
     parser.add_argument("--title", required=True)
     parser.add_argument("--ratio", action="append", default=[])
     parser.add_argument("--less-is-better", action="store_true")
-    parser.add_argument("--paired", dest="compare", action="store_const", const=paired_ratio,
-                        default=ratio)
+    parser.add_argument(
+        "--paired", dest="compare", action="store_const", const=paired_ratio, default=ratio
+    )
     parser.add_argument("file")
     options = parser.parse_args()
     rows, columns, cells = read(options.file)
@@ -76,8 +78,10 @@ def main():
     print("|" + "---|" * len(heads))
     for row in rows:
         line = [row] + [cell(cells.get((row, column), [])) for column in columns]
-        line += [options.compare(cells, row, own, others, options.less_is_better)
-                 for _, own, others in ratios]
+        line += [
+            options.compare(cells, row, own, others, options.less_is_better)
+            for _, own, others in ratios
+        ]
         print("| " + " | ".join(line) + " |")
 
 

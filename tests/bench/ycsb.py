@@ -11,8 +11,14 @@ from rounds import SECONDS, note, time_round
 
 KEYS = int(os.environ.get("KEYS") or 100_000)
 SCRIPT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "ycsb.lua")
-ROWS = ("A: half updates", "B: 5 % updates", "C: reads", "D: reads of new keys", "E: short scans",
-        "F: read, modify, write")
+ROWS = (
+    "A: half updates",
+    "B: 5 % updates",
+    "C: reads",
+    "D: reads of new keys",
+    "E: short scans",
+    "F: read, modify, write",
+)
 
 
 def new_value():
@@ -23,8 +29,10 @@ def new_value():
 def load(server):
     """Writes the keys that key_of in ycsb.lua makes of the numbers below KEYS."""
     for first in range(0, KEYS, 1000):
-        ops = [{"op": "put", "key": "user%010d" % (number * 7919 % 1000003), "value": new_value()}
-               for number in range(first, first + 1000)]
+        ops = [
+            {"op": "put", "key": "user%010d" % (number * 7919 % 1000003), "value": new_value()}
+            for number in range(first, first + 1000)
+        ]
         until(lambda ops=ops: server.request("POST", "/kv/batch", {"ops": ops}).status == 200)
 
 
@@ -33,8 +41,21 @@ def run_workload(column, server, row, *flags):
     url = "%s://%s:%d" % ("https" if server.tls else "http", server.host, server.port)
     if token := getattr(server, "token", None):
         flags += ("-H", "Authorization: Bearer " + token)
-    found = run("wrk", "-t1", "-c32", "-d%ds" % SECONDS, "--timeout=60s", *flags, "-s", SCRIPT, url,
-                "--", row[0], KEYS, new_value())
+    found = run(
+        "wrk",
+        "-t1",
+        "-c32",
+        "-d%ds" % SECONDS,
+        "--timeout=60s",
+        *flags,
+        "-s",
+        SCRIPT,
+        url,
+        "--",
+        row[0],
+        KEYS,
+        new_value(),
+    )
     rate, tail_us, errors = re.search(r"^RESULT (.*)", found, re.M)[1].split()
     assert errors == "0", "%s, %s: %s" % (column, row, found)
     note("tails", row, column, tail_us)
@@ -46,11 +67,15 @@ def main():
         plain, secure = Daemon(["--http-threads=auto"]), Daemon(["--http-threads=auto"])
         secure.use_tls()
         group = new_group(site).start()
-        follower = next(machine.node for machine in group.machines
-                        if not machine.member.is_leader())
+        follower = next(
+            machine.node for machine in group.machines if not machine.member.is_leader()
+        )
         servers = {"one server": plain.start(), "with TLS": secure.start(), "three nodes": follower}
-        pids = {plain: [plain.process.pid], secure: [secure.process.pid],
-                follower: pids_of_group(group)}
+        pids = {
+            plain: [plain.process.pid],
+            secure: [secure.process.pid],
+            follower: pids_of_group(group),
+        }
         for server in servers.values():
             load(server)
 

@@ -108,8 +108,15 @@ class FolderCase(RunsVarve, unittest.TestCase):
 
     def run_program(self, name, *args, env=None, given=b""):
         """Returns the CompletedProcess, whatever its exit status is."""
-        return subprocess.run([program_path(name), *args], cwd=self.dir, input=given, check=False,
-                              env=harness.clean_env(env), capture_output=True, timeout=TIMEOUT_S)
+        return subprocess.run(
+            [program_path(name), *args],
+            cwd=self.dir,
+            input=given,
+            check=False,
+            env=harness.clean_env(env),
+            capture_output=True,
+            timeout=TIMEOUT_S,
+        )
 
     def run_varve(self, url, *args, **more):
         return self.run_program("varve", "--url", url, *args, **more)
@@ -128,6 +135,7 @@ class FolderCase(RunsVarve, unittest.TestCase):
 
 
 # Terminals
+
 
 def start_on_terminal(command, env=None, cwd=None):
     """Starts the command on a new controlling terminal. Returns its process id, and the descriptor

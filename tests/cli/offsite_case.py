@@ -72,6 +72,7 @@ def wait_until_changes_are_dropped(daemon, since):
 
 # Hooks for FolderAsS3. Each returns the status of a refusal, or None.
 
+
 def accept_all(_method, _key):
     return None
 
@@ -138,6 +139,7 @@ class OffsiteCase(ServerCase):
             if part_of_key in key:
                 has_arrived.set()
                 may_continue.wait()
+
         s3.hook = hook
         self.addCleanup(may_continue.set)
         return has_arrived, may_continue

@@ -16,8 +16,15 @@ import pytest
 
 import harness
 import http_client
-from cli_case import (MINUTE_S, FolderCase, json_lines, parse_json_lines, program_path, read_tree,
-                      start_daemon)
+from cli_case import (
+    MINUTE_S,
+    FolderCase,
+    json_lines,
+    parse_json_lines,
+    program_path,
+    read_tree,
+    start_daemon,
+)
 from exit_status import ToolExit, VarveExit
 from nemesis import ALWAYS, fault_switches
 from programs import TIMEOUT_S, varve_path
@@ -33,24 +40,42 @@ class Tutorials(FolderCase):
         super().setUp()
         folder = os.path.dirname(varve_path())
         self.port = harness.free_port()
-        self.env = harness.clean_env({"VARVE_LISTEN": "127.0.0.1:%d" % self.port,
-                                      "PATH": "%s/aliases:%s:/usr/bin:/bin" % (folder, folder)})
+        self.env = harness.clean_env(
+            {
+                "VARVE_LISTEN": "127.0.0.1:%d" % self.port,
+                "PATH": "%s/aliases:%s:/usr/bin:/bin" % (folder, folder),
+            }
+        )
 
     def sh(self, line, code=0, url=None, typed=""):
         """Runs a line in a shell, whose exit status must be `code`. Returns its output."""
         if "curl " in line:
             harness.require_program("curl")
         env = dict(self.env, **({"VARVE_URL": url} if url else {}))
-        done = subprocess.run(["sh", "-c", line], cwd=self.dir, env=env, input=typed, text=True,
-                              capture_output=True, timeout=TIMEOUT_S, check=False)
+        done = subprocess.run(
+            ["sh", "-c", line],
+            cwd=self.dir,
+            env=env,
+            input=typed,
+            text=True,
+            capture_output=True,
+            timeout=TIMEOUT_S,
+            check=False,
+        )
         self.assertEqual(done.returncode, code, (line, done.stderr))
         return done.stdout
 
     def start_server(self, line):
         """Runs the line until the test ends, on a free port. Returns the process and its URL."""
         with open(self.dir + "/log", "ab") as log:
-            server = subprocess.Popen(["sh", "-c", "exec " + line], cwd=self.dir, env=self.env,
-                                      stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+            server = subprocess.Popen(
+                ["sh", "-c", "exec " + line],
+                cwd=self.dir,
+                env=self.env,
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+            )
         self.addCleanup(server.wait)
         self.addCleanup(server.kill)
 
@@ -59,6 +84,7 @@ class Tutorials(FolderCase):
                 with http_client.Connection(self.port) as conn:
                     return conn.request("GET", "/health").status == 200
             return False
+
         harness.until(is_healthy, pathlib.Path(self.dir, "log").read_text)
         return server, "http://127.0.0.1:%d" % self.port
 
@@ -73,8 +99,11 @@ class Tutorials(FolderCase):
     def test_a_value_may_look_like_an_option(self):
         self.assertEqual(self.sh("db set k --help && db get k"), "--help\n")
         for value in ("-5", "--help", "--", "--no-sync"):
-            for line in ("lsm set a %s && lsm get a", "olive-cli put b %s && olive-cli get b",
-                         "echo PUT c %s | lsm-cli >/dev/null && echo GET c | lsm-cli"):
+            for line in (
+                "lsm set a %s && lsm get a",
+                "olive-cli put b %s && olive-cli get b",
+                "echo PUT c %s | lsm-cli >/dev/null && echo GET c | lsm-cli",
+            ):
                 self.assertEqual(self.sh(line % value, url="./data"), value + "\n", line % value)
 
         # Options after the value still count. The keys b and c exist by now.
@@ -88,8 +117,9 @@ class Tutorials(FolderCase):
         self.sh("ln -s %s/lsm-stress link && ./link" % aliases)
 
         # That is the last key which lsm-stress writes.
-        self.assertEqual(self.sh(aliases + "/lsm-cli", typed="GET key-099\n"),
-                         "value-data-block-099\n")
+        self.assertEqual(
+            self.sh(aliases + "/lsm-cli", typed="GET key-099\n"), "value-data-block-099\n"
+        )
 
     def test_lsm_stress_fails_if_another_process_has_its_store(self):
         self.varve("put", "k", "v", url="./stress_storage")
@@ -151,8 +181,10 @@ class Tutorials(FolderCase):
         self.assertEqual(self.sh("lsm get mykey", url=url), "myvalue\n")
         self.sh("lsm get other", code=VarveExit.NO_SUCH_KEY, url=url)
 
-        self.sh("curl -sf -X POST %s/set -H 'Content-Type: application/json' "
-                "-d '{\"key\":\"user123\",\"value\":\"alice\"}'" % url)
+        self.sh(
+            "curl -sf -X POST %s/set -H 'Content-Type: application/json' "
+            '-d \'{"key":"user123","value":"alice"}\'' % url
+        )
         self.assertEqual(self.sh("curl -sf '%s/get?key=user123'" % url), '{"value":"alice"}\n')
         self.sh("curl -sf '%s/get?key=user456'" % url, code=CURL_HTTP_ERROR)
 
@@ -183,14 +215,21 @@ class Tutorials(FolderCase):
 
         self.assertEqual(len(tables), 100 // 33)
         self.assertRegex(wal, r"\AKEY .*\| VALUE\nkey-099 .* value-data-block-099\n\Z")
-        self.assertEqual(re.findall(r"(?m)^(key-\d+) .* value-data-block-\d+$", first_table),
-                         ["key-%03d" % number for number in range(33)])
+        self.assertEqual(
+            re.findall(r"(?m)^(key-\d+) .* value-data-block-\d+$", first_table),
+            ["key-%03d" % number for number in range(33)],
+        )
 
     def test_compact_in_lsm_cli_leaves_no_trace_of_a_deleted_key(self):
         self.sh("lsm-stress")
-        session = [("GET key-050", "value-data-block-050"),
-                   ('SET key-050 "NewValue"', "OK"), ("GET key-050", "NewValue"),
-                   ("DELETE key-050", "OK"), ("GET key-050", "(nil)"), ("COMPACT", "OK")]
+        session = [
+            ("GET key-050", "value-data-block-050"),
+            ('SET key-050 "NewValue"', "OK"),
+            ("GET key-050", "NewValue"),
+            ("DELETE key-050", "OK"),
+            ("GET key-050", "(nil)"),
+            ("COMPACT", "OK"),
+        ]
 
         output = self.sh("lsm-cli", typed="".join(line + "\n" for line, _ in session) + "QUIT\n")
 
@@ -200,8 +239,9 @@ class Tutorials(FolderCase):
         self.assertNotIn("key-050", tables)  # neither the value nor a tombstone
 
     def test_lsm_cli_responds_to_put_get_stats_and_delete_on_a_new_store(self):
-        output = self.sh("lsm-cli",
-                         typed="PUT name Ada\nGET name\nSTATS\nDELETE name\nGET name\nQUIT\n")
+        output = self.sh(
+            "lsm-cli", typed="PUT name Ada\nGET name\nSTATS\nDELETE name\nGET name\nQUIT\n"
+        )
 
         put, get, *_statistics, delete, get_again = output.splitlines()
         self.assertEqual((put, get, delete, get_again), ("OK", "Ada", "OK", "(nil)"))
@@ -252,8 +292,9 @@ class DumpAndCheck(FolderCase):
 
         # A block has some tens of these keys.
         self.assert_dump_skips_only_the_damage("sst", table, lost_keys_max=100)
-        in_range = self.dump("sst", table, "--keys", "--start", "k002", "--end", "k004",
-                             code=ToolExit.DAMAGED)
+        in_range = self.dump(
+            "sst", table, "--keys", "--start", "k002", "--end", "k004", code=ToolExit.DAMAGED
+        )
         self.assertEqual(in_range.splitlines()[:2], ["k002", "k003"])  # the damage follows
 
     def test_dump_reads_the_blocks_of_a_table_whose_end_is_damaged_or_missing(self):
@@ -266,7 +307,7 @@ class DumpAndCheck(FolderCase):
 
         os.truncate(table, os.path.getsize(table) // 2)
         keys = self.keys_in(self.dump("sst", table, code=ToolExit.DAMAGED))
-        self.assertEqual(keys, self.KEYS[:len(keys)])
+        self.assertEqual(keys, self.KEYS[: len(keys)])
         self.assertGreater(len(keys), 150)  # half of the 500, less the block that is cut
 
     def test_dump_of_a_wal_skips_only_the_damaged_commits(self):
@@ -294,8 +335,9 @@ class DumpAndCheck(FolderCase):
     def test_dump_prints_range_deletions_and_expiries_in_milliseconds(self):
         """The store never changes. `ranges_write` in compat/test_golden.c has its content."""
         # The sources may belong to another user, whose files root cannot dump in every sandbox.
-        store = shutil.copytree(harness.TOP / "tests/compat/data/format-3/killed",
-                                pathlib.Path(self.dir, "killed"))
+        store = shutil.copytree(
+            harness.TOP / "tests/compat/data/format-3/killed", pathlib.Path(self.dir, "killed")
+        )
 
         wal = self.dump("wal", store / "000004.wal", code=ToolExit.OK)
         manifest = self.dump("manifest", store / "manifest-000001", code=ToolExit.OK)
@@ -322,9 +364,15 @@ class DumpAndCheck(FolderCase):
 
     def test_keys_that_expire_during_a_check_are_not_taken_for_damage(self):
         self.put_500_keys()
-        self.varve("batch", given=json_lines(*(
-            {"op": "put", "key": "k%d" % minutes, "value": "", "ttl": minutes * MINUTE_S}
-            for minutes in range(1, 1000))))
+        self.varve(
+            "batch",
+            given=json_lines(
+                *(
+                    {"op": "put", "key": "k%d" % minutes, "value": "", "ttl": minutes * MINUTE_S}
+                    for minutes in range(1, 1000)
+                )
+            ),
+        )
         switches = fault_switches(self.dir)
         switches.set("clock_jumps", ALWAYS)  # by a minute whenever it is read, so a key expires
 
@@ -346,12 +394,17 @@ class Stress(FolderCase):
     """varve-tool stress succeeds on a correct store, and detects wrong data."""
 
     def start_stress(self, target, *options):
-        return subprocess.Popen([program_path("varve-tool"), "stress", *options, target], text=True,
-                                stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        return subprocess.Popen(
+            [program_path("varve-tool"), "stress", *options, target],
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
 
     def test_stress_finds_all_values_again_after_it_has_killed_the_store(self):
-        stress = self.start_stress(self.dir + "/data", "--seconds", "3", "--kill-every", "1s",
-                                   "--keys", "2000")
+        stress = self.start_stress(
+            self.dir + "/data", "--seconds", "3", "--kill-every", "1s", "--keys", "2000"
+        )
 
         report = stress.communicate(timeout=TIMEOUT_S)[0]
 
@@ -360,8 +413,9 @@ class Stress(FolderCase):
         self.assertRegex(report, r"\Aright: \d{3,} operations, \d{3,} values checked, [12] kills")
 
     def test_stress_lets_an_operation_beyond_its_rate_wait_for_the_next_second(self):
-        stress = self.start_stress(self.dir + "/data", "--operations", "101", "--rate", "100",
-                                   "--threads", "1")
+        stress = self.start_stress(
+            self.dir + "/data", "--operations", "101", "--rate", "100", "--threads", "1"
+        )
 
         report = stress.communicate(timeout=TIMEOUT_S)[0]
 
@@ -370,8 +424,9 @@ class Stress(FolderCase):
     def test_stress_fails_if_somebody_else_deletes_its_keys(self):
         self.url, seed = start_daemon(self).url, 7
         prefix = "varve-stress/%016x/" % seed
-        stress = self.start_stress(self.url, "--seconds", "60", "--seed", str(seed),
-                                   "--keys", "500")
+        stress = self.start_stress(
+            self.url, "--seconds", "60", "--seed", str(seed), "--keys", "500"
+        )
         harness.until(lambda: int(self.varve("count", prefix)) >= 100)
 
         self.varve("del", "--prefix", prefix, "--yes")

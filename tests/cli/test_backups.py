@@ -48,8 +48,9 @@ class Backups(RunsVarve, unittest.TestCase):
     def assert_download_is_complete(self):
         verified = run_varve_tool("verify", self.download)
         self.assertEqual(verified.returncode, ToolExit.OK, verified)
-        self.assertEqual((self.download / "BACKUP").read_bytes(),
-                         (self.backup_dir / "first/BACKUP").read_bytes())
+        self.assertEqual(
+            (self.download / "BACKUP").read_bytes(), (self.backup_dir / "first/BACKUP").read_bytes()
+        )
 
     def start_proxy(self, change):
         """Returns the URL of a server that passes on `change(path, body)` for each body."""
@@ -100,9 +101,19 @@ class Backups(RunsVarve, unittest.TestCase):
         for no_backup in ("a-folder", "a-file", "absent"):
             self.varve("backup", "rm", no_backup, code=VarveExit.NO_SUCH_KEY)
             self.varve("backup", "get", no_backup, self.download, code=VarveExit.NO_SUCH_KEY)
-        for args in (["create", "-"], ["rm"], ["get", "first"], ["ls", "a", "b"], ["a", "b"],
-                     ["rm", ".."], ["rm", "first/CURRENT"], ["rm", "first?"], ["rm", ""],
-                     ["ls", "--salvage"], ["ls", "--key-file=key"]):
+        for args in (
+            ["create", "-"],
+            ["rm"],
+            ["get", "first"],
+            ["ls", "a", "b"],
+            ["a", "b"],
+            ["rm", ".."],
+            ["rm", "first/CURRENT"],
+            ["rm", "first?"],
+            ["rm", ""],
+            ["ls", "--salvage"],
+            ["ls", "--key-file=key"],
+        ):
             self.varve("backup", *args, code=VarveExit.USAGE)
 
         self.assertEqual(self.listed_names(), ["first"])
@@ -112,8 +123,17 @@ class Backups(RunsVarve, unittest.TestCase):
     def test_the_server_serves_only_the_files_that_a_backup_lists(self):
         (self.backup_dir / "first/000999.sst").touch()
 
-        for rest in ("first/000999.sst", "first/LOCK", "first/../../log", "../data/CURRENT",
-                     "..%2Fdata/CURRENT", "first/", "first%00/CURRENT", "%zz", "first.partial"):
+        for rest in (
+            "first/000999.sst",
+            "first/LOCK",
+            "first/../../log",
+            "../data/CURRENT",
+            "..%2Fdata/CURRENT",
+            "first/",
+            "first%00/CURRENT",
+            "%zz",
+            "first.partial",
+        ):
             self.assertEqual(self.daemon.request("GET", "/admin/backups/" + rest).status, 404, rest)
 
     def test_a_failed_download_is_resumed_without_fetching_complete_files_again(self):
@@ -127,8 +147,12 @@ class Backups(RunsVarve, unittest.TestCase):
 
         # The first attempt fails, and leaves nothing that could be taken for a backup.
         self.url = self.start_proxy(damage_the_manifest_once)
-        self.assertIn("checksum", self.varve_stderr("backup", "get", "first", self.download,
-                                                    code=VarveExit.OTHER_FAILURE))
+        self.assertIn(
+            "checksum",
+            self.varve_stderr(
+                "backup", "get", "first", self.download, code=VarveExit.OTHER_FAILURE
+            ),
+        )
         self.assertFalse({manifest, "BACKUP", "CURRENT"} & set(os.listdir(self.download)))
         *complete, truncated = sorted(self.download.glob("0*"), key=os.path.getsize)
         os.truncate(truncated, 1000)  # as after a kill
@@ -157,8 +181,9 @@ class Backups(RunsVarve, unittest.TestCase):
         self.assertFalse(self.download.exists())
 
     def test_a_download_says_that_the_parent_of_its_folder_is_missing(self):
-        message = self.varve_stderr("backup", "get", "first", self.download / "below",
-                                    code=VarveExit.NO_SUCH_KEY)
+        message = self.varve_stderr(
+            "backup", "get", "first", self.download / "below", code=VarveExit.NO_SUCH_KEY
+        )
 
         self.assertIn("parent", message)
 
@@ -183,8 +208,9 @@ class Backups(RunsVarve, unittest.TestCase):
 
         self.assertIn("cannot be read", self.varve_text("backup", "ls"))
         for args in (["get", "first", self.download], ["rm", "first"]):
-            self.assertIn("damaged",
-                          self.varve_stderr("backup", *args, code=VarveExit.OTHER_FAILURE))
+            self.assertIn(
+                "damaged", self.varve_stderr("backup", *args, code=VarveExit.OTHER_FAILURE)
+            )
 
     def test_a_missing_folder_for_backups_is_a_failure_and_not_an_empty_list(self):
         shutil.rmtree(self.backup_dir)
@@ -196,9 +222,14 @@ class Backups(RunsVarve, unittest.TestCase):
         self.addCleanup(os.close, screen)
         self.addCleanup(os.close, terminal)
 
-        subprocess.run([varve_path(), "--url", self.url, "backup", "get", "first", self.download],
-                       env=harness.clean_env(), stdout=subprocess.DEVNULL, stderr=terminal,
-                       timeout=TIMEOUT_S, check=True)
+        subprocess.run(
+            [varve_path(), "--url", self.url, "backup", "get", "first", self.download],
+            env=harness.clean_env(),
+            stdout=subprocess.DEVNULL,
+            stderr=terminal,
+            timeout=TIMEOUT_S,
+            check=True,
+        )
 
         shown = b""
         while not shown.endswith(b"\n"):

@@ -13,8 +13,14 @@ import pytest
 
 import harness
 import listings
-from cli_case import (HOUR_S, FolderCase, SharedServerCase, json_lines, parse_json_lines,
-                      start_daemon)
+from cli_case import (
+    HOUR_S,
+    FolderCase,
+    SharedServerCase,
+    json_lines,
+    parse_json_lines,
+    start_daemon,
+)
 from constants import KEY_BYTES_MAX, MIB, VALUE_BYTES_MAX
 from exit_status import VarveExit
 from nemesis import ALWAYS, fault_switches
@@ -57,14 +63,21 @@ class DiskUsage(SharedServerCase):
             *json_rows, total = parse_json_lines(self.varve("du", "du/", "--json", url=url))
 
             # A row has the bytes, the number of keys, and the folder.
-            self.assertEqual(rows, [(self.bytes_of("du/a/1", "du/a/b/2"), 2, "du/a/"),
-                                    (self.bytes_of("du/c/"), 1, "du/c/"),
-                                    (self.bytes_of("du/a", "du/b"), 2, "(in no folder)"),
-                                    (self.bytes_of(*self.VALUE_SIZES), 5, "du/")])
+            self.assertEqual(
+                rows,
+                [
+                    (self.bytes_of("du/a/1", "du/a/b/2"), 2, "du/a/"),
+                    (self.bytes_of("du/c/"), 1, "du/c/"),
+                    (self.bytes_of("du/a", "du/b"), 2, "(in no folder)"),
+                    (self.bytes_of(*self.VALUE_SIZES), 5, "du/"),
+                ],
+            )
             self.assertEqual(sum(row["bytes"] for row in json_rows), total["bytes"])
             self.assertTrue(json_rows[-1]["outside_folders"])
-            self.assertEqual(self.varve_json("du", "du/none", "--json", url=url),
-                             {"prefix": "du/none", "count": 0, "bytes": 0})
+            self.assertEqual(
+                self.varve_json("du", "du/none", "--json", url=url),
+                {"prefix": "du/none", "count": 0, "bytes": 0},
+            )
 
     def test_du_without_a_prefix_covers_the_whole_store(self):
         store = self.daemon.dir + "/du-of-all"
@@ -163,8 +176,11 @@ class Server(SharedServerCase):
 
         count = harness.budget_choose(small=30, standard=150, large=1500)
         for listing in listings.draw(base, count, delimiters=["/"]):
-            bounds = ["--%s=%s" % (name, value) for name, value in listing.given().items()
-                      if name in ("prefix", "start", "end", "after")]
+            bounds = [
+                "--%s=%s" % (name, value)
+                for name, value in listing.given().items()
+                if name in ("prefix", "start", "end", "after")
+            ]
             switches = ["--dirs"] * bool(listing.delimiter) + ["--reverse"] * listing.reverse
             listed = self.varve_text("ls", *bounds, *switches).split()
             counted = int(self.varve("count", *bounds))
@@ -175,15 +191,24 @@ class Server(SharedServerCase):
 
     def test_ls_dirs_names_a_folder_once_although_it_fills_several_pages(self):
         keys_per_folder = PAGE_KEYS * 3 // 2
-        self.varve("batch", given=json_lines(*(
-            {"op": "put", "key": "%s%s/%04d" % (self.prefix, folder, number), "value": ""}
-            for folder in "ab" for number in range(keys_per_folder))))
+        self.varve(
+            "batch",
+            given=json_lines(
+                *(
+                    {"op": "put", "key": "%s%s/%04d" % (self.prefix, folder, number), "value": ""}
+                    for folder in "ab"
+                    for number in range(keys_per_folder)
+                )
+            ),
+        )
         ls = self.ls_without_prefix
 
         self.assertEqual(ls(self.prefix, "--dirs"), ["a/", "b/"])
         self.assertEqual(ls(self.prefix, "--dirs", "--reverse"), ["b/", "a/"])
-        self.assertEqual(self.varve_text("ls", self.prefix, "--dirs", "--after",
-                                         self.prefix + "a/"), self.prefix + "b/\n")
+        self.assertEqual(
+            self.varve_text("ls", self.prefix, "--dirs", "--after", self.prefix + "a/"),
+            self.prefix + "b/\n",
+        )
         self.assertEqual(self.varve("ls", self.prefix).count(b"\n"), 2 * keys_per_folder)
 
     def test_long_keys_are_listed_beyond_the_first_page(self):
@@ -240,20 +265,27 @@ class Server(SharedServerCase):
         keys = {source.randbytes(source.randint(1, 40)) for _ in range(3000)}
         keys = sorted(keys | {b"\n", b"\0", b"\xff"})
         in_2096 = 4000000000
-        items = [{"key64": harness.url64(prefix.encode() + key),
-                  "value": harness.b64(source.randbytes(source.randint(0, 200))),
-                  **({"expires_at": in_2096 + i} if i % 3 == 0 else {}),
-                  **({"modified_at_ms": 1000 + i} if i % 2 == 0 else {})}
-                 for i, key in enumerate(keys)]
+        items = [
+            {
+                "key64": harness.url64(prefix.encode() + key),
+                "value": harness.b64(source.randbytes(source.randint(0, 200))),
+                **({"expires_at": in_2096 + i} if i % 3 == 0 else {}),
+                **({"modified_at_ms": 1000 + i} if i % 2 == 0 else {}),
+            }
+            for i, key in enumerate(keys)
+        ]
         self.varve("import", given=json_lines(*items, {"count": len(items), "revision": 1}))
         return keys, items
 
     def parse_export(self, text, prefix):
         """Returns {key without the prefix: its value and times}, in the order of the export."""
         *items, last_line = parse_json_lines(text)
-        by_key = {key_of(item)[len(prefix):]: {name: item.get(name) for name in
-                                               ("value", "expires_at", "modified_at_ms")}
-                  for item in items}
+        by_key = {
+            key_of(item)[len(prefix) :]: {
+                name: item.get(name) for name in ("value", "expires_at", "modified_at_ms")
+            }
+            for item in items
+        }
         self.assertEqual((last_line["count"], len(items)), (len(by_key), len(by_key)))
         return by_key
 
@@ -269,8 +301,10 @@ class Server(SharedServerCase):
         self.assertEqual(copy, original)
         self.assertEqual((list(original), list(copy)), (keys, keys))
         # An item that was imported without a modification time has got the time of the import.
-        self.assertEqual([item["modified_at_ms"] for item in original.values()],
-                         [item.get("modified_at_ms", harness.RECENT_MS) for item in imported])
+        self.assertEqual(
+            [item["modified_at_ms"] for item in original.values()],
+            [item.get("modified_at_ms", harness.RECENT_MS) for item in imported],
+        )
 
         self.check_that_import_if_absent_rewrites_nothing(exported, old_prefix)
         self.check_that_import_of_a_truncated_export_fails(exported)
@@ -282,7 +316,7 @@ class Server(SharedServerCase):
         self.assertEqual(self.varve("export", prefix).splitlines()[:-1], exported.splitlines()[:-1])
 
     def check_that_import_of_a_truncated_export_fails(self, exported):
-        first_half = exported[:len(exported) // 2]
+        first_half = exported[: len(exported) // 2]
         without_last_line = b"".join(exported.splitlines(keepends=True)[:-1])
 
         for truncated in (first_half, without_last_line):
@@ -320,9 +354,13 @@ class Server(SharedServerCase):
         key, int64_max = self.prefix + "n", 2**63 - 1
         self.varve("incr", key, "--by", "-2", "--ttl", "1h")
 
-        added, read = self.varve_json("batch", given=json_lines(
-            {"op": "add", "key": key, "by": int64_max, "ttl": 1},  # a ttl is only for a new key
-            {"op": "get", "key": key}))["results"]
+        added, read = self.varve_json(
+            "batch",
+            given=json_lines(
+                {"op": "add", "key": key, "by": int64_max, "ttl": 1},  # a ttl is only for a new key
+                {"op": "get", "key": key},
+            ),
+        )["results"]
 
         total = str(int64_max - 2)
         self.assertEqual((added["value"], read["value"]), (total, harness.b64(total.encode())))
@@ -358,19 +396,21 @@ class Server(SharedServerCase):
         key = self.prefix + "absent"
 
         self.varve("touch", key, "--ttl", "1h", code=VarveExit.CONDITION_FAILED)
-        message = self.varve_stderr("batch", given=json_lines({"op": "touch", "key": key}),
-                                    code=VarveExit.CONDITION_FAILED)
+        message = self.varve_stderr(
+            "batch", given=json_lines({"op": "touch", "key": key}), code=VarveExit.CONDITION_FAILED
+        )
 
         self.assertIn("operation 1 found no such key", message)
 
     @pytest.mark.full_only
     def test_batch_prints_a_result_for_each_operation_if_its_check_holds(self):
         key, ttl_s = self.prefix + "k", 1000
-        batch = json_lines({"op": "check", "key": key, "revision": 0},  # 0: it must be absent
-                           {"op": "put", "key": key, "value": "text", "encoding": "utf8",
-                            "ttl": ttl_s},
-                           {"op": "get", "key": key},
-                           {"op": "get", "key": self.prefix + "none"})
+        batch = json_lines(
+            {"op": "check", "key": key, "revision": 0},  # 0: it must be absent
+            {"op": "put", "key": key, "value": "text", "encoding": "utf8", "ttl": ttl_s},
+            {"op": "get", "key": key},
+            {"op": "get", "key": self.prefix + "none"},
+        )
 
         output = self.varve_json("batch", given=batch)
         self.varve("batch", given=batch, code=VarveExit.CONDITION_FAILED)  # now the key exists
@@ -379,23 +419,36 @@ class Server(SharedServerCase):
         self.assert_expires_in(present, ttl_s, slack_s=30)
         del present["expires_at"]
         present.pop("expires_at_ms", None)  # it is left out on a whole second
-        self.assertEqual(present, {"op": "get", "found": True, "value": harness.b64(b"text"),
-                                   "encoding": "base64", "revision": output["revision"]})
+        self.assertEqual(
+            present,
+            {
+                "op": "get",
+                "found": True,
+                "value": harness.b64(b"text"),
+                "encoding": "base64",
+                "revision": output["revision"],
+            },
+        )
         self.assertEqual(absent, {"op": "get", "found": False})
 
     @pytest.mark.full_only
     def test_batch_names_each_line_that_it_does_not_understand(self):
         key = self.prefix + "k"
-        batch = json_lines({"op": "check", "key": key, "revision": 0},
-                           {"op": "put", "key": key, "value": "text", "encoding": "utf8",
-                            "ttl": 1000, "tll": 5},
-                           {"op": "get", "key": key, "by": 1})
+        batch = json_lines(
+            {"op": "check", "key": key, "revision": 0},
+            {"op": "put", "key": key, "value": "text", "encoding": "utf8", "ttl": 1000, "tll": 5},
+            {"op": "get", "key": key, "by": 1},
+        )
 
         message = self.varve_stderr("batch", given=batch, code=VarveExit.USAGE)
 
-        self.assertEqual(message.splitlines(),
-                         ['varve: standard input: line 2: the member "tll" is unknown',
-                          'varve: standard input: line 3: "by" is not a member of "get"'])
+        self.assertEqual(
+            message.splitlines(),
+            [
+                'varve: standard input: line 2: the member "tll" is unknown',
+                'varve: standard input: line 3: "by" is not a member of "get"',
+            ],
+        )
         self.varve("batch", given=b"{}", code=VarveExit.USAGE)
 
     # shell
@@ -403,8 +456,17 @@ class Server(SharedServerCase):
     def test_shell_runs_a_script_until_quit(self):
         """Commands in capitals respond as in other stores, with OK and (nil)."""
         key = self.prefix + "a b"
-        script = [f"PUT \"{key}\" '1 2'", f'GET "{key}"', f'DELETE "{key}"', f'GET "{key}"',
-                  "put k v", "get k", "STATS", "QUIT", "get k"]
+        script = [
+            f"PUT \"{key}\" '1 2'",
+            f'GET "{key}"',
+            f'DELETE "{key}"',
+            f'GET "{key}"',
+            "put k v",
+            "get k",
+            "STATS",
+            "QUIT",
+            "get k",
+        ]
 
         lines = self.varve_text("shell", given=("\n".join(script) + "\n").encode()).splitlines()
 
@@ -419,14 +481,19 @@ class Server(SharedServerCase):
     def test_shell_takes_json_as_it_is_typed(self):
         key = "{tag}" + self.prefix  # it begins like JSON, but is none
 
-        for value in (b'{"name":"Alice","age":30}', b'[1, "a b", {"c": null}]', b"{}",
-                      rb"""{"text": "it's \"quoted\" \\ \u0000"}""", b"[1%s]" % (b"0" * 30)):
+        for value in (
+            b'{"name":"Alice","age":30}',
+            b'[1, "a b", {"c": null}]',
+            b"{}",
+            rb"""{"text": "it's \"quoted\" \\ \u0000"}""",
+            b"[1%s]" % (b"0" * 30),
+        ):
             for line in b"PUT %s %s\n", b"put %s %s --ttl 1h\n":
                 self.varve("shell", given=line % (key.encode(), value))
                 self.assertEqual(self.varve("get", key), value)
 
     def test_shell_takes_json_in_quotes_too(self):
-        for value in b"""'{"a":1}'""", rb'"{\"a\":1}"', rb'{\"a\":1}':
+        for value in b"""'{"a":1}'""", rb'"{\"a\":1}"', rb"{\"a\":1}":
             self.varve("shell", given=b"put %s %s\n" % (self.key(), value))
 
             self.assertEqual(self.varve("get", self.key()), b'{"a":1}')
@@ -470,8 +537,14 @@ class OnlyOnADirectory(FolderCase):
         self.varve("put", "first", "makes the store")
         switches = fault_switches(self.dir)
         env = harness.clean_env({"VARVE_URL": self.dir + "/data", **switches.env()})
-        with subprocess.Popen([varve_path(), "shell"], env=env, bufsize=0, stdin=subprocess.PIPE,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as shell:
+        with subprocess.Popen(
+            [varve_path(), "shell"],
+            env=env,
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        ) as shell:
             shell.stdin.write(b"health\n")
             self.assertEqual(shell.stdout.readline(), b"ok\n")
 
@@ -527,8 +600,10 @@ class Damaged(FolderCase):
             self.assertRegex(done.stderr, rb"no table is known to be damaged.*\n.*varve backup")
 
     def check_that_backup_succeeds_only_with_salvage(self, name):
-        self.assertEqual(self.varve_stderr("backup", "create", name, "--salvage"),
-                         "varve: damaged tables in the backup: 2\n")
+        self.assertEqual(
+            self.varve_stderr("backup", "create", name, "--salvage"),
+            "varve: damaged tables in the backup: 2\n",
+        )
         self.assert_fails("backup", "create", name + "-without-salvage")
 
     def check_that_export_succeeds_only_with_skip_damaged(self):

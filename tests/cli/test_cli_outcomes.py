@@ -12,8 +12,17 @@ import unittest
 import pytest
 
 import harness
-from cli_case import (CTRL_D, HANG_UP, PAUSE, SharedServerCase, http_response, json_lines,
-                      run_on_scripted_server, run_on_terminal, start_daemon)
+from cli_case import (
+    CTRL_D,
+    HANG_UP,
+    PAUSE,
+    SharedServerCase,
+    http_response,
+    json_lines,
+    run_on_scripted_server,
+    run_on_terminal,
+    start_daemon,
+)
 from exit_status import VarveExit
 from programs import TIMEOUT_S, varve_path
 
@@ -29,30 +38,42 @@ class ExitStatuses(SharedServerCase):
         key = self.prefix
         self.assertEqual(self.varve_stderr("put", key, "v"), "")
 
-        for code, args in ((VarveExit.NO_SUCH_KEY, ["get", key + "-absent"]),
-                           (VarveExit.USAGE, ["get"]),
-                           (VarveExit.USAGE, ["get", key, "--no-such"]),
-                           (VarveExit.USAGE, ["put", key, "--ttl", "x"]),
-                           (VarveExit.USAGE, ["gett", key]),
-                           # The server takes a time to live of at most ten years.
-                           (VarveExit.REFUSED, ["put", key, "v", "--ttl", "9999999d"]),
-                           (VarveExit.CONDITION_FAILED, ["put", key, "v", "--if-absent"])):
+        for code, args in (
+            (VarveExit.NO_SUCH_KEY, ["get", key + "-absent"]),
+            (VarveExit.USAGE, ["get"]),
+            (VarveExit.USAGE, ["get", key, "--no-such"]),
+            (VarveExit.USAGE, ["put", key, "--ttl", "x"]),
+            (VarveExit.USAGE, ["gett", key]),
+            # The server takes a time to live of at most ten years.
+            (VarveExit.REFUSED, ["put", key, "v", "--ttl", "9999999d"]),
+            (VarveExit.CONDITION_FAILED, ["put", key, "v", "--if-absent"]),
+        ):
             self.assertNotEqual(self.varve_stderr(*args, code=code), "", args)
 
     def test_a_port_on_which_nobody_listens_is_unreachable(self):
         with socket.socket() as unused:
             unused.bind(("127.0.0.1", 0))
 
-            self.varve("put", "k", "v", url="http://127.0.0.1:%d" % unused.getsockname()[1],
-                       code=VarveExit.UNREACHABLE)
+            self.varve(
+                "put",
+                "k",
+                "v",
+                url="http://127.0.0.1:%d" % unused.getsockname()[1],
+                code=VarveExit.UNREACHABLE,
+            )
 
     def test_get_fails_if_its_output_is_full_or_closed(self):
         self.varve("put", self.prefix, "v")
 
         to_full_disk, to_closed_output = (
-            self.run_varve(self.url, "get", self.prefix,
-                           launcher=["sh", "-c", 'exec "$@" ' + redirection, "sh"])
-            for redirection in (">/dev/full", ">&-"))
+            self.run_varve(
+                self.url,
+                "get",
+                self.prefix,
+                launcher=["sh", "-c", 'exec "$@" ' + redirection, "sh"],
+            )
+            for redirection in (">/dev/full", ">&-")
+        )
 
         self.assertEqual(to_full_disk.returncode, VarveExit.OTHER_FAILURE)
         self.assertIn(b"No space left", to_full_disk.stderr)
@@ -61,13 +82,22 @@ class ExitStatuses(SharedServerCase):
     def test_a_listing_ends_silently_when_its_reader_leaves(self):
         """As in `varve ls | head -1`."""
         more_than_a_pipe_holds = 9000
-        self.varve("batch", given=json_lines(*({"op": "put", "key": self.prefix + str(number),
-                                                "value": ""}
-                                               for number in range(more_than_a_pipe_holds))))
+        self.varve(
+            "batch",
+            given=json_lines(
+                *(
+                    {"op": "put", "key": self.prefix + str(number), "value": ""}
+                    for number in range(more_than_a_pipe_holds)
+                )
+            ),
+        )
 
         for command in ("ls", "export"):
-            with subprocess.Popen([varve_path(), "--url", self.url, command, self.prefix],
-                                  stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+            with subprocess.Popen(
+                [varve_path(), "--url", self.url, command, self.prefix],
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+            ) as process:
                 process.stdout.readline()
                 process.stdout.close()
 
@@ -82,8 +112,9 @@ class Messages(SharedServerCase):
 
         message = self.varve_stderr("count", url=daemon.data_dir, code=VarveExit.UNREACHABLE)
 
-        self.assertCountEqual(re.findall(r"127.0.0.1:\d+", message),
-                              [redis_address, "127.0.0.1:%d" % daemon.port])
+        self.assertCountEqual(
+            re.findall(r"127.0.0.1:\d+", message), [redis_address, "127.0.0.1:%d" % daemon.port]
+        )
 
     def test_a_server_that_hangs_up_at_once_is_suspected_to_be_the_redis_port(self):
         done, _ = run_on_scripted_server([HANG_UP], "count")
@@ -149,9 +180,11 @@ class Retries(unittest.TestCase):
 
     def test_a_refused_write_is_not_repeated_without_a_pause_within_the_timeout(self):
         busy = b'{"code": "busy"}'
-        responses = {"no Retry-After": http_response(503, busy),
-                     "an hour": refusal(503, busy, retry_after_s=3600),
-                     "an overflow in milliseconds": refusal(503, busy, retry_after_s=2**61 + 1)}
+        responses = {
+            "no Retry-After": http_response(503, busy),
+            "an hour": refusal(503, busy, retry_after_s=3600),
+            "an overflow in milliseconds": refusal(503, busy, retry_after_s=2**61 + 1),
+        }
 
         for name, response in responses.items():
             done, requests = run_on_scripted_server([response, WRITE_DONE], "put", "a", "1")
@@ -161,8 +194,12 @@ class Retries(unittest.TestCase):
 
     def test_a_write_of_unknown_outcome_is_not_repeated_despite_retry_after(self):
         """A proxy may add Retry-After, or fail after it has passed the write on."""
-        for response in (refusal(503, b'{"code": "outcome_unknown"}'), refusal(503, b"reset"),
-                         refusal(502, b""), refusal(504, b'{"code": "timeout"}')):
+        for response in (
+            refusal(503, b'{"code": "outcome_unknown"}'),
+            refusal(503, b"reset"),
+            refusal(502, b""),
+            refusal(504, b'{"code": "timeout"}'),
+        ):
             done, requests = run_on_scripted_server([response, WRITE_DONE], "put", "a", "1")
 
             self.assertEqual(done.returncode, VarveExit.OUTCOME_UNKNOWN, (response, done.stderr))
@@ -191,8 +228,11 @@ class Timeouts(unittest.TestCase):
 
     def assert_succeeds_eventually(self, responses, *args, given=b""):
         """Repeats the command, because on a busy machine the scripted server may really be late."""
-        harness.until(lambda: run_on_scripted_server(responses, *args, given=given)[0].returncode
-                      == VarveExit.OK)
+        harness.until(
+            lambda: (
+                run_on_scripted_server(responses, *args, given=given)[0].returncode == VarveExit.OK
+            )
+        )
 
     def test_a_response_that_keeps_arriving_may_take_longer_than_the_timeout(self):
         head = b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n"
@@ -211,12 +251,15 @@ class Timeouts(unittest.TestCase):
 
     def test_the_timeout_grows_with_the_size_of_a_write(self):
         """The body is sent at once, but may still be in the buffers of a slow link."""
-        after_two_seconds = [*[PAUSE] * 10,
-                             b"HTTP/1.1 204 No Content\r\nX-Varve-Revision: 1\r\n\r\n"]
+        after_two_seconds = [
+            *[PAUSE] * 10,
+            b"HTTP/1.1 204 No Content\r\nX-Varve-Revision: 1\r\n\r\n",
+        ]
         value = b"x" * 500_000  # each 32 KB add a second
 
-        self.assert_succeeds_eventually([after_two_seconds], "--timeout", "500ms", "put", "k",
-                                        given=value)
+        self.assert_succeeds_eventually(
+            [after_two_seconds], "--timeout", "500ms", "put", "k", given=value
+        )
 
 
 class WrongResponses(unittest.TestCase):
@@ -227,20 +270,28 @@ class WrongResponses(unittest.TestCase):
         last_line = b'{"count":%d,"revision":1,"truncated":false}\n'
 
         # An incomplete stream counts as a broken connection.
-        for name, body, code in (("complete", item + last_line % 1, VarveExit.OK),
-                                 ("no last line", item, VarveExit.UNREACHABLE),
-                                 ("an item too few", item + last_line % 2, VarveExit.UNREACHABLE),
-                                 ("cut within a line", item[:9], VarveExit.UNREACHABLE)):
+        for name, body, code in (
+            ("complete", item + last_line % 1, VarveExit.OK),
+            ("no last line", item, VarveExit.UNREACHABLE),
+            ("an item too few", item + last_line % 2, VarveExit.UNREACHABLE),
+            ("cut within a line", item[:9], VarveExit.UNREACHABLE),
+        ):
             done, _ = run_on_scripted_server([http_response(200, body)], "export")
 
             self.assertEqual(done.returncode, code, name)
 
     def test_ls_rejects_a_page_with_too_many_keys_or_too_long_a_key(self):
         limit = 1000
-        for keys, options in ((["k"] * (limit + 1), ["--limit", str(limit)]),
-                              (["k" * 5000], ["--dirs"])):  # a key has at most 4096 bytes
-            page = {"items": [{"key": key, "revision": 1} for key in keys], "count": len(keys),
-                    "revision": 1, "truncated": False}
+        for keys, options in (
+            (["k"] * (limit + 1), ["--limit", str(limit)]),
+            (["k" * 5000], ["--dirs"]),
+        ):  # a key has at most 4096 bytes
+            page = {
+                "items": [{"key": key, "revision": 1} for key in keys],
+                "count": len(keys),
+                "revision": 1,
+                "truncated": False,
+            }
             response = http_response(200, json.dumps(page).encode())
 
             done, requests = run_on_scripted_server([response, HANG_UP], "ls", *options)
@@ -257,11 +308,14 @@ class WrongResponses(unittest.TestCase):
         self.assertEqual(len(requests), 1)
 
     def test_import_if_absent_does_not_ask_again_after_a_conflict_that_names_no_key(self):
-        export = json_lines({"key": "a", "value": "", "revision": 1},
-                            {"count": 1, "revision": 1, "truncated": False})
+        export = json_lines(
+            {"key": "a", "value": "", "revision": 1},
+            {"count": 1, "revision": 1, "truncated": False},
+        )
 
-        done, requests = run_on_scripted_server([http_response(412, b"{}"), HANG_UP], "import",
-                                                "--if-absent", given=export)
+        done, requests = run_on_scripted_server(
+            [http_response(412, b"{}"), HANG_UP], "import", "--if-absent", given=export
+        )
 
         self.assertEqual(done.returncode, VarveExit.CONDITION_FAILED, done.stderr)
         self.assertEqual(len(requests), 1)
@@ -270,8 +324,11 @@ class WrongResponses(unittest.TestCase):
 class Terminal(SharedServerCase):
     def varve_on_terminal(self, *args, typed=b"", launcher=()):
         """Returns all that appears on the terminal, and the exit status."""
-        return run_on_terminal([*launcher, varve_path(), "--url", self.url, *args],
-                               {"TERM": "dumb", "HOME": "/nonexistent"}, typed)
+        return run_on_terminal(
+            [*launcher, varve_path(), "--url", self.url, *args],
+            {"TERM": "dumb", "HOME": "/nonexistent"},
+            typed,
+        )
 
     def test_shell_keeps_typed_letters_beyond_ascii(self):
         key, value = self.key("caf\u00e9"), "\u00e9".encode()
@@ -282,12 +339,17 @@ class Terminal(SharedServerCase):
 
     @pytest.mark.full_only
     def test_shell_keeps_letters_beyond_ascii_on_a_system_without_locales(self):
-        without_locales = [*harness.require_namespaces("--mount"), "sh", "-c",
-                           'mount -t tmpfs none /usr/lib/locale && exec "$0" "$@"']
+        without_locales = [
+            *harness.require_namespaces("--mount"),
+            "sh",
+            "-c",
+            'mount -t tmpfs none /usr/lib/locale && exec "$0" "$@"',
+        ]
         key, value = self.key("caf\u00e9"), "\u00e9".encode()
 
-        self.varve_on_terminal("shell", typed=b"put %s %s\nQUIT\n" % (key, value),
-                               launcher=without_locales)
+        self.varve_on_terminal(
+            "shell", typed=b"put %s %s\nQUIT\n" % (key, value), launcher=without_locales
+        )
 
         self.assertEqual(self.get(key), value)
 
@@ -307,14 +369,20 @@ class Terminal(SharedServerCase):
         key = self.key("\x1b[31m")  # this would turn the text red
         self.varve("put", key, given=b"\x1b]0;title\x07 \xff two\nlines")  # this would set a title
 
-        for args in (["get", key], ["ls", self.prefix], ["get", key + b"-absent"],
-                     ["export", self.prefix]):
+        for args in (
+            ["get", key],
+            ["ls", self.prefix],
+            ["get", key + b"-absent"],
+            ["export", self.prefix],
+        ):
             shown, _ = self.varve_on_terminal(*args)
             self.assertNotIn(escape, shown, args)
             self.assertNotIn(bell, shown, args)
 
-        self.assertEqual(self.varve_on_terminal("get", key),
-                         (b"\\x1b]0;title\\x07 \\xff two\r\nlines\r\n", VarveExit.OK))
+        self.assertEqual(
+            self.varve_on_terminal("get", key),
+            (b"\\x1b]0;title\\x07 \\xff two\r\nlines\r\n", VarveExit.OK),
+        )
         self.assertIn(escape, self.varve_on_terminal("get", "--raw", key)[0])
 
     def test_json_on_a_terminal_escapes_a_control_character_that_json_would_allow(self):
@@ -332,8 +400,11 @@ class Terminal(SharedServerCase):
         for name in ("\x1b[31m", "\x9b31m"):  # the question shows these keys
             self.varve("put", self.prefix + name, "v")
 
-        for answer, code, keys_left in ((CTRL_D, VarveExit.USAGE, 2), (b"n\n", VarveExit.USAGE, 2),
-                                        (b"y\n", VarveExit.OK, 0)):
+        for answer, code, keys_left in (
+            (CTRL_D, VarveExit.USAGE, 2),
+            (b"n\n", VarveExit.USAGE, 2),
+            (b"y\n", VarveExit.OK, 0),
+        ):
             shown, status = self.varve_on_terminal("del", "--prefix", self.prefix, typed=answer)
 
             self.assertEqual(status, code, shown)

@@ -38,9 +38,15 @@ class InADirectory(CopyCase):
     def test_operands_that_are_missing_equal_or_overlapping_change_nothing(self):
         self.put_all({"a/b/1": b"v"})
 
-        for operands in (["a/b/1"], ["a/b/1", "a/b/1"], ["--prefix", "a/", "a/b/"],
-                         ["--prefix", "a/b/", "a/"], ["--prefix", "", "b/"],
-                         ["--prefix", "a/", ""], ["--prefix", "a/", "b/", "c/"]):
+        for operands in (
+            ["a/b/1"],
+            ["a/b/1", "a/b/1"],
+            ["--prefix", "a/", "a/b/"],
+            ["--prefix", "a/b/", "a/"],
+            ["--prefix", "", "b/"],
+            ["--prefix", "a/", ""],
+            ["--prefix", "a/", "b/", "c/"],
+        ):
             self.varve("mv", "--overwrite", *operands, code=VarveExit.USAGE)
         self.varve("mv", "a/", "b/", code=VarveExit.NO_SUCH_KEY)
 
@@ -64,8 +70,10 @@ class InADirectory(CopyCase):
             self.varve("cp", "--prefix", "a/", "c/")
             self.varve(*MOVE_ALL)
 
-            self.assertEqual(self.stored_values(), {prefix + name: values[name]
-                                                    for prefix in ("b/", "c/") for name in values})
+            self.assertEqual(
+                self.stored_values(),
+                {prefix + name: values[name] for prefix in ("b/", "c/") for name in values},
+            )
 
 
 class OnAServer(CopyCase):
@@ -81,23 +89,30 @@ class OnAServer(CopyCase):
         condition. Yields the future of its messages."""
         self.proxy.hold_requests(b"POST /kv/batch")
         with ThreadPoolExecutor() as pool:
-            messages = pool.submit(self.varve_stderr, *command, url=self.proxy.url,
-                                   code=VarveExit.CONDITION_FAILED)
+            messages = pool.submit(
+                self.varve_stderr, *command, url=self.proxy.url, code=VarveExit.CONDITION_FAILED
+            )
             harness.until(lambda: self.proxy.held)
             yield messages
             self.proxy.released.set()
 
     def test_both_keep_the_exact_expiry_and_only_a_move_the_modification_time(self):
         expiry = 4102444800123  # in the year 2100
-        self.varve("batch", given=b'{"key":"a/1","value":"","modified_at_ms":5,"expires_at_ms":%d}'
-                   % expiry)
+        self.varve(
+            "batch",
+            given=b'{"key":"a/1","value":"","modified_at_ms":5,"expires_at_ms":%d}' % expiry,
+        )
 
         self.varve("cp", "a/1", "c")
         self.varve(*MOVE_ALL)
 
-        self.assertEqual([(item["key"], item["expires_at_ms"], item["modified_at_ms"])
-                          for item in self.exported_items()],
-                         [("b/1", expiry, 5), ("c", expiry, harness.RecentMs())])
+        self.assertEqual(
+            [
+                (item["key"], item["expires_at_ms"], item["modified_at_ms"])
+                for item in self.exported_items()
+            ],
+            [("b/1", expiry, 5), ("c", expiry, harness.RecentMs())],
+        )
 
     def test_a_dry_run_finds_collisions_and_changes_nothing(self):
         self.put_all({"a/1": b"", "a/2": b"", "b/1": b"old"})
@@ -118,10 +133,15 @@ class OnAServer(CopyCase):
             self.put_all({"a/changed": b"new", "b/taken": b"new"})
             self.varve("del", "a/gone")
 
-        self.assertRegex(messages.result(), "a/changed: .*changed.*\n.*a/gone: .*deleted\n"
-                                            ".*b/taken: .*exists.*\n1 key moved, 3 skipped")
-        self.assertEqual(self.stored_values(), {"b/calm": b"old", "a/changed": b"new",
-                                                "a/taken": b"old", "b/taken": b"new"})
+        self.assertRegex(
+            messages.result(),
+            "a/changed: .*changed.*\n.*a/gone: .*deleted\n"
+            ".*b/taken: .*exists.*\n1 key moved, 3 skipped",
+        )
+        self.assertEqual(
+            self.stored_values(),
+            {"b/calm": b"old", "a/changed": b"new", "a/taken": b"old", "b/taken": b"new"},
+        )
 
     @pytest.mark.races_timer  # the key must be read before it expires
     def test_a_key_that_expires_during_its_move_replaces_nothing(self):

@@ -8,8 +8,17 @@ import time
 import pytest
 
 import harness
-from cli_case import (DAY_S, HOUR_S, UNREACHABLE_URL, FolderCase, json_lines, parse_json_lines,
-                      start_daemon, start_on_terminal, wait_for_exit_status)
+from cli_case import (
+    DAY_S,
+    HOUR_S,
+    UNREACHABLE_URL,
+    FolderCase,
+    json_lines,
+    parse_json_lines,
+    start_daemon,
+    start_on_terminal,
+    wait_for_exit_status,
+)
 from exit_status import ToolExit, VarveExit
 from nemesis import fault_switches
 from programs import TIMEOUT_S, varve_path
@@ -25,11 +34,15 @@ class Version(FolderCase):
     def test_all_programs_name_the_same_commit(self):
         server = harness.run_varved("--version").stdout
 
-        self.assertRegex(server, r"^varved [\d.]+ \(format \d+, "
-                                 r"commit ([0-9a-f]{12}(-dirty)?|unknown)\)\n\Z")
+        self.assertRegex(
+            server,
+            r"^varved [\d.]+ \(format \d+, "
+            r"commit ([0-9a-f]{12}(-dirty)?|unknown)\)\n\Z",
+        )
         for program in ("varve", "varve-tool"):
-            self.assertEqual(self.output_of(program, "--version").decode(),
-                             server.replace("varved", program))
+            self.assertEqual(
+                self.output_of(program, "--version").decode(), server.replace("varved", program)
+            )
 
 
 class Directory(FolderCase):
@@ -62,8 +75,9 @@ class Directory(FolderCase):
 
         self.assertIn(int(self.varve("ttl", "expiring")), ALMOST_AN_HOUR)
         self.assertEqual(self.varve("ttl", "permanent"), b"-1\n")
-        self.assertIn("no such key",
-                      self.varve_stderr("ttl", "expirin", code=VarveExit.NO_SUCH_KEY))
+        self.assertIn(
+            "no such key", self.varve_stderr("ttl", "expirin", code=VarveExit.NO_SUCH_KEY)
+        )
 
     def test_health_and_stats_print_their_json_on_one_line(self):
         self.varve("put", "k", "v")
@@ -80,19 +94,32 @@ class Directory(FolderCase):
         with_nul = self.varve_text("ls", "-v0", "k/a")
         items = parse_json_lines(self.varve("ls", "-v", "--json", "k/"))
 
-        self.assertEqual(escaped, "k/a\tcaf\u00e9\\x09au\\x0alait\n" "k/d/1\t\\xff\n" "k/t\t\n")
+        self.assertEqual(escaped, "k/a\tcaf\u00e9\\x09au\\x0alait\nk/d/1\t\\xff\nk/t\t\n")
         self.assertEqual(with_nul, "k/a\0" + text + "\0")
-        self.assertEqual([(item["value"], item["encoding"], item["size"]) for item in items],
-                         [(text, "utf8", len(text.encode())), (harness.b64(b"\xff"), "base64", 1),
-                          ("", "utf8", 0)])
+        self.assertEqual(
+            [(item["value"], item["encoding"], item["size"]) for item in items],
+            [
+                (text, "utf8", len(text.encode())),
+                (harness.b64(b"\xff"), "base64", 1),
+                ("", "utf8", 0),
+            ],
+        )
 
     def test_long_listing_has_the_size_revision_and_times_of_each_key(self):
         start_of_2100 = 4102444800
         self.varve("put", "k/a", "five!")  # revision 1
         self.varve("put", "k/d/1", "v")
-        self.varve("batch", given=json_lines({"key": "k/t", "value": "",  # revision 3
-                                              "modified_at_ms": DAY_S * 1000 + 999,
-                                              "expires_at": start_of_2100}))
+        self.varve(
+            "batch",
+            given=json_lines(
+                {
+                    "key": "k/t",
+                    "value": "",  # revision 3
+                    "modified_at_ms": DAY_S * 1000 + 999,
+                    "expires_at": start_of_2100,
+                }
+            ),
+        )
         put_at_ms = self.varve_json("get", "--json", "k/a")["modified_at_ms"]
 
         rows = [line.split() for line in self.varve_text("ls", "-l", "--dirs", "k/").splitlines()]
@@ -100,9 +127,14 @@ class Directory(FolderCase):
         self.assertEqual(put_at_ms, harness.RECENT_MS)
         put_at = time.strftime("%FT%TZ", time.gmtime(put_at_ms // 1000))
         # The columns are size, revision, modification time, expiry, and the key or the folder.
-        self.assertEqual(rows, [["5", "1", put_at, "-", "k/a"],
-                                ["-", "-", "-", "-", "k/d/"],
-                                ["0", "3", "1970-01-02T00:00:00Z", "2100-01-01T00:00:00Z", "k/t"]])
+        self.assertEqual(
+            rows,
+            [
+                ["5", "1", put_at, "-", "k/a"],
+                ["-", "-", "-", "-", "k/d/"],
+                ["0", "3", "1970-01-02T00:00:00Z", "2100-01-01T00:00:00Z", "k/t"],
+            ],
+        )
 
     def test_long_listing_takes_the_first_second_of_1970_for_a_time_and_not_for_none(self):
         self.varve("batch", given=b'{"key":"k","value":"","modified_at_ms":1}')
@@ -146,21 +178,28 @@ class Directory(FolderCase):
 
     def test_a_failed_condition_says_what_the_store_has_instead(self):
         self.varve("put", "k", "v")  # revision 1
-        checks = json_lines({"op": "check", "key": "k", "revision": 1},
-                            {"op": "check", "key": "k", "revision": 7},
-                            {"op": "check", "key": "none", "revision": 1})
+        checks = json_lines(
+            {"op": "check", "key": "k", "revision": 1},
+            {"op": "check", "key": "k", "revision": 7},
+            {"op": "check", "key": "none", "revision": 1},
+        )
         failed = VarveExit.CONDITION_FAILED
 
         of_put = self.varve_stderr("put", "k", "v", "--if-absent", code=failed)
         of_del = self.varve_stderr("del", "none", "--if-revision", "1", code=failed)
         *of_checks, _summary = self.varve_stderr("batch", given=checks, code=failed).splitlines()
 
-        self.assertEqual(of_put,
-                         "varve: k: nothing was written: the key exists, and its revision is 1\n")
+        self.assertEqual(
+            of_put, "varve: k: nothing was written: the key exists, and its revision is 1\n"
+        )
         self.assertIn("no such key", of_del)
-        self.assertEqual(of_checks,
-                         ["varve: k: operation 2 expects revision 7, but it is 1",
-                          "varve: none: operation 3 expects revision 1, but it is 0 (no such key)"])
+        self.assertEqual(
+            of_checks,
+            [
+                "varve: k: operation 2 expects revision 7, but it is 1",
+                "varve: none: operation 3 expects revision 1, but it is 0 (no such key)",
+            ],
+        )
 
 
 class Server(Directory):
@@ -173,9 +212,14 @@ class Server(Directory):
 
 class Put(harness.Case):
     def test_a_put_with_a_member_of_a_get_response_is_told_what_to_use_instead(self):
-        for name, hint in (("expires_at", '"ttl"'), ("expires_at_ms", '"ttl_ms"'),
-                           ("modified_at_ms", "batch"), ("revision", "If-Match"), ("key", "URL"),
-                           ("colour", 'the data belongs in "value"')):  # any other member
+        for name, hint in (
+            ("expires_at", '"ttl"'),
+            ("expires_at_ms", '"ttl_ms"'),
+            ("modified_at_ms", "batch"),
+            ("revision", "If-Match"),
+            ("key", "URL"),
+            ("colour", 'the data belongs in "value"'),
+        ):  # any other member
             response = self.daemon.request("PUT", "/kv/k", {"value": "", name: 4000000000})
 
             self.assertEqual(response.status, 400, name)
@@ -206,8 +250,10 @@ class Suggestions(FolderCase):
         self.assertRegex(self.usage_error_of("scan"), "describes these: get, .* ls, ")
 
     def test_an_option_of_another_command_gets_the_list_of_this_ones_options(self):
-        self.assertRegex(self.usage_error_of("rm", "-r", "user/"),
-                         r"--reverse \(-r\) does not apply here; this command takes .*--prefix")
+        self.assertRegex(
+            self.usage_error_of("rm", "-r", "user/"),
+            r"--reverse \(-r\) does not apply here; this command takes .*--prefix",
+        )
 
 
 class Others(FolderCase):
@@ -280,8 +326,9 @@ class Token(FolderCase):
         self.start_server_that_needs_the_token()
 
         missing = self.varve_stderr("count", code=VarveExit.REFUSED)
-        empty = self.varve_stderr("--token-file", "/dev/stdin", "count", given=b"",
-                                  code=VarveExit.USAGE)
+        empty = self.varve_stderr(
+            "--token-file", "/dev/stdin", "count", given=b"", code=VarveExit.USAGE
+        )
 
         self.assertIn("VARVE_CLIENT_TOKEN", missing)
         self.assertIn("empty", empty)
@@ -290,11 +337,19 @@ class Token(FolderCase):
         self.start_server_that_needs_the_token()
 
         # The first line of the input is the token, and the rest is left for the value.
-        self.varve("--token-file", "/dev/stdin", "put", "k",
-                   given=(self.TOKEN + "\nvalue").encode())
+        self.varve(
+            "--token-file", "/dev/stdin", "put", "k", given=(self.TOKEN + "\nvalue").encode()
+        )
         # Two connections share the token, although a pipe can be read only once.
-        self.output_of("varve-tool", "stress", "--operations=4", "--threads=2", self.url,
-                       env={"VARVE_CLIENT_TOKEN_FILE": "/dev/stdin"}, given=self.TOKEN.encode())
+        self.output_of(
+            "varve-tool",
+            "stress",
+            "--operations=4",
+            "--threads=2",
+            self.url,
+            env={"VARVE_CLIENT_TOKEN_FILE": "/dev/stdin"},
+            given=self.TOKEN.encode(),
+        )
 
         self.assertEqual(self.varve("get", "k", env={"VARVE_CLIENT_TOKEN": self.TOKEN}), b"value")
 
@@ -305,19 +360,31 @@ class Token(FolderCase):
 
         for mode, warns in ((0o600, False), (0o444, False), (0o644, True)):
             os.chmod(self.dir + "/token", mode)
-            messages = self.varve_stderr("--token-file", "token", "count",
-                                         env={"VARVE_CLIENT_TOKEN": "ignored-for-the-file"})
+            messages = self.varve_stderr(
+                "--token-file", "token", "count", env={"VARVE_CLIENT_TOKEN": "ignored-for-the-file"}
+            )
 
             self.assertEqual("chmod" in messages, warns, oct(mode))
 
     def test_a_secret_in_the_wrong_place_is_refused_and_not_repeated(self):
         """Messages end up in logs. These are the places where other clients take a password."""
         self.url = UNREACHABLE_URL
-        urls = ("http://u:SECRET@localhost", "redis://:SECRET@localhost", "u:SECRET@localhost",
-                "u:SECRET@localhost/", "localhost:1?token=SECRET")
+        urls = (
+            "http://u:SECRET@localhost",
+            "redis://:SECRET@localhost",
+            "u:SECRET@localhost",
+            "u:SECRET@localhost/",
+            "localhost:1?token=SECRET",
+        )
 
-        for args in (["--token", "SECRET"], ["--token=SECRET"], ["--token-file", "SECRET"],
-                     ["-a", "SECRET"], ["-pSECRET"], *(["--url", url] for url in urls)):
+        for args in (
+            ["--token", "SECRET"],
+            ["--token=SECRET"],
+            ["--token-file", "SECRET"],
+            ["-a", "SECRET"],
+            ["-pSECRET"],
+            *(["--url", url] for url in urls),
+        ):
             self.assertNotIn("SECRET", self.varve_stderr(*args, "count", code=VarveExit.USAGE))
         for env in ({"VARVE_CLIENT_TOKEN_FILE": "SECRET"}, {"VARVE_CLIENT_TOKEN": "a SECRET"}):
             self.assertNotIn("SECRET", self.varve_stderr("count", env=env, code=VarveExit.USAGE))
@@ -343,9 +410,11 @@ class Tool(FolderCase):
         self.assertEqual(killed.request("PUT", "/raw/k", b"v").status, 200)
         killed.kill()
 
-        for kind, pattern in (("sst", self.dir + "/backup/*.sst"),
-                              ("wal", killed.data_dir + "/*.wal"),
-                              ("manifest", self.dir + "/backup/manifest-*")):
+        for kind, pattern in (
+            ("sst", self.dir + "/backup/*.sst"),
+            ("wal", killed.data_dir + "/*.wal"),
+            ("manifest", self.dir + "/backup/manifest-*"),
+        ):
             path = min(glob.glob(pattern))
             self.assertEqual(self.varve_tool("dump", path), self.varve_tool("dump", kind, path))
 

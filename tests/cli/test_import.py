@@ -10,8 +10,14 @@ import pytest
 
 import harness
 import tokens
-from cli_case import (HANG_UP, FolderCase, json_lines, run_on_scripted_server, run_on_terminal,
-                      start_daemon)
+from cli_case import (
+    HANG_UP,
+    FolderCase,
+    json_lines,
+    run_on_scripted_server,
+    run_on_terminal,
+    start_daemon,
+)
 from constants import KEY_BYTES_MAX, KIB, MIB
 from exit_status import VarveExit
 from programs import varve_path
@@ -45,29 +51,39 @@ class Formats(ImportCase):
         """The header has an empty name, as pandas writes it. The last row is short."""
         rows = ['id|"na""me"|', '007|"a|""b""\r\nc"|\\', "", 'é| 5" disk |', '"3"']
 
-        for delimiter, line_end, options in ((",", "\r\n", []), ("\t", "\n", []),
-                                             (";", "\r", ["--delimiter", ";"])):
+        for delimiter, line_end, options in (
+            (",", "\r\n", []),
+            ("\t", "\n", []),
+            (";", "\r", ["--delimiter", ";"]),
+        ):
             text = line_end.join(rows).replace("|", delimiter)
             header, *cells = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter)
 
             values = self.imported(BYTE_ORDER_MARK + text.encode(), "--key", "id", *options)
 
-            self.assertEqual({key: json.loads(value) for key, value in values.items()},
-                             {row[0]: dict(zip(header, row)) for row in cells if row})
+            self.assertEqual(
+                {key: json.loads(value) for key, value in values.items()},
+                {row[0]: dict(zip(header, row)) for row in cells if row},
+            )
 
     def test_a_stray_quote_in_tsv_never_swallows_rows_unasked(self):
         text, options = b'id\tv\n1\t"Al\n2\tb\n3\t12"\n', ("--key", "id", "--value", "v")
 
         self.assertIn("line 2: a quote joins", self.refusal_of(text, *options))
-        self.assertEqual(self.imported(text, *options, "--quoting", "none"),
-                         {"1": b'"Al', "2": b"b", "3": b'12"'})
-        self.assertEqual(self.imported(text, *options, "--quoting", "csv"),
-                         {"1": b"Al\n2\tb\n3\t12"})
+        self.assertEqual(
+            self.imported(text, *options, "--quoting", "none"),
+            {"1": b'"Al', "2": b"b", "3": b'12"'},
+        )
+        self.assertEqual(
+            self.imported(text, *options, "--quoting", "csv"), {"1": b"Al\n2\tb\n3\t12"}
+        )
 
     def test_json_records_keep_their_bytes_and_numbers_keep_their_spelling_in_keys(self):
-        records = {"1.50": b'{"tags":[{"id":0}], "id":1.50}',  # begins like a wrapped array
-                   "123456789012345678901": b'{\n "id": 123456789012345678901\n}',
-                   "é]": b'{"i\\u0064":"\\u00e9]"}'}
+        records = {
+            "1.50": b'{"tags":[{"id":0}], "id":1.50}',  # begins like a wrapped array
+            "123456789012345678901": b'{\n "id": 123456789012345678901\n}',
+            "é]": b'{"i\\u0064":"\\u00e9]"}',
+        }
         array = b"[%s]" % b" ,\n".join(records.values())
 
         for text in b"\r\n".join(records.values()), array, b'{"all": %s}\n' % array:
@@ -88,33 +104,39 @@ class Formats(ImportCase):
     def test_without_a_key_the_error_lists_the_fields(self):
         record = b'{"key":"a","b":1,"c":2}'
 
-        for text, *options in ((b"key,b,c\n",), (b"key,b,c\n", "--csv"), (record,),
-                               (b"[%s]" % record,), (b'{\n"all":[%s]}' % record,)):
+        for text, *options in (
+            (b"key,b,c\n",),
+            (b"key,b,c\n", "--csv"),
+            (record,),
+            (b"[%s]" % record,),
+            (b'{\n"all":[%s]}' % record,),
+        ):
             self.assertRegex(self.refusal_of(text, *options), '--key FIELD.* "key", "b", "c"\n')
 
 
 class BadInput(ImportCase):
     def test_a_bad_record_is_reported_with_its_line(self):
         for text, message in (
-                (b'id,a\r\n1,"x\r\ny"\r\n2,x,y', "line 4: the row has 3 columns"),
-                (b"id,a,a\n", 'line 1: the header has two columns named "a"'),
-                (b"id;a\n1;2\n", 'the header has "id;a" (--delimiter'),
-                (b"a,id\n1\n", 'line 2: the field "id" is missing from this short row'),
-                (b"a,id\n1,\n", 'line 2: the key field "id" is empty'),
-                (b"id\n\xe9\n", "line 2: this is not UTF-8"),
-                (b'id\n"1\n2\n', "line 2: a quote is not closed"),
-                (b'id\n"1"2\n', "line 2: column 1 continues after its closing quote"),
-                (b"id\n" + b"k" * (KEY_BYTES_MAX + 1), "line 2: the key is longer"),
-                (b'{"id":null}', 'line 1: the key field "id" is empty'),
-                (b'{"id":{}}', "must be a string or a number"),
-                (b'{"id":1,\n"id":2}', "line 2: invalid JSON: duplicate"),
-                (b'{"id":1,\n"a":"\xe9"}', "line 2: invalid JSON"),
-                (b'{"id":1}\n{"id":2', "line 2: a quote or bracket"),
-                (b'{"id":1}\n{"id":"1"}', 'line 2: an earlier record also has the key "1"'),
-                (b'{"all":[{"id":1}],"next":2}', 'the record has "all", "next"'),
-                (b'[{"id":1},\n]', "line 2: expected a JSON object"),
-                (b'[{"id":1}', "line 1: the input ends too early"),
-                (b'[]\n[{"id":1}]', "line 2: expected the end of the input")):
+            (b'id,a\r\n1,"x\r\ny"\r\n2,x,y', "line 4: the row has 3 columns"),
+            (b"id,a,a\n", 'line 1: the header has two columns named "a"'),
+            (b"id;a\n1;2\n", 'the header has "id;a" (--delimiter'),
+            (b"a,id\n1\n", 'line 2: the field "id" is missing from this short row'),
+            (b"a,id\n1,\n", 'line 2: the key field "id" is empty'),
+            (b"id\n\xe9\n", "line 2: this is not UTF-8"),
+            (b'id\n"1\n2\n', "line 2: a quote is not closed"),
+            (b'id\n"1"2\n', "line 2: column 1 continues after its closing quote"),
+            (b"id\n" + b"k" * (KEY_BYTES_MAX + 1), "line 2: the key is longer"),
+            (b'{"id":null}', 'line 1: the key field "id" is empty'),
+            (b'{"id":{}}', "must be a string or a number"),
+            (b'{"id":1,\n"id":2}', "line 2: invalid JSON: duplicate"),
+            (b'{"id":1,\n"a":"\xe9"}', "line 2: invalid JSON"),
+            (b'{"id":1}\n{"id":2', "line 2: a quote or bracket"),
+            (b'{"id":1}\n{"id":"1"}', 'line 2: an earlier record also has the key "1"'),
+            (b'{"all":[{"id":1}],"next":2}', 'the record has "all", "next"'),
+            (b'[{"id":1},\n]', "line 2: expected a JSON object"),
+            (b'[{"id":1}', "line 1: the input ends too early"),
+            (b'[]\n[{"id":1}]', "line 2: expected the end of the input"),
+        ):
             self.assertIn(message, self.refusal_of(text, "--key", "id"))
 
         self.assertEqual(self.stored_values(), {})
@@ -131,9 +153,15 @@ class BadInput(ImportCase):
             self.assertEqual(self.imported(text, "--key", "id"), {})
 
     def test_wrong_options_are_refused(self):
-        for options in (["--key", "{id"], ["--key", "id}"], ["--key", "{{id}}"], ["--value", "id"],
-                        ["--delimiter", ";;"], ["--delimiter", '"'],
-                        ["--last-wins", "--if-absent"]):
+        for options in (
+            ["--key", "{id"],
+            ["--key", "id}"],
+            ["--key", "{{id}}"],
+            ["--value", "id"],
+            ["--delimiter", ";;"],
+            ["--delimiter", '"'],
+            ["--last-wins", "--if-absent"],
+        ):
             self.assertIn(options[0], self.refusal_of(b"id,a\n1,2\n", "--csv", *options))
 
     def test_a_file_is_checked_before_its_first_batch_is_written(self):
@@ -200,14 +228,28 @@ class Passes(ImportCase):
     def test_a_redirected_file_is_read_again_from_where_the_import_began(self):
         with open(self.file_with(b"# title\nid\n1\n"), "rb", buffering=0) as file:
             file.readline()
-            subprocess.run([varve_path(), "--url", self.url, "import", "--key", "id"], stdin=file,
-                           cwd=self.dir, env=harness.clean_env(), check=True)
+            subprocess.run(
+                [varve_path(), "--url", self.url, "import", "--key", "id"],
+                stdin=file,
+                cwd=self.dir,
+                env=harness.clean_env(),
+                check=True,
+            )
 
         self.assertEqual(self.stored_values(), {"1": b'{"id":"1"}'})
 
     def test_a_terminal_shows_the_progress_of_both_passes(self):
-        shown, _ = run_on_terminal([varve_path(), "--url", self.dir + "/data", "import",
-                                    self.file_with(b"id\n1\n"), "--key", "id"])
+        shown, _ = run_on_terminal(
+            [
+                varve_path(),
+                "--url",
+                self.dir + "/data",
+                "import",
+                self.file_with(b"id\n1\n"),
+                "--key",
+                "id",
+            ]
+        )
 
         self.assertRegex(shown, rb"(?s)checking: \S+ 100 %.*importing: \S+ 100 %.*1 key written")
 
@@ -229,8 +271,9 @@ class Passes(ImportCase):
         self.file_with(bytes(KIB + 1), "site/large")
 
         for options in ["--dry-run"], []:
-            self.assertIn("site/large: the value is too large",
-                          self.refusal_of(b"", "site", *options))
+            self.assertIn(
+                "site/large: the value is too large", self.refusal_of(b"", "site", *options)
+            )
 
         self.assertEqual(self.stored_values(), {})
 

@@ -23,10 +23,12 @@ from programs import TIMEOUT_S, varve_path
 
 # Prints its own process id, that of a child, and that of a daemon, and waits.
 WITH_CHILD_AND_DAEMON = (
-    "sleep 1000 & echo $$ $! $(setsid -f sh -c 'echo $$; exec sleep 1000 >&-'); wait")
+    "sleep 1000 & echo $$ $! $(setsid -f sh -c 'echo $$; exec sleep 1000 >&-'); wait"
+)
 # Prints its process id. At SIGTERM it prints TERM, and continues.
 SURVIVES_SIGTERM = "sh -c " + shlex.quote(
-    "trap 'echo TERM' TERM; echo $$; while :; do sleep 9 & wait; done")
+    "trap 'echo TERM' TERM; echo $$; while :; do sleep 9 & wait; done"
+)
 
 
 def has_exited(pid):
@@ -50,9 +52,25 @@ class LockCase(RunsVarve, harness.Case):
     def start_varve_lock(self, script, *options):
         """Returns the process of varve, which runs `script` in a shell once it has the lock."""
         process = subprocess.Popen(
-            [varve_path(), "--url", self.url, "lock", self.lock, *options, "--", "sh", "-c",
-             script], env=harness.clean_env(), text=True, preexec_fn=os.setpgrp,
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+            [
+                varve_path(),
+                "--url",
+                self.url,
+                "lock",
+                self.lock,
+                *options,
+                "--",
+                "sh",
+                "-c",
+                script,
+            ],
+            env=harness.clean_env(),
+            text=True,
+            preexec_fn=os.setpgrp,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        )
         self.enterContext(process)
         self.addCleanup(process.kill)
         return process
@@ -60,6 +78,7 @@ class LockCase(RunsVarve, harness.Case):
     def start_holder(self, *options, script=WITH_CHILD_AND_DAEMON):
         """Returns the process of varve once the script runs, with the `script_pids` that it has
         printed. A short lock may be lost before that, and is then taken again."""
+
         def attempt():
             holder = self.start_varve_lock(script, *options)
             holder.script_pids = holder.stdout.readline().split()
@@ -91,11 +110,13 @@ class Command(LockCase):
     def test_lock_exits_with_the_status_of_its_command_and_is_released(self):
         """As in a shell, 126 means "cannot be executed", and 127 "not found"."""
         arguments = ["", "--json", "-l"]  # varve must pass them on, and not take them as its own
-        for command, status in ((["true"], 0),
-                                (["sh", "-c", "exit $#", "sh", *arguments], len(arguments)),
-                                (["sh", "-c", "kill $$"], 128 + signal.SIGTERM),
-                                (["/"], 126),
-                                (["no-such-program"], 127)):
+        for command, status in (
+            (["true"], 0),
+            (["sh", "-c", "exit $#", "sh", *arguments], len(arguments)),
+            (["sh", "-c", "kill $$"], 128 + signal.SIGTERM),
+            (["/"], 126),
+            (["no-such-program"], 127),
+        ):
             self.varve_lock("--", *command, code=status)
 
             self.assert_lock_is_free()
@@ -106,19 +127,21 @@ class Command(LockCase):
         self.varve_lock("true", url=UNREACHABLE_URL, code=VarveExit.UNREACHABLE)
 
     def test_the_command_gets_the_revision_and_the_id_of_the_lock_in_variables(self):
-        holder = self.start_varve_lock("echo $VARVE_LOCK_REVISION $VARVE_LOCK_ID; read x",
-                                       "--ttl=1h")
+        holder = self.start_varve_lock(
+            "echo $VARVE_LOCK_REVISION $VARVE_LOCK_ID; read x", "--ttl=1h"
+        )
 
         revision, lock_id = holder.stdout.readline().split()
 
-        lock, = self.lock_and_queue()
+        (lock,) = self.lock_and_queue()
         self.assertEqual((lock["revision"], lock["value"]), (int(revision), lock_id))
         host, pid, _random = lock_id.split(":")
         self.assertEqual((host, pid), (socket.gethostname(), str(holder.pid)))
 
     def test_varved_under_a_lock_does_not_take_its_variables_for_misspelt_settings(self):
-        messages = self.varve_stderr("lock", self.lock, "--ttl=1h", "--", harness.varved_path(),
-                                     "--check-config")
+        messages = self.varve_stderr(
+            "lock", self.lock, "--ttl=1h", "--", harness.varved_path(), "--check-config"
+        )
 
         self.assertNotIn("no such setting", messages)
 
@@ -135,7 +158,8 @@ class Command(LockCase):
         """Returns the holder when its command has exited, but a descendant still reads its input.
         That is a `cat`, which `wrapper` has started."""
         holder = self.start_varve_lock(
-            "exec 3<&0; (%s cat <&3 &); echo $$; exit %d" % (wrapper, exit_status), "--ttl=1h")
+            "exec 3<&0; (%s cat <&3 &); echo $$; exit %d" % (wrapper, exit_status), "--ttl=1h"
+        )
         command = int(holder.stdout.readline())
         until(lambda: has_exited(command))
         print("alive", file=holder.stdin, flush=True)
@@ -219,8 +243,9 @@ class Waiting(LockCase):
         self.start_holder("--ttl=1h")
 
         for wait in ("0", "1ms"):
-            output = self.varve_lock("--wait", wait, "--", "echo", "ran",
-                                     code=VarveExit.CONDITION_FAILED)
+            output = self.varve_lock(
+                "--wait", wait, "--", "echo", "ran", code=VarveExit.CONDITION_FAILED
+            )
 
             self.assertEqual(output, b"")
             self.assertEqual(len(self.lock_and_queue()), 1, "only the holder's key")
@@ -268,9 +293,10 @@ class Losing(LockCase):
         """The watchdog is the child of varve that kills the command if varve itself cannot."""
         holder = self.start_holder("--ttl=1h")
         status_files = subprocess.check_output(
-            "grep -ls '^PPid:.%d$' /proc/[0-9]*/status || true" % holder.pid, shell=True, text=True)
+            "grep -ls '^PPid:.%d$' /proc/[0-9]*/status || true" % holder.pid, shell=True, text=True
+        )
         children = {pathlib.Path(path).parent.name for path in status_files.split()}
-        watchdog, = children - set(holder.script_pids)
+        (watchdog,) = children - set(holder.script_pids)
 
         os.kill(int(watchdog), signal.SIGKILL)
 
@@ -287,6 +313,7 @@ class Losing(LockCase):
 
     def assert_sigterm_and_sigkill_come_in_time(self, script, signal_to_varve):
         """The script must have got SIGTERM, and be dead, by the time that the lock is free."""
+
         def attempt():
             """False if a busy machine has kept the processes from acting in time."""
             holder = self.start_holder("--ttl=1s", script=script)
@@ -300,19 +327,22 @@ class Losing(LockCase):
         self.assertTrue(any(attempt() for _ in range(10)))
 
     def test_a_daemon_dies_before_the_lock_is_free_if_varve_is_killed(self):
-        self.assert_sigterm_and_sigkill_come_in_time("setsid -f " + SURVIVES_SIGTERM,
-                                                     signal_to_varve=signal.SIGKILL)
+        self.assert_sigterm_and_sigkill_come_in_time(
+            "setsid -f " + SURVIVES_SIGTERM, signal_to_varve=signal.SIGKILL
+        )
 
     def test_another_process_group_dies_before_the_lock_is_free_if_varve_is_stopped(self):
-        self.assert_sigterm_and_sigkill_come_in_time("timeout 1h %s; true" % SURVIVES_SIGTERM,
-                                                     signal_to_varve=signal.SIGSTOP)
+        self.assert_sigterm_and_sigkill_come_in_time(
+            "timeout 1h %s; true" % SURVIVES_SIGTERM, signal_to_varve=signal.SIGSTOP
+        )
 
     def test_a_job_under_su_dies_before_the_lock_is_free_if_varve_is_killed(self):
         harness.require(os.getuid() == 0, "su needs root")
 
         self.assert_sigterm_and_sigkill_come_in_time(
             "su nobody -s /bin/sh -c " + shlex.quote(SURVIVES_SIGTERM),
-            signal_to_varve=signal.SIGKILL)
+            signal_to_varve=signal.SIGKILL,
+        )
 
     def test_the_lock_is_lost_if_the_server_hangs(self):
         holder = self.start_holder("--ttl=2s")
@@ -352,8 +382,13 @@ class Terminal(LockCase):
     def type_varve_lock(self, command, wrapper="", pipe=""):
         """Types a line that runs the command under the lock, and waits until it runs."""
         script = json.dumps("echo $((6 * 7)); exec " + command).replace("$", "\\$")
-        line = "%s lock %s --ttl=1h -- %s sh -c %s %s\n" % (shlex.quote(varve_path()), self.lock,
-                                                            wrapper, script, pipe)
+        line = "%s lock %s --ttl=1h -- %s sh -c %s %s\n" % (
+            shlex.quote(varve_path()),
+            self.lock,
+            wrapper,
+            script,
+            pipe,
+        )
         self.type(line.encode(), then_expect="42\r\n")
 
     def test_the_command_reads_the_terminal_and_obeys_ctrl_z_and_ctrl_c(self):
@@ -371,8 +406,9 @@ class Terminal(LockCase):
     def test_ctrl_c_reaches_a_daemon_that_the_command_has_left(self):
         self.type_varve_lock("sleep 1000", wrapper="setsid -f")
         _host, varve_pid, _random = self.lock_and_queue()[0]["value"].split(":")
-        until(lambda: os.tcgetpgrp(self.terminal) == int(varve_pid),
-              "varve takes the terminal back")
+        until(
+            lambda: os.tcgetpgrp(self.terminal) == int(varve_pid), "varve takes the terminal back"
+        )
 
         self.type(CTRL_C, then_expect="prompt> ")
 

@@ -15,8 +15,18 @@ import time
 import pytest
 
 import harness
-from cli_case import (CTRL_C, HOUR_S, UNREACHABLE_URL, FolderCase, json_lines, parse_json_lines,
-                      program_path, start_daemon, start_on_terminal, wait_for_exit_status)
+from cli_case import (
+    CTRL_C,
+    HOUR_S,
+    UNREACHABLE_URL,
+    FolderCase,
+    json_lines,
+    parse_json_lines,
+    program_path,
+    start_daemon,
+    start_on_terminal,
+    wait_for_exit_status,
+)
 from constants import KIB
 from exit_status import VarveExit
 from programs import TIMEOUT_S, varve_path
@@ -42,10 +52,18 @@ class EmptyArguments(FolderCase):
     def all_options_with_a_value(self):
         """Yields (command, option) for all programs and their commands."""
         commands = [["varved"], ["varve-bench"], ["varve"]]
-        commands += [[program, name] for program in ("varve", "varve-tool")
-                     for name in self.commands_of(program) if name != "serve"]
-        for parent in (["varve", "backup"], ["varve", "token"], ["varve", "cluster"],
-                       ["varve-tool", "cluster"]):
+        commands += [
+            [program, name]
+            for program in ("varve", "varve-tool")
+            for name in self.commands_of(program)
+            if name != "serve"
+        ]
+        for parent in (
+            ["varve", "backup"],
+            ["varve", "token"],
+            ["varve", "cluster"],
+            ["varve-tool", "cluster"],
+        ):
             commands += [[*parent, name] for name in self.commands_of(*parent)]
         for command in commands:
             if command == ["varve", "token", "create"]:  # it checks --prefix after these
@@ -79,8 +97,9 @@ class EmptyArguments(FolderCase):
 
     def test_a_url_with_an_empty_host_is_refused(self):
         for url in ("http://", "https:///", "http://:7070"):
-            self.assert_usage_error("varve", "count", env={"VARVE_URL": url},
-                                    says="host is missing")
+            self.assert_usage_error(
+                "varve", "count", env={"VARVE_URL": url}, says="host is missing"
+            )
 
     def test_every_command_refuses_an_empty_operand_and_creates_nothing(self):
         for command in self.commands_of("varve"):
@@ -94,11 +113,17 @@ class EmptyArguments(FolderCase):
     def test_all_keys_are_deleted_only_by_all_with_yes(self):
         self.varve("put", "a", "")
 
-        self.assert_usage_error("varve", "--url", self.url, "del", "--prefix", "", "--yes",
-                                says="--all")
-        for args in (["--yes"], ["--all"], ["--all", "--yes=false"], ["--all", "-y", "a"],
-                     ["--all", "-y", "--prefix", "b"],
-                     ["--key64", "-y", "--prefix", "=="]):  # an empty prefix in base64
+        self.assert_usage_error(
+            "varve", "--url", self.url, "del", "--prefix", "", "--yes", says="--all"
+        )
+        for args in (
+            ["--yes"],
+            ["--all"],
+            ["--all", "--yes=false"],
+            ["--all", "-y", "a"],
+            ["--all", "-y", "--prefix", "b"],
+            ["--key64", "-y", "--prefix", "=="],
+        ):  # an empty prefix in base64
             self.varve("del", *args, code=VarveExit.USAGE)
         self.assertEqual(self.varve("count"), b"1\n")
 
@@ -106,9 +131,11 @@ class EmptyArguments(FolderCase):
         self.assertEqual(self.varve("count"), b"0\n")
 
     def test_durations_need_their_unit(self):
-        for command in (["varve", "put", "k", "v", "--ttl", "10"],
-                        ["varve-tool", "stress", "--kill-every", "10", "./new"],
-                        ["varve-bench", "--duration=10"]):
+        for command in (
+            ["varve", "put", "k", "v", "--ttl", "10"],
+            ["varve-tool", "stress", "--kill-every", "10", "./new"],
+            ["varve-bench", "--duration=10"],
+        ):
             self.assert_usage_error(*command, says="needs a unit")
 
 
@@ -120,8 +147,10 @@ class Places(FolderCase):
         os.mkdir(self.dir + "/localhost")  # not even if a folder has that name
 
         for address in ("db.example", "localhost", "db:7070", "db:7070/", "http:/db"):
-            for command in (["varve", "--url", address, "put", "k", "v"],
-                            ["varve-tool", "stress", "--operations=1", address]):
+            for command in (
+                ["varve", "--url", address, "put", "k", "v"],
+                ["varve-tool", "stress", "--operations=1", address],
+            ):
                 done = self.run_program(*command)
                 self.assertNotEqual(done.returncode, VarveExit.OK, command)
                 self.assertIn(b"must begin with http://", done.stderr + done.stdout)
@@ -129,8 +158,13 @@ class Places(FolderCase):
         self.assertEqual(glob.glob(self.dir + "/**/*", recursive=True), [self.dir + "/localhost"])
 
     def test_only_writes_create_a_store(self):
-        for args, given in ((["count"], b""), (["del", "k"], b""), (["shell"], b"ls\nget k\n"),
-                            (["import", "--dry-run"], b'{"count":0}\n'), (["compact"], b"")):
+        for args, given in (
+            (["count"], b""),
+            (["del", "k"], b""),
+            (["shell"], b"ls\nget k\n"),
+            (["import", "--dry-run"], b'{"count":0}\n'),
+            (["compact"], b""),
+        ):
             self.run_varve("./data", *args, given=given)
             self.assertEqual(os.listdir(self.dir), [], args)
 
@@ -151,39 +185,48 @@ class Places(FolderCase):
     def health_through_a_dead_proxy(self, url, *options, code, insecure_variable="false"):
         """Returns the message. The proxy keeps each request away from the real network."""
         write_private(self.dir + "/token", "secret\n")
-        env = {"http_proxy": UNREACHABLE_URL, "https_proxy": UNREACHABLE_URL,
-               "VARVE_CLIENT_INSECURE": insecure_variable}
+        env = {
+            "http_proxy": UNREACHABLE_URL,
+            "https_proxy": UNREACHABLE_URL,
+            "VARVE_CLIENT_INSECURE": insecure_variable,
+        }
         return self.varve_stderr(*options, "health", url=url, env=env, code=code)
 
     def test_a_token_is_not_sent_to_another_machine_over_plain_http(self):
         for url in ("http://db.example", "https://db.example,http://db.example"):
-            message = self.health_through_a_dead_proxy(url, "--token-file=token",
-                                                       code=VarveExit.USAGE)
+            message = self.health_through_a_dead_proxy(
+                url, "--token-file=token", code=VarveExit.USAGE
+            )
 
             self.assertIn("unencrypted", message)
 
     def test_an_address_is_accepted_if_no_token_is_exposed_or_the_user_allows_it(self):
         """UNREACHABLE shows that varve has accepted the address, and has tried to connect."""
         token = "--token-file=token"
-        for url, options, variable in (("http://db.example", [token, "--insecure"], "false"),
-                                       ("http://db.example", [token], "true"),
-                                       ("http://db.example", [], "false"),
-                                       ("https://db.example", [token], "false"),
-                                       ("http://localhost:1", [token], "false")):
-            message = self.health_through_a_dead_proxy(url, *options, insecure_variable=variable,
-                                                       code=VarveExit.UNREACHABLE)
+        for url, options, variable in (
+            ("http://db.example", [token, "--insecure"], "false"),
+            ("http://db.example", [token], "true"),
+            ("http://db.example", [], "false"),
+            ("https://db.example", [token], "false"),
+            ("http://localhost:1", [token], "false"),
+        ):
+            message = self.health_through_a_dead_proxy(
+                url, *options, insecure_variable=variable, code=VarveExit.UNREACHABLE
+            )
 
             self.assertNotIn("unencrypted", message, (url, options))
 
 
 class Shell(FolderCase):
     def test_a_script_exits_with_the_status_of_its_first_failure(self):
-        for script, code in ((b"GET none\nquit\n", VarveExit.OK),  # in capitals, it prints (nil)
-                             (b"get none\nput b 2\n", VarveExit.NO_SUCH_KEY),
-                             (b"putt\nput b 2\nquit\n", VarveExit.USAGE),
-                             (b"put 'b\n\n", VarveExit.USAGE),
-                             (b"put a 2 --if-absent\nget none\nexit\n", VarveExit.CONDITION_FAILED),
-                             (b"del a\0b\n", VarveExit.USAGE)):
+        for script, code in (
+            (b"GET none\nquit\n", VarveExit.OK),  # in capitals, it prints (nil)
+            (b"get none\nput b 2\n", VarveExit.NO_SUCH_KEY),
+            (b"putt\nput b 2\nquit\n", VarveExit.USAGE),
+            (b"put 'b\n\n", VarveExit.USAGE),
+            (b"put a 2 --if-absent\nget none\nexit\n", VarveExit.CONDITION_FAILED),
+            (b"del a\0b\n", VarveExit.USAGE),
+        ):
             self.varve("shell", given=b"put a 1\n" + script, code=code)
 
     def start_shell_on_terminal(self):
@@ -225,8 +268,9 @@ class Shell(FolderCase):
 
 def export_of(items):
     """The text of an export with these (key, value), which all expire at EXPIRES_AT."""
-    lines = [{"key": key, "value": harness.b64(value), "expires_at": EXPIRES_AT}
-             for key, value in items]
+    lines = [
+        {"key": key, "value": harness.b64(value), "expires_at": EXPIRES_AT} for key, value in items
+    ]
     return json_lines(*lines, {"count": len(lines)})
 
 
@@ -308,10 +352,18 @@ class ImportAndExport(FolderCase):
 
     def test_export_falls_back_to_an_encoding_from_which_import_restores_each_byte(self):
         most_readable = {
-            b'{"n": 123456789012345678901, "x":1.10}': "json", b"null": "json",
-            b'"\\u0000"': "json", b"": "utf8", b"text": "utf8", b" 1": "utf8", b"[\n]": "utf8",
-            b'{"a":1,"a":2}': "utf8", '"\u2028"'.encode(): "utf8", b"\xff": "base64",
-            b"\0": "base64"}
+            b'{"n": 123456789012345678901, "x":1.10}': "json",
+            b"null": "json",
+            b'"\\u0000"': "json",
+            b"": "utf8",
+            b"text": "utf8",
+            b" 1": "utf8",
+            b"[\n]": "utf8",
+            b'{"a":1,"a":2}': "utf8",
+            '"\u2028"'.encode(): "utf8",
+            b"\xff": "base64",
+            b"\0": "base64",
+        }
         values = {"%02d" % number: value for number, value in enumerate(most_readable)}
         self.varve("import", given=export_of(values.items()))
 
@@ -320,8 +372,10 @@ class ImportAndExport(FolderCase):
             self.varve("del", "--all", "--yes")
             self.varve("import", given=export)
 
-            self.assertEqual([item["encoding"] for item in parse_json_lines(export)[:-1]],
-                             [name.replace("json", wanted) for name in most_readable.values()])
+            self.assertEqual(
+                [item["encoding"] for item in parse_json_lines(export)[:-1]],
+                [name.replace("json", wanted) for name in most_readable.values()],
+            )
             self.assertEqual(self.stored_values(), values)
 
     def test_import_takes_exports_as_editors_and_cat_leave_them(self):
@@ -347,40 +401,48 @@ class ImportAndExport(FolderCase):
 
     def test_import_recognises_other_formats_and_says_what_to_do(self):
         for name, text, hint in (
-                ("compressed", b"\x1f\x8b\x08", "gzip"),
-                ("UTF-16", "{}\n".encode("utf-16"), "iconv"),
-                ("indented JSON", b'{\n "key": "a"\n}\n', "--key FIELD"),
-                ("an export of Consul", b'[\n{"key":"a","flags":0,"value":"MQ=="}]', "Consul"),
-                ("a response of etcd", b'{"header":{"revision":1},"kvs":[]}\n', "migration.md"),
-                ("an item of etcd", b'{"key":"YQ==","create_revision":2,"value":"MQ=="}\n', "etcd"),
-                ("CSV", b"a,1\n", "--csv")):
+            ("compressed", b"\x1f\x8b\x08", "gzip"),
+            ("UTF-16", "{}\n".encode("utf-16"), "iconv"),
+            ("indented JSON", b'{\n "key": "a"\n}\n', "--key FIELD"),
+            ("an export of Consul", b'[\n{"key":"a","flags":0,"value":"MQ=="}]', "Consul"),
+            ("a response of etcd", b'{"header":{"revision":1},"kvs":[]}\n', "migration.md"),
+            ("an item of etcd", b'{"key":"YQ==","create_revision":2,"value":"MQ=="}\n', "etcd"),
+            ("CSV", b"a,1\n", "--csv"),
+        ):
             self.assertIn(hint, self.varve_stderr("import", given=text, code=VarveExit.USAGE), name)
 
     def test_import_refuses_lines_that_are_almost_json(self):
-        for line in (b'{"key":"a\t","value":""}',  # a tab that is not escaped
-                     b'{"key":"\xff","value":""}',  # not UTF-8
-                     b'{"key":"a","value":"","revision":01}',  # a leading zero
-                     b'{"key":"a","value":""}}',
-                     b'{"key":"a","value":"","key":"b"}',
-                     b'{"key":"a","value":"",}',
-                     b'{"key":"a","value":"\\","encoding":"utf8"}'):  # the string does not end
+        for line in (
+            b'{"key":"a\t","value":""}',  # a tab that is not escaped
+            b'{"key":"\xff","value":""}',  # not UTF-8
+            b'{"key":"a","value":"","revision":01}',  # a leading zero
+            b'{"key":"a","value":""}}',
+            b'{"key":"a","value":"","key":"b"}',
+            b'{"key":"a","value":"",}',
+            b'{"key":"a","value":"\\","encoding":"utf8"}',
+        ):  # the string does not end
             self.varve("import", given=line + b'\n{"count":1}\n', code=VarveExit.USAGE)
 
     def test_import_decodes_the_escapes_of_json_and_each_encoding(self):
-        self.varve("import", given=b'{"key":"\\u0041","value":"\\/w=="}\n'  # base64 of 0xff
-                                   b'{"key":"b","value":"\\n","encoding":"utf8"}\n'
-                                   b'{"key":"c","value":"x","encoding":"json"}\n'
-                                   b'{"count":3}\n')
+        self.varve(
+            "import",
+            given=b'{"key":"\\u0041","value":"\\/w=="}\n'  # base64 of 0xff
+            b'{"key":"b","value":"\\n","encoding":"utf8"}\n'
+            b'{"key":"c","value":"x","encoding":"json"}\n'
+            b'{"count":3}\n',
+        )
 
         self.assertEqual(self.stored_values(), {"A": b"\xff", "b": b"\n", "c": b'"x"'})
 
     @pytest.mark.full_only
     def test_import_honours_a_time_to_live(self):
         """The value of c fits into a request only without base64, so it is sent alone."""
-        export = json_lines({"key": "a", "value": "", "ttl": HOUR_S},
-                            {"op": "put", "key": "b", "value": "", "ttl_ms": HOUR_S * 1000},
-                            {"key": "c", "value": harness.b64(bytes(4000)), "ttl": HOUR_S},
-                            {"count": 3})
+        export = json_lines(
+            {"key": "a", "value": "", "ttl": HOUR_S},
+            {"op": "put", "key": "b", "value": "", "ttl_ms": HOUR_S * 1000},
+            {"key": "c", "value": harness.b64(bytes(4000)), "ttl": HOUR_S},
+            {"count": 3},
+        )
 
         for url in ("./data", start_daemon(self, "--max-body-bytes=4K").url):
             self.varve("import", given=export, url=url)
@@ -390,26 +452,46 @@ class ImportAndExport(FolderCase):
                 self.assertAlmostEqual(expires_at, time.time() + HOUR_S, delta=600, msg=(url, key))
 
     def test_import_refuses_what_it_does_not_understand(self):
-        for line, says in ((b'{"key":"a","value":"","tll":5}', 'the member "tll" is unknown'),
-                           (b'{"key":"a","value":"","count":0}', 'the member "count" is unknown'),
-                           (b'{"key":"a","value":"","ttl":0}', '"ttl" must be'),
-                           (b'{"op":"delete","key":"a","value":""}', '"value" is not a member'),
-                           (b'{"op":"delete","key":"a"}', "import takes only puts"),
-                           (b'{"count":0,"more":true}', 'the member "more" is unknown')):
-            self.assert_usage_error("varve", "--url", self.url, "import",
-                                    given=line + b'\n{"count":1}\n', says="line 1: " + says)
+        for line, says in (
+            (b'{"key":"a","value":"","tll":5}', 'the member "tll" is unknown'),
+            (b'{"key":"a","value":"","count":0}', 'the member "count" is unknown'),
+            (b'{"key":"a","value":"","ttl":0}', '"ttl" must be'),
+            (b'{"op":"delete","key":"a","value":""}', '"value" is not a member'),
+            (b'{"op":"delete","key":"a"}', "import takes only puts"),
+            (b'{"count":0,"more":true}', 'the member "more" is unknown'),
+        ):
+            self.assert_usage_error(
+                "varve",
+                "--url",
+                self.url,
+                "import",
+                given=line + b'\n{"count":1}\n',
+                says="line 1: " + says,
+            )
 
         self.assertEqual(self.stored_values(), {})
 
     def test_import_skips_an_expired_item_instead_of_overwriting_a_live_key(self):
         self.varve("put", "a", "live")
-        export = json_lines({"key": "a", "value": "", "expires_at": 5},  # in 1970
-                            {"key": "b", "value": ""}, {"count": 2})
+        export = json_lines(
+            {"key": "a", "value": "", "expires_at": 5},  # in 1970
+            {"key": "b", "value": ""},
+            {"count": 2},
+        )
 
         summary = self.varve_json("import", "--json", given=export)
 
-        self.assertEqual(summary, {"written": 1, "kept": 0, "expired": 1, "duplicates": 0,
-                                   "complete": True, "dry_run": False})
+        self.assertEqual(
+            summary,
+            {
+                "written": 1,
+                "kept": 0,
+                "expired": 1,
+                "duplicates": 0,
+                "complete": True,
+                "dry_run": False,
+            },
+        )
         self.assertEqual(self.stored_values(), {"a": b"live", "b": b""})
 
     def test_import_commits_its_batches_in_order_and_stops_at_a_failure(self):
@@ -423,17 +505,15 @@ class ImportAndExport(FolderCase):
 
         # The server refuses the first batch, so no later one may empty the values.
         too_large = ("huge", bytes(2000))
-        self.varve("import", given=export_of([too_large, *((key, b"") for key, _ in items)]),
-                   code=VarveExit.REFUSED)
+        self.varve(
+            "import",
+            given=export_of([too_large, *((key, b"") for key, _ in items)]),
+            code=VarveExit.REFUSED,
+        )
         self.assertEqual(self.stored_values(), last_values)
 
     def test_import_reads_csv_with_a_heading_quotes_and_empty_values(self):
-        self.varve("import", "--csv", given=b'key,value\r\n'
-                                            b'a,1\r\n'
-                                            b'"b,""","x\n\ny"\n'
-                                            b'\n'
-                                            b'c,\n'
-                                            b'd,""')
+        self.varve("import", "--csv", given=b'key,value\r\na,1\r\n"b,""","x\n\ny"\n\nc,\nd,""')
 
         self.assertEqual(self.stored_values(), {"a": b"1", 'b,"': b"x\n\ny", "c": b"", "d": b""})
 
@@ -464,13 +544,17 @@ class ImportAndExport(FolderCase):
     def export_to_a_reader_that_pauses(self, prefix, meanwhile):
         """Reads nothing until the server has cancelled the stream, and `meanwhile()` has run.
         Returns the exported keys, the exit status and the messages."""
+
         def cancelled_scans():
             scans = self.varve_json("stats", "--json")["server"]["scans"]
             return scans["idle"] + scans["slow"]
 
         before = cancelled_scans()
-        with subprocess.Popen([varve_path(), "--url", self.url, "export", prefix],
-                              stdout=subprocess.PIPE, stderr=subprocess.PIPE) as export:
+        with subprocess.Popen(
+            [varve_path(), "--url", self.url, "export", prefix],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        ) as export:
             harness.until(lambda: cancelled_scans() > before)
             meanwhile()
             text, messages = export.communicate(timeout=TIMEOUT_S)
@@ -490,7 +574,8 @@ class ImportAndExport(FolderCase):
 
         # If the store changes during the pause, the export is complete, but not one snapshot.
         exported, status, messages = self.export_to_a_reader_that_pauses(
-            "k/", meanwhile=lambda: self.varve("put", "other", "v"))
+            "k/", meanwhile=lambda: self.varve("put", "other", "v")
+        )
         self.assertEqual((exported, status), (keys, VarveExit.OTHER_FAILURE), messages)
         self.assertIn(b"paused", messages)
 
@@ -506,15 +591,20 @@ class LatestExpiry(FolderCase):
         for url in (start_daemon(self).url, "./data"):
             self.varve("batch", given=put_with(expires_at=self.END_OF_9999), url=url)
 
-            for too_late in (put_with(expires_at=self.END_OF_9999 + 1), put_with(expires_at=2**53),
-                             put_with(expires_at_ms=self.END_OF_9999 * 1000 + 1)):
-                self.assert_usage_error("varve", "--url", url, "batch", given=too_late,
-                                        says="expires_at")
+            for too_late in (
+                put_with(expires_at=self.END_OF_9999 + 1),
+                put_with(expires_at=2**53),
+                put_with(expires_at_ms=self.END_OF_9999 * 1000 + 1),
+            ):
+                self.assert_usage_error(
+                    "varve", "--url", url, "batch", given=too_late, says="expires_at"
+                )
 
     def test_a_later_expiry_reads_as_the_end_of_9999_so_that_it_can_be_imported(self):
         """A store that is opened without a server takes any time to live."""
-        self.varve("batch", given=json_lines({"key": "far", "value": "",
-                                              "expires_at": self.END_OF_9999}))
+        self.varve(
+            "batch", given=json_lines({"key": "far", "value": "", "expires_at": self.END_OF_9999})
+        )
         self.varve("put", "farther", "", "--ttl=%dms" % 2**53)
         self.varve("put", "farthest", "", "--ttl=%dms" % 2**62)
 
@@ -526,8 +616,10 @@ class LatestExpiry(FolderCase):
 
         for url in (importer.url, on_the_same_store.start().url):
             self.assertEqual(self.varve("ls", url=url), b"far\nfarther\nfarthest\n")
-            self.assertEqual([item["expires_at"] for item in self.exported_items(url=url)],
-                             [self.END_OF_9999] * 3)
+            self.assertEqual(
+                [item["expires_at"] for item in self.exported_items(url=url)],
+                [self.END_OF_9999] * 3,
+            )
             read = self.varve_json("batch", given=b'{"op":"get","key":"farthest"}', url=url)
             self.assertEqual(read["results"][0]["expires_at"], self.END_OF_9999)
 
@@ -539,13 +631,18 @@ class ControlCharacters(FolderCase):
         controls = "[\x9b\x1b\x07\u202e]"  # CSI, ESC, the bell, and right-to-left override
         key, store = "a\x9b2J\x1b]0;x\x07\u202e", "./s\x9b\x1b"
         self.varve("shell", given=f"put '{key}' '{key}'\nflush\n".encode(), url=store)
-        table, = glob.glob(self.dir + "/*/*.sst")
-        manifest, = glob.glob(self.dir + "/*/manifest-*")
+        (table,) = glob.glob(self.dir + "/*/*.sst")
+        (manifest,) = glob.glob(self.dir + "/*/manifest-*")
 
         reports = [["dump", "sst", table], ["dump", "manifest", manifest], ["verify", store]]
         failures = [["restore", store, store], ["dump", key, key], ["verify", "--" + key]]
-        for args in (*reports, *([*report, "--json"] for report in reports), ["repair", store],
-                     ["backup", store, store + "2"], *failures):
+        for args in (
+            *reports,
+            *([*report, "--json"] for report in reports),
+            ["repair", store],
+            ["backup", store, store + "2"],
+            *failures,
+        ):
             done = self.run_program("varve-tool", *args)
             self.assertNotRegex((done.stdout + done.stderr).decode(), controls, args)
 
@@ -559,8 +656,10 @@ class Root(FolderCase):
 
     def setUp(self):
         super().setUp()
-        harness.require(os.geteuid() == ROOT and harness.succeeds(self.use_rights_of_root),
-                        "there is no right to become another user and to change that user's files")
+        harness.require(
+            os.geteuid() == ROOT and harness.succeeds(self.use_rights_of_root),
+            "there is no right to become another user and to change that user's files",
+        )
 
     def use_rights_of_root(self):
         """In a container, root may lack any of these capabilities."""
@@ -579,8 +678,11 @@ class Root(FolderCase):
         subprocess.run(["chown", "-hR", "%d:%d" % (owner, owner), name], cwd=self.dir, check=True)
 
     def files_of_user(self):
-        return [path for path in pathlib.Path(self.dir).rglob("*") if not path.is_symlink()
-                and path.is_file() and path.stat().st_uid == USER]
+        return [
+            path
+            for path in pathlib.Path(self.dir).rglob("*")
+            if not path.is_symlink() and path.is_file() and path.stat().st_uid == USER
+        ]
 
     def copy_for_user_with_links(self, original, pattern, link, target):
         """Copies a folder for USER, with links to `target` in place of the files of `pattern`."""
@@ -594,10 +696,17 @@ class Root(FolderCase):
 
     def run_every_program_as_root(self, store, backup):
         """Each of them may fail."""
-        with subprocess.Popen([program_path("varved"), "--data-dir", store, "--drain-delay=0",
-                               "--recovery-mode=missing-tables",
-                               "--listen=127.0.0.1:%d" % harness.free_port()],
-                              stderr=subprocess.PIPE) as daemon:
+        with subprocess.Popen(
+            [
+                program_path("varved"),
+                "--data-dir",
+                store,
+                "--drain-delay=0",
+                "--recovery-mode=missing-tables",
+                "--listen=127.0.0.1:%d" % harness.free_port(),
+            ],
+            stderr=subprocess.PIPE,
+        ) as daemon:
             next((line for line in daemon.stderr if b"ready" in line), None)
             daemon.terminate()
             daemon.communicate()
@@ -617,7 +726,8 @@ class Root(FolderCase):
         self.output_of("varve-tool", "backup", "store", "backup")
 
         for link, pattern in itertools.product(
-                (os.symlink, os.link), ("CURRENT", "manifest-*", "*.sst", "*.wal", "LOCK")):
+            (os.symlink, os.link), ("CURRENT", "manifest-*", "*.sst", "*.wal", "LOCK")
+        ):
             store = self.copy_for_user_with_links("store", pattern, link, target=secret)
             backup = self.copy_for_user_with_links("backup", pattern, link, target=secret)
 
@@ -636,9 +746,11 @@ class Root(FolderCase):
             os.symlink("../" + name, self.dir + "/users/" + name)
         self.chown_tree("users", USER)
 
-        for command in (["varve-tool", "restore", "users/backup-of-root", "users/new"],
-                        ["varve-tool", "repair", "users/of-root"],
-                        ["varve", "--url", "users/of-root", "put", "k", "v"]):
+        for command in (
+            ["varve-tool", "restore", "users/backup-of-root", "users/new"],
+            ["varve-tool", "repair", "users/of-root"],
+            ["varve", "--url", "users/of-root", "put", "k", "v"],
+        ):
             self.assertIn(b"symbolic link", self.run_program(*command).stderr, command)
 
         self.assertEqual(self.varve("get", "k", url="users/of-user"), b"the user's")
@@ -655,8 +767,10 @@ class Root(FolderCase):
 
         for store in ("repaired", "restored"):
             self.assertEqual(self.varve("get", "k", url=store), b"v")
-            owners = {(path.stat().st_uid, path.stat().st_gid)
-                      for path in pathlib.Path(self.dir, store).rglob("*")}
+            owners = {
+                (path.stat().st_uid, path.stat().st_gid)
+                for path in pathlib.Path(self.dir, store).rglob("*")
+            }
             self.assertEqual(owners, {(USER, USER)}, store)
 
 
@@ -664,9 +778,11 @@ class Package(FolderCase):
     def harmless_postrm(self):
         """The package's script, with a debconf that says yes, and an rm that prints its paths."""
         module = pathlib.Path(self.dir, "confmodule")
-        module.write_text("db_fset() { :; }; db_input() { :; }; db_go() { :; }\n"
-                          "db_get() { RET=true; }; rm() { shift; printf '%s\\n' \"$@\"; }\n",
-                          "ascii")
+        module.write_text(
+            "db_fset() { :; }; db_input() { :; }; db_go() { :; }\n"
+            "db_get() { RET=true; }; rm() { shift; printf '%s\\n' \"$@\"; }\n",
+            "ascii",
+        )
         script = (harness.TOP / "config/packaging/debian/varved.postrm").read_text("utf-8")
         return script.replace("/usr/share/debconf/confmodule", shlex.quote(str(module)))
 
@@ -674,10 +790,14 @@ class Package(FolderCase):
         """With `dpkg --root`, a path without DPKG_ROOT would delete the data of the host."""
         script = self.harmless_postrm()
 
-        removed = subprocess.check_output(["/bin/sh", "-c", script, "postrm", "purge"], text=True,
-                                          env={"DPKG_ROOT": "/an image", "PATH": self.dir})
+        removed = subprocess.check_output(
+            ["/bin/sh", "-c", script, "postrm", "purge"],
+            text=True,
+            env={"DPKG_ROOT": "/an image", "PATH": self.dir},
+        )
 
         self.assertIn("/an image/var/lib/private/varve\n", removed)
         top_folders = {"/".join(path.split("/")[:4]) for path in removed.splitlines()}
-        self.assertEqual(top_folders,
-                         {"/an image/var/lib", "/an image/etc/varve", "/an image/etc/systemd"})
+        self.assertEqual(
+            top_folders, {"/an image/var/lib", "/an image/etc/varve", "/an image/etc/systemd"}
+        )

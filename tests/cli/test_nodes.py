@@ -30,8 +30,9 @@ class Case(SharedServerCase):
 
     def run_varve(self, url, *args, **more):
         """`url` may be a list. The long timeout lets a scripted server be slow."""
-        return run_varve(url if isinstance(url, str) else ",".join(url), "--timeout=50s", *args,
-                         **more)
+        return run_varve(
+            url if isinstance(url, str) else ",".join(url), "--timeout=50s", *args, **more
+        )
 
     def scripted_node(self, *responses, slot_map=NOT_SHARDED):
         """Starts a server that sends these responses, and then repeats the last. Each is HANG_UP,
@@ -66,8 +67,9 @@ class Case(SharedServerCase):
                 pass
 
         server = http.server.HTTPServer(("127.0.0.1", 0), Handler)
-        threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.02},
-                         daemon=True).start()
+        threading.Thread(
+            target=server.serve_forever, kwargs={"poll_interval": 0.02}, daemon=True
+        ).start()
         self.addCleanup(server.server_close)
         self.addCleanup(server.shutdown)
         return "http://127.0.0.1:%d" % server.server_port, requests
@@ -79,8 +81,9 @@ class Failover(Case):
         self.healthy_node = self.url + "/"
 
     def test_nodes_that_are_down_or_not_ready_are_passed_over(self):
-        not_ready = dict(self.scripted_node(problem(code))
-                         for code in ("recovering", "draining", "no_quorum"))
+        not_ready = dict(
+            self.scripted_node(problem(code)) for code in ("recovering", "draining", "no_quorum")
+        )
         urls = [UNREACHABLE_URL, *not_ready, " " + self.healthy_node]  # a space may follow a comma
 
         self.varve("put", self.prefix, "v", url=urls)
@@ -94,8 +97,13 @@ class Failover(Case):
         for response in (HANG_UP, problem("outcome_unknown")):
             first_node, requests = self.scripted_node(response)
 
-            self.varve("put", self.prefix, "v", url=[first_node, self.healthy_node],
-                       code=VarveExit.OUTCOME_UNKNOWN)
+            self.varve(
+                "put",
+                self.prefix,
+                "v",
+                url=[first_node, self.healthy_node],
+                code=VarveExit.OUTCOME_UNKNOWN,
+            )
 
             self.assertEqual(len(requests), 1)
             self.assertIsNone(self.get(self.key()))
@@ -104,8 +112,9 @@ class Failover(Case):
         first_node, _ = self.scripted_node(HANG_UP)
 
         # Only the healthy node can tell that the key is absent.
-        self.varve("get", self.prefix, url=[first_node, self.healthy_node],
-                   code=VarveExit.NO_SUCH_KEY)
+        self.varve(
+            "get", self.prefix, url=[first_node, self.healthy_node], code=VarveExit.NO_SUCH_KEY
+        )
 
     def test_a_write_that_is_refused_for_lack_of_space_is_not_sent_to_the_next_node(self):
         full_node, _ = self.scripted_node(problem("no_space", 507))
@@ -129,14 +138,18 @@ class Failover(Case):
 
         loses_quorum, _ = self.scripted_node(
             feed({"op": "delete", "key": "a", "revision": 2}, {"op": "end", "code": "no_quorum"}),
-            problem("no_quorum"))
+            problem("no_quorum"),
+        )
         lacks_changes, _ = self.scripted_node(problem("history_gone", 410))
         continues, requests = self.scripted_node(
-            feed({"op": "delete", "key": "b", "revision": 3}),
-            problem("history_changed", 410))  # this refusal ends the watch
+            feed({"op": "delete", "key": "b", "revision": 3}), problem("history_changed", 410)
+        )  # this refusal ends the watch
 
-        output = self.varve("watch", url=[loses_quorum, UNREACHABLE_URL, lacks_changes, continues],
-                            code=VarveExit.REFUSED)
+        output = self.varve(
+            "watch",
+            url=[loses_quorum, UNREACHABLE_URL, lacks_changes, continues],
+            code=VarveExit.REFUSED,
+        )
 
         start, *changes = map(json.loads, output.splitlines())
         self.assertEqual(start["op"], "start")
@@ -146,8 +159,9 @@ class Failover(Case):
     def test_watch_fails_if_the_only_node_that_responds_lacks_its_position(self):
         lacks_changes, _ = self.scripted_node(problem("history_gone", 410))
 
-        self.varve("watch", "--since=1", url=[lacks_changes, UNREACHABLE_URL],
-                   code=VarveExit.REFUSED)
+        self.varve(
+            "watch", "--since=1", url=[lacks_changes, UNREACHABLE_URL], code=VarveExit.REFUSED
+        )
 
 
 @pytest.mark.quick
@@ -156,15 +170,21 @@ class Groups(Case):
 
     TWO_KEYS = json_lines({"key": "a", "value": ""}, {"key": "b", "value": ""}, {"count": 2})
     # A slot map in which the group b has all slots, at an address that varve cannot reach.
-    B_IS_UNREACHABLE = (200, json.dumps({"groups": {"b": [{"url": UNREACHABLE_URL}]},
-                                         "slots": [[0, SLOTS - 1, "b"]]}).encode(),
-                        ("ETag", '"1"'), ("X-Varve-Group", "b"))
+    B_IS_UNREACHABLE = (
+        200,
+        json.dumps(
+            {"groups": {"b": [{"url": UNREACHABLE_URL}]}, "slots": [[0, SLOTS - 1, "b"]]}
+        ).encode(),
+        ("ETag", '"1"'),
+        ("X-Varve-Group", "b"),
+    )
 
     def test_get_does_not_follow_a_hint_to_another_group(self):
         """Forwarding the request for a single key is the task of the node."""
         other_group, its_requests = self.scripted_node((200, b"value"))
-        node, _ = self.scripted_node(problem("wrong_group", 421, slot=1, group="b",
-                                             urls=[other_group]))
+        node, _ = self.scripted_node(
+            problem("wrong_group", 421, slot=1, group="b", urls=[other_group])
+        )
 
         done = self.run_varve(node, "get", "k")
 
@@ -173,9 +193,11 @@ class Groups(Case):
 
     def test_import_lets_the_node_forward_a_batch_to_a_group_that_it_cannot_reach(self):
         written = json.dumps({"revision": 1, "results": [{"op": "put"}] * 2}).encode()
-        node, requests = self.scripted_node(problem("cross_slot", 400),  # so the store is sharded
-                                            (200, written, ("X-Varve-Revision", "1")),
-                                            slot_map=self.B_IS_UNREACHABLE)
+        node, requests = self.scripted_node(
+            problem("cross_slot", 400),  # so the store is sharded
+            (200, written, ("X-Varve-Revision", "1")),
+            slot_map=self.B_IS_UNREACHABLE,
+        )
 
         self.varve("import", given=self.TWO_KEYS, url=node)
 
@@ -183,10 +205,19 @@ class Groups(Case):
 
     def test_import_fails_on_a_malformed_hint_to_another_group(self):
         valid_hint = {"slot": 1, "group": "b", "urls": [self.daemon.url]}
-        for flaw in ({"slot": SLOTS}, {"slot": -1}, {"group": "x" * 99}, {"urls": []},
-                     {"urls": [1]}, {"urls": ["file:///etc/passwd"]}, {"urls": ["http://" * 99]}):
-            responses = [problem("cross_slot", 400),  # so the store is sharded
-                         problem("wrong_group", 421, **valid_hint | flaw)]
+        for flaw in (
+            {"slot": SLOTS},
+            {"slot": -1},
+            {"group": "x" * 99},
+            {"urls": []},
+            {"urls": [1]},
+            {"urls": ["file:///etc/passwd"]},
+            {"urls": ["http://" * 99]},
+        ):
+            responses = [
+                problem("cross_slot", 400),  # so the store is sharded
+                problem("wrong_group", 421, **valid_hint | flaw),
+            ]
             node, requests = self.scripted_node(*responses, slot_map=self.B_IS_UNREACHABLE)
 
             done = self.run_varve(node, "import", given=self.TWO_KEYS)
@@ -201,9 +232,13 @@ def cluster_view(state, other_node_seen_ms=None):
     nodes = [{"name": "n0", "state": state, "version": 9, "seen_ms": 0}]
     if other_node_seen_ms is not None:
         nodes.append({"name": "n1", "state": "ready", "version": 8, "seen_ms": other_node_seen_ms})
-    return {"cluster": "shop", "node": "n0", "state": state, "revision": 7,
-            "nodes": [node | {"url": "http://" + node["name"], "release": "1.2.3"}
-                      for node in nodes]}
+    return {
+        "cluster": "shop",
+        "node": "n0",
+        "state": state,
+        "revision": 7,
+        "nodes": [node | {"url": "http://" + node["name"], "release": "1.2.3"} for node in nodes],
+    }
 
 
 @pytest.mark.quick
@@ -220,8 +255,9 @@ class Status(Case):
         table = self.varve("cluster", "status", url=[cut_off, ready])
 
         # A row has name, state, entries behind, last heard, release, member of etcd, and URL.
-        self.assertRegex(table,
-                         rb"revision 7[^\0]*\n  n1 +ready +1 +0\.9 s  1\.2\.3 +- +http://n1\n")
+        self.assertRegex(
+            table, rb"revision 7[^\0]*\n  n1 +ready +1 +0\.9 s  1\.2\.3 +- +http://n1\n"
+        )
 
     def test_a_node_that_has_not_been_heard_for_a_minute_degrades_the_cluster(self):
         node = self.node_that_says(cluster_view("ready", other_node_seen_ms=60000))
@@ -233,8 +269,9 @@ class Status(Case):
     def test_status_fails_if_no_node_serves_but_still_prints_the_view(self):
         view = cluster_view("cut_off")
 
-        printed = self.varve_json("cluster", "status", "--json", url=self.node_that_says(view),
-                                  code=VarveExit.REFUSED)
+        printed = self.varve_json(
+            "cluster", "status", "--json", url=self.node_that_says(view), code=VarveExit.REFUSED
+        )
 
         self.assertEqual(printed, view)
 

@@ -16,10 +16,19 @@ from buckets import FolderAsS3, age_files, export, format_utc, pack_object, url_
 from cli_case import HOUR_S, UNREACHABLE_URL, start_daemon
 from cluster import LONG_TIMEOUTS, open_site
 from exit_status import ToolExit, VarveExit
-from offsite_case import (BASE_IS_COMPLETE, HUGE_REVISION, REPORT_DELAY_S, OffsiteCase,
-                          SharedBackupCase, modified_at_ms, revision_of_next_write,
-                          time_ms_of_base, wait_until_changes_are_dropped, wait_until_later_than,
-                          with_flipped_bit)
+from offsite_case import (
+    BASE_IS_COMPLETE,
+    HUGE_REVISION,
+    REPORT_DELAY_S,
+    OffsiteCase,
+    SharedBackupCase,
+    modified_at_ms,
+    revision_of_next_write,
+    time_ms_of_base,
+    wait_until_changes_are_dropped,
+    wait_until_later_than,
+    with_flipped_bit,
+)
 from programs import run_varve
 from tokens import token_lines, write_private
 
@@ -43,8 +52,9 @@ class WrongDelete(SharedBackupCase):
 
         self.daemon.request("DELETE", "/kv?prefix=user/")
         self.last_revision = self.put("later")
-        self.sender.until(lambda: self.can_restore(self.last_revision) and
-                          self.reported_backup_time() >= begun)
+        self.sender.until(
+            lambda: self.can_restore(self.last_revision) and self.reported_backup_time() >= begun
+        )
         self.sender.stop()
 
     def test_the_sender_has_no_false_alarm_and_leaves_no_base_on_the_server(self):
@@ -74,9 +84,10 @@ class WrongDelete(SharedBackupCase):
     def test_a_limit_outside_of_the_backed_up_period_is_refused_with_the_reason(self):
         last = self.shared.last_revision
         for until, code, reason in (
-                ("2999-01-01T00:00Z", ToolExit.USAGE, "in the future"),
-                ("2001-01-01T00:00Z", ToolExit.OTHER_FAILURE, "oldest state"),
-                (last + 1, ToolExit.OTHER_FAILURE, "up to revision %d " % last)):
+            ("2999-01-01T00:00Z", ToolExit.USAGE, "in the future"),
+            ("2001-01-01T00:00Z", ToolExit.OTHER_FAILURE, "oldest state"),
+            (last + 1, ToolExit.OTHER_FAILURE, "up to revision %d " % last),
+        ):
             self.assertIn(reason, self.assert_restore_fails("--until", until, code=code))
 
     def test_a_limit_that_is_no_valid_time_with_a_zone_and_no_revision_is_refused(self):
@@ -87,8 +98,11 @@ class WrongDelete(SharedBackupCase):
         listed = self.backup_ls(self.bucket).stdout.decode()
 
         # The columns are the history id, the first and the last time, the size, and the revisions.
-        self.assertRegex(listed, r"\A[0-9a-f]{16}  \S+Z  \S+Z +\d+  %d to %d\n\Z"
-                         % (self.shared.base_revision, self.shared.last_revision))
+        self.assertRegex(
+            listed,
+            r"\A[0-9a-f]{16}  \S+Z  \S+Z +\d+  %d to %d\n\Z"
+            % (self.shared.base_revision, self.shared.last_revision),
+        )
 
 
 class DamagedObjects(SharedBackupCase):
@@ -100,10 +114,14 @@ class DamagedObjects(SharedBackupCase):
     def damage_in_each_way(self, path):
         """Yields the name of a kind of damage, after it has done that to the object."""
         whole, another_object = path.read_bytes(), self.objects("changes")[-1].read_bytes()
-        for name, content in (("emptied", b""), ("truncated", whole[:-1]),
-                              ("extended", whole + b"x"), ("replaced", another_object),
-                              # Elsewhere than in the last byte, zstd has unused bits.
-                              ("altered", with_flipped_bit(whole, -1))):
+        for name, content in (
+            ("emptied", b""),
+            ("truncated", whole[:-1]),
+            ("extended", whole + b"x"),
+            ("replaced", another_object),
+            # Elsewhere than in the last byte, zstd has unused bits.
+            ("altered", with_flipped_bit(whole, -1)),
+        ):
             path.write_bytes(content)
             yield name
 
@@ -122,7 +140,7 @@ class DamagedObjects(SharedBackupCase):
         self.assert_restore_names(table, "no restore", "missing")
 
     def test_a_damaged_or_missing_base_allows_no_restore(self):
-        base, = self.objects("base")
+        (base,) = self.objects("base")
 
         for damage in self.damage_in_each_way(base):
             self.assert_restore_names(base, "no restore", damage)
@@ -176,8 +194,10 @@ class Bases(OffsiteCase):
         table_of_newer_base.write_bytes(table_of_newer_base.read_bytes()[::-1])
 
         self.assertEqual(self.restored_content(), export(self.daemon))
-        self.assertIn(table_of_newer_base.name,
-                      self.run_tool("drill", self.dir / "drill", code=ToolExit.DAMAGED))
+        self.assertIn(
+            table_of_newer_base.name,
+            self.run_tool("drill", self.dir / "drill", code=ToolExit.DAMAGED),
+        )
 
 
 class Gaps(OffsiteCase):
@@ -245,14 +265,19 @@ class Gaps(OffsiteCase):
         sender = self.back_up_until(after_gap)
 
         self.assertIn("changes were missed", sender.log())
-        self.assertEqual(self.revisions_of_spans(),
-                         [(before_gap, before_gap), (after_gap, after_gap)])
+        self.assertEqual(
+            self.revisions_of_spans(), [(before_gap, before_gap), (after_gap, after_gap)]
+        )
         for within_gap in (missed, format_utc(modified_at_ms(self.daemon, "b"))):
-            self.assertRegex(self.assert_restore_fails("--until", within_gap),
-                             f"gap.* up to revision {before_gap} ")
+            self.assertRegex(
+                self.assert_restore_fails("--until", within_gap),
+                f"gap.* up to revision {before_gap} ",
+            )
         self.assertEqual(self.restored_keys(), [b"a", b"b", b"c", b"d"])  # from the new base
-        self.assertRegex(self.run_tool("drill"), f"gap from revision {before_gap} .* "
-                                                 f"to {after_gap} .*--until {before_gap} ")
+        self.assertRegex(
+            self.run_tool("drill"),
+            f"gap from revision {before_gap} .* to {after_gap} .*--until {before_gap} ",
+        )
 
     def test_the_idle_time_before_a_gap_can_be_restored_to_its_last_millisecond(self):
         """The sender has watched the store stay idle, so the gap begins only with the next put."""
@@ -274,9 +299,22 @@ class SeveralHistories(OffsiteCase):
         """Adds an object in which each of these revisions puts the key "kREVISION"."""
         history = self.objects("base")[0].parent.parent.name
         name = "%s/changes/%016d-%016d-%d.zst" % (history, since, revisions[-1], IN_2033_MS)
-        (self.folder / name).write_bytes(pack_object(name, [
-            {"op": "put", "key": "k%d" % revision, "value": "v", "encoding": "utf8",
-             "revision": revision, "time_ms": IN_2033_MS} for revision in revisions]))
+        (self.folder / name).write_bytes(
+            pack_object(
+                name,
+                [
+                    {
+                        "op": "put",
+                        "key": "k%d" % revision,
+                        "value": "v",
+                        "encoding": "utf8",
+                        "revision": revision,
+                        "time_ms": IN_2033_MS,
+                    }
+                    for revision in revisions
+                ],
+            )
+        )
         return self.folder / name
 
     def test_commits_that_a_power_outage_undid_are_not_mixed_with_later_ones(self):
@@ -289,8 +327,10 @@ class SeveralHistories(OffsiteCase):
         contradiction = self.forge_changes(since=2, revisions=[9000])
 
         # The restore offers two timelines, each named HISTORY.LAST_REVISION, and chooses neither.
-        self.assertRegex(self.assert_restore_fails(code=ToolExit.USAGE),
-                         r"(?s)line \w+\.3 ends.*line \w+\.9000 ends")
+        self.assertRegex(
+            self.assert_restore_fails(code=ToolExit.USAGE),
+            r"(?s)line \w+\.3 ends.*line \w+\.9000 ends",
+        )
         self.assertEqual(self.restored_keys("--history", history + ".3"), [b"a", b"k2", b"k3"])
 
         # In contrast, objects that overlap and agree are one timeline.
@@ -300,7 +340,7 @@ class SeveralHistories(OffsiteCase):
 
     def test_an_empty_store_that_replaces_a_lost_one_neither_prunes_nor_hides_its_backup(self):
         self.back_up_until(self.put_and_flush("a")).stop()
-        lost_store, = [span["history"] for span in self.spans()]
+        (lost_store,) = [span["history"] for span in self.spans()]
         age_files(self.folder)  # so that they could be pruned
 
         self.replace_daemon_by_an_empty_one()
@@ -310,8 +350,9 @@ class SeveralHistories(OffsiteCase):
 
         self.assertEqual(sender.log().count("the server has another store"), 1, sender.log())
         for no_valid_choice in ([], ["--history=0123"]):  # the restore then lists the stores
-            self.assertIn(lost_store,
-                          self.assert_restore_fails(*no_valid_choice, code=ToolExit.USAGE))
+            self.assertIn(
+                lost_store, self.assert_restore_fails(*no_valid_choice, code=ToolExit.USAGE)
+            )
         self.assertEqual(self.restored_keys("--history", lost_store), [b"a"])
 
 
@@ -362,12 +403,14 @@ class Settings(OffsiteCase):
         self.assert_backup_fails("to", code=VarveExit.USAGE, says="usage")
         self.assert_backup_fails("ls", "--keep=1d", code=VarveExit.USAGE, says="usage")
 
-        for command, address, hint in (("to", "gs://bucket", "s3://"),
-                                       ("to", "s3:/bucket", "s3://"),
-                                       ("to", "s3://id:secret@bucket", "s3://BUCKET/PREFIX"),
-                                       # rclone and scp take these for remote places.
-                                       ("to", "b2:shop", "begin with ./"),
-                                       ("ls", "user@host:dir/shop", "begin with ./")):
+        for command, address, hint in (
+            ("to", "gs://bucket", "s3://"),
+            ("to", "s3:/bucket", "s3://"),
+            ("to", "s3://id:secret@bucket", "s3://BUCKET/PREFIX"),
+            # rclone and scp take these for remote places.
+            ("to", "b2:shop", "begin with ./"),
+            ("ls", "user@host:dir/shop", "begin with ./"),
+        ):
             self.assert_backup_fails(command, address, code=VarveExit.REFUSED, says=hint)
 
     def test_a_bucket_or_a_server_that_cannot_be_used_fails_at_once_with_the_reason(self):
@@ -381,16 +424,27 @@ class Settings(OffsiteCase):
         fails("ls", self.dir / "nowhere", code=other, says="cannot be listed")
         fails("to", self.folder, code=other, says="another version")
         fails("to", "s3://bucket", env=no_keys, code=VarveExit.REFUSED, says="AWS_ACCESS_KEY_ID")
-        fails("to", self.folder, url=UNREACHABLE_URL, code=VarveExit.UNREACHABLE,
-              says=UNREACHABLE_URL.removeprefix("http://"))
-        fails("to", self.folder, url=url_of(without_backup_dir), code=VarveExit.REFUSED,
-              says="backup_dir")
+        fails(
+            "to",
+            self.folder,
+            url=UNREACHABLE_URL,
+            code=VarveExit.UNREACHABLE,
+            says=UNREACHABLE_URL.removeprefix("http://"),
+        )
+        fails(
+            "to",
+            self.folder,
+            url=url_of(without_backup_dir),
+            code=VarveExit.REFUSED,
+            says="backup_dir",
+        )
 
     def test_a_token_with_only_the_scope_backup_can_back_up_and_report(self):
         revision = self.put("a")
         # The test itself reads /stats with the token "ops".
-        write_private(self.dir / "tokens",
-                      token_lines({"job": ("backup", "job"), "ops": ("read", "ops")}))
+        write_private(
+            self.dir / "tokens", token_lines({"job": ("backup", "job"), "ops": ("read", "ops")})
+        )
         self.restart_daemon("--token-file", str(self.dir / "tokens"))
         self.env = {"VARVE_CLIENT_TOKEN": "job"}
 
@@ -406,8 +460,9 @@ class Snapshot:
     def __init__(self, path):
         self.path = path
         self.links = pathlib.Path(shutil.copytree(path, path + ".links", copy_function=os.link))
-        self.contents = {file: file.read_bytes() for file in self.links.rglob("*")
-                         if file.is_file()}
+        self.contents = {
+            file: file.read_bytes() for file in self.links.rglob("*") if file.is_file()
+        }
 
     def reset(self):
         shutil.rmtree(self.path)
@@ -531,7 +586,7 @@ class Rollback(OffsiteCase):
         self.assertIn("gap", self.assert_restore_fails("--until", within_gap))
 
     def test_the_rollback_of_a_whole_cluster_with_its_etcd_begins_a_new_timeline(self):
-        machine, = open_site(self).group("n", 1, **LONG_TIMEOUTS).machines
+        (machine,) = open_site(self).group("n", 1, **LONG_TIMEOUTS).machines
         self.daemon = self.add_backup_dir(machine.node).start()
         first = self.put("first")
         self.daemon.stop()
@@ -611,7 +666,7 @@ class Pruning(OffsiteCase):
     def bases_needed_from(self, revision):
         """The newest base before the revision, and all later ones."""
         bases = self.objects("base")  # their names begin with their revisions, in 16 digits
-        return bases[max(i for i, base in enumerate(bases) if int(base.name[:16]) < revision):]
+        return bases[max(i for i, base in enumerate(bases) if int(base.name[:16]) < revision) :]
 
     def options_that_keep(self, bases):
         """Pruning adds up the steps between bases, without the longest, which may be a jump of the
@@ -638,6 +693,7 @@ class Pruning(OffsiteCase):
     def kill_after_each_removal(self, sender, removed):
         """Starts the sender again and again. Each run removes one object, whose key is added to
         `removed`, and is killed at the next. Yields after each kill, until a run has finished."""
+
         def allow_one_removal(method, key):
             if method != "DELETE":
                 return refuse_all_but_changes(method, key)
@@ -646,6 +702,7 @@ class Pruning(OffsiteCase):
                 return 500
             removed.append(key)
             return None
+
         self.s3.hook = allow_one_removal
 
         for runs in itertools.count(1):
@@ -660,13 +717,15 @@ class Pruning(OffsiteCase):
         revision, content = self.back_up_three_versions_of_a_table()
         needed_bases = self.bases_needed_from(revision)
         sender = self.check_that_an_unreadable_base_stops_all_pruning(
-            needed_bases[0], self.options_that_keep(needed_bases))
+            needed_bases[0], self.options_that_keep(needed_bases)
+        )
 
         removed = []
         for _ in self.kill_after_each_removal(sender, removed):
             self.assertEqual(self.restored_content("--until", revision), content)
-            self.assertEqual(self.backup_ls(self.folder).returncode, VarveExit.OK,
-                             "a base has lost a file")
+            self.assertEqual(
+                self.backup_ls(self.folder).returncode, VarveExit.OK, "a base has lost a file"
+            )
 
         self.assertEqual(self.objects("base"), needed_bases)
         kinds_removed = {key.split("/")[-2] for key in removed}

@@ -9,8 +9,7 @@ from cli_case import DAY_S, HOUR_S
 from cluster import LONG_TIMEOUTS, open_site
 from exit_status import ToolExit
 from nemesis import fault_switches
-from offsite_case import (BASE_IS_COMPLETE, YEAR_S, OffsiteCase, modified_at_ms,
-                          wait_for_more_bases)
+from offsite_case import BASE_IS_COMPLETE, YEAR_S, OffsiteCase, modified_at_ms, wait_for_more_bases
 
 
 class Clocks(OffsiteCase):
@@ -23,6 +22,7 @@ class Clocks(OffsiteCase):
         def is_later():
             self.put("tick", b"", node)
             return modified_at_ms(node, "tick") > good_ms + 1
+
         harness.until(is_later)
         self.put("key", b"mistake", node)
         return good
@@ -109,8 +109,9 @@ class Clocks(OffsiteCase):
         switches.set("clock_set", 0)
 
         self.assertLessEqual(self.reported_backup_time(), time.time())
-        self.assertIn("Check the clocks",
-                      self.run_tool("drill", "--max-age=1d", code=ToolExit.DAMAGED))
+        self.assertIn(
+            "Check the clocks", self.run_tool("drill", "--max-age=1d", code=ToolExit.DAMAGED)
+        )
 
     def check_that_a_base_from_the_future_does_not_postpone_the_next(self):
         sender = self.start_backup([self.daemon])

@@ -27,8 +27,12 @@ class EncryptionCase(OffsiteCase):
         self.key_args, before = key_args, self.bucket_contents()
         self.assertIn(reason, self.assert_restore_fails("--salvage", code=ToolExit.OTHER_FAILURE))
         self.assertIn(reason, self.run_tool("drill", code=ToolExit.OTHER_FAILURE))
-        for name, *args in (["to", "--keep=14d"], ["ls"], ["undo", "a", "--until=1", "--yes"],
-                            ["versions", "a"]):
+        for name, *args in (
+            ["to", "--keep=14d"],
+            ["ls"],
+            ["undo", "a", "--until=1", "--yes"],
+            ["versions", "a"],
+        ):
             done = run_varve(url_of(self.daemon), "backup", name, self.bucket, *args, *key_args)
             self.assertEqual(done.returncode, VarveExit.REFUSED, done.stderr)
             self.assertIn(reason, done.stderr.decode())
@@ -41,8 +45,10 @@ class Secrecy(EncryptionCase):
         sender = self.back_up_until(self.put(key, value))
         self.put_and_wait_for_backup(sender, key)
         for name in ("cmdline", "environ"):
-            self.assertNotIn(BUCKET_KEY.encode(),
-                             pathlib.Path("/proc", str(sender.process.pid), name).read_bytes())
+            self.assertNotIn(
+                BUCKET_KEY.encode(),
+                pathlib.Path("/proc", str(sender.process.pid), name).read_bytes(),
+            )
         sender.stop()
         self.assertEqual(self.restored_content(), export(self.daemon))
 
@@ -56,7 +62,7 @@ class Secrecy(EncryptionCase):
         key, value = source.randbytes(12).hex(), source.randbytes(48)
         self.put(key, value)
         self.put_and_flush("a")
-        table, = pathlib.Path(self.daemon.data_dir).glob("*.sst")
+        (table,) = pathlib.Path(self.daemon.data_dir).glob("*.sst")
         digest_of_table = hashlib.sha256(table.read_bytes()).hexdigest().encode()
         plain_text = [key.encode(), value, ZSTD_MAGIC, b"manifest-", digest_of_table]
         self.back_up_and_restore(key, value)
@@ -67,11 +73,15 @@ class Secrecy(EncryptionCase):
         self.back_up_and_restore(key, value)
 
         bucket_key = [BUCKET_KEY[:32].encode(), bytes.fromhex(BUCKET_KEY)]
-        self.assertEqual(self.find_in_bucket([*plain_text, base64.b64encode(value), *bucket_key]),
-                         [])
+        self.assertEqual(
+            self.find_in_bucket([*plain_text, base64.b64encode(value), *bucket_key]), []
+        )
         self.assertNotIn(BUCKET_KEY, self.daemon.log())
-        salts = [data[-SALT_BYTES - TAG_BYTES:-TAG_BYTES]
-                 for data in self.bucket_contents().values() if data]
+        salts = [
+            data[-SALT_BYTES - TAG_BYTES : -TAG_BYTES]
+            for data in self.bucket_contents().values()
+            if data
+        ]
         self.assertEqual(len(set(salts)), len(salts), "two objects have the same salt")
 
     def test_a_key_for_a_plain_bucket_is_refused(self):
@@ -95,7 +105,7 @@ class EncryptedBucket(SharedBackupCase, EncryptionCase):
         whole = path.read_bytes()
         alterations = {
             "emptied": b"",
-            "shorter than salt and tag": whole[:SALT_BYTES + TAG_BYTES - 1],
+            "shorter than salt and tag": whole[: SALT_BYTES + TAG_BYTES - 1],
             "truncated": whole[:-1],
             "extended": whole + b"x",
             "replaced by another object": self.objects("changes")[-1].read_bytes(),
@@ -151,24 +161,28 @@ class EncryptedBucket(SharedBackupCase, EncryptionCase):
         self.assertNotEqual(self.new_key(), self.new_key())
 
     def test_a_key_file_that_is_malformed_public_or_for_another_bucket_is_refused(self):
-        for text, mode, reason in (("", 0o600, "not a key"),
-                                   ("varve-backup-key-" + "z" * 64, 0o600, "not a key"),
-                                   (self.new_key(), 0o644, "chmod"),
-                                   (self.new_key(), 0o600, "another key")):
+        for text, mode, reason in (
+            ("", 0o600, "not a key"),
+            ("varve-backup-key-" + "z" * 64, 0o600, "not a key"),
+            (self.new_key(), 0o644, "chmod"),
+            (self.new_key(), 0o600, "another key"),
+        ):
             self.assert_all_commands_refuse(self.options_for_key_file(text, mode), reason)
 
     def test_a_missing_key_or_a_key_in_place_of_its_file_is_refused(self):
         self.assert_all_commands_refuse([], reason="give its key")
-        self.assert_all_commands_refuse(["--key-file", "varve-backup-key-" + BUCKET_KEY],
-                                        reason="not the key")
+        self.assert_all_commands_refuse(
+            ["--key-file", "varve-backup-key-" + BUCKET_KEY], reason="not the key"
+        )
 
     def test_a_bucket_that_has_lost_its_mark_still_needs_the_right_key(self):
         """The mark is an empty object, whose name has the id of the key."""
         right_key = self.key_args
         next(self.folder.glob("varve-bucket-*")).unlink()
 
-        self.assert_all_commands_refuse(self.options_for_key_file(self.new_key()),
-                                        reason="with this key")
+        self.assert_all_commands_refuse(
+            self.options_for_key_file(self.new_key()), reason="with this key"
+        )
         self.assert_all_commands_refuse([], reason="without a key")
 
         self.key_args = right_key

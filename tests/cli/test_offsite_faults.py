@@ -15,10 +15,19 @@ from buckets import AWS_KEYS, FolderAsS3, Lifecycle, age_files, export, forge_ch
 from cli_case import UNREACHABLE_URL
 from exit_status import ToolExit, VarveExit
 from nemesis import ALWAYS, Switches
-from offsite_case import (HUGE_REVISION, REPORT_DELAY_S, OffsiteCase, SharedBackupCase, accept_all,
-                          cut_last_byte, refuse_new_bases, revision_of_next_write,
-                          wait_for_more_log_lines, wait_until_changes_are_dropped,
-                          with_flipped_bit)
+from offsite_case import (
+    HUGE_REVISION,
+    REPORT_DELAY_S,
+    OffsiteCase,
+    SharedBackupCase,
+    accept_all,
+    cut_last_byte,
+    refuse_new_bases,
+    revision_of_next_write,
+    wait_for_more_log_lines,
+    wait_until_changes_are_dropped,
+    with_flipped_bit,
+)
 from programs import run_varve_tool
 
 
@@ -131,8 +140,10 @@ class Clones(OffsiteCase):
         # Nothing tells which revision 2 leads to 3, so even the chosen timeline is refused.
         choices = self.assert_restore_fails(code=ToolExit.USAGE)
         longer_timeline = re.findall(r"the timeline (\S+)", choices)[-1]
-        self.assertIn(changes_of_clone.name, self.assert_restore_fails(
-            "--history", longer_timeline, code=ToolExit.OTHER_FAILURE))
+        self.assertIn(
+            changes_of_clone.name,
+            self.assert_restore_fails("--history", longer_timeline, code=ToolExit.OTHER_FAILURE),
+        )
         changes_of_clone.unlink()
         self.assertEqual(self.restored_content(), export(self.daemon))
 
@@ -187,7 +198,7 @@ class ChangesBehindTheSendersBack(OffsiteCase):
     def back_up_a_store_whose_base_gets_archived(self, s3):
         """Its only key is "old". Returns its history id."""
         self.back_up_until(self.put_and_flush("old")).stop()
-        history, = [span["history"] for span in self.spans()]
+        (history,) = [span["history"] for span in self.spans()]
         for path in self.folder.glob(history + "/*/*"):
             os.utime(path, (1, 1))  # older than all files, so its time says nothing about them
         s3.archived = {key for key in s3.keys if history in key}
@@ -232,9 +243,11 @@ class ChangesBehindTheSendersBack(OffsiteCase):
 
     def keep_the_server_from_making_bases(self, sender):
         """Puts a link that leads nowhere in place of their folder, once that is empty."""
+
         def replace_folder():
             os.rmdir(self.daemon.data_dir + "/checkpoints")
             os.symlink("gone", self.daemon.data_dir + "/checkpoints")
+
         sender.until(lambda: harness.succeeds(replace_folder))
 
     def test_lost_changes_are_noticed_while_bases_fail_and_the_retries_back_off(self):
@@ -266,8 +279,9 @@ class Salvage(SharedBackupCase):
 
     def setUp(self):
         super().setUp()
-        self.current, self.manifest, *self.wals, self.table = sorted(self.objects("files"),
-                                                                     key=os.path.getsize)
+        self.current, self.manifest, *self.wals, self.table = sorted(
+            self.objects("files"), key=os.path.getsize
+        )
 
     def salvage(self, code):
         """Returns the salvaged keys, a letter each, and the tool's report. The store must be
@@ -334,8 +348,9 @@ class Salvage(SharedBackupCase):
         # A folder cannot be renamed over a link, so the store cannot be put aside.
         (self.dir / "replaced.old-1").symlink_to("nowhere")
 
-        report = self.run_tool("restore", store, "--salvage", "--replace",
-                               code=ToolExit.OTHER_FAILURE)
+        report = self.run_tool(
+            "restore", store, "--salvage", "--replace", code=ToolExit.OTHER_FAILURE
+        )
 
         self.assertRegex(report, "(?s)LOST.*cannot put it aside")
 
@@ -355,8 +370,9 @@ class Restores(SharedBackupCase):
 
     def test_until_takes_a_duration_as_that_long_ago(self):
         self.assertEqual(self.restored_keys("--until=1ms"), [b"a"])
-        self.assertIn("oldest state",
-                      self.assert_restore_fails("--until=1h30m", code=ToolExit.OTHER_FAILURE))
+        self.assertIn(
+            "oldest state", self.assert_restore_fails("--until=1h30m", code=ToolExit.OTHER_FAILURE)
+        )
 
 
 class Outage(OffsiteCase):
@@ -393,15 +409,18 @@ class Credentials(OffsiteCase):
     def use_credential_process(self, **members):
         """The process prints the keys, and these members, in the JSON that AWS defines."""
         self.write_aws_file(
-            "config", "[profile shop]\ncredential_process = cat ~/.aws/json; echo >>~/runs")
+            "config", "[profile shop]\ncredential_process = cat ~/.aws/json; echo >>~/runs"
+        )
         keys = dict(zip(("AccessKeyId", "SecretAccessKey"), AWS_KEYS.values()))
         self.write_aws_file("json", json.dumps({"Version": 1, **keys, **members}))
 
     def issue_session_token(self, token):
         """The file also has a comment, a CR and another profile, which must not confuse varve."""
-        self.write_aws_file("credentials",
-                            "[shop] # ours\r\n%saws_session_token=%s\n#aws_session_token = old\n"
-                            "[default]\naws_session_token = other\n" % (self.key_lines, token))
+        self.write_aws_file(
+            "credentials",
+            "[shop] # ours\r\n%saws_session_token=%s\n#aws_session_token = old\n"
+            "[default]\naws_session_token = other\n" % (self.key_lines, token),
+        )
         self.s3.token = token
 
     def test_the_credentials_file_is_read_again_when_its_token_has_expired(self):
@@ -439,6 +458,7 @@ class Credentials(OffsiteCase):
             if "/files/" in key and is_first_file.acquire(blocking=False):
                 self.use_credential_process(SessionToken="second")
                 self.s3.token = "second"
+
         self.storage.hook = expire_the_token_at_the_first_file
 
         self.run_tool("drill")
@@ -456,10 +476,12 @@ class Credentials(OffsiteCase):
 
         # In a profile, the endpoint for S3 has precedence, and that of another service is ignored.
         self.env["AWS_ENDPOINT_URL"] = None
-        for config in (f"[profile shop]\nendpoint_url = {right}\nsqs =\n  endpoint_url = {wrong}",
-                       f"[profile shop]\ns3 =\n  endpoint_url = {right}\nendpoint_url = {wrong}",
-                       f"[services ours]\ns3 =\n  endpoint_url = {right}\n"
-                       f"[profile shop]\nservices = ours\nendpoint_url = {wrong}"):
+        for config in (
+            f"[profile shop]\nendpoint_url = {right}\nsqs =\n  endpoint_url = {wrong}",
+            f"[profile shop]\ns3 =\n  endpoint_url = {right}\nendpoint_url = {wrong}",
+            f"[services ours]\ns3 =\n  endpoint_url = {right}\n"
+            f"[profile shop]\nservices = ours\nendpoint_url = {wrong}",
+        ):
             self.write_aws_file("config", config)
             self.assertTrue(self.spans(), config)
 
@@ -478,19 +500,23 @@ class Credentials(OffsiteCase):
         self.assertIn("do not have the profile shpo", self.message_of_failed_drill())
 
     def test_wrong_output_of_a_credential_process_is_explained(self):
-        for members, explanation in (({"Version": 2}, "Version 1"),
-                                     ({"Expiration": "x"}, "Expiration"),
-                                     ({"SessionToken": "a\r\nHost: b"}, "control character"),
-                                     ({"SessionToken": "a" * 9000}, "too long")):  # above 8 KiB
+        for members, explanation in (
+            ({"Version": 2}, "Version 1"),
+            ({"Expiration": "x"}, "Expiration"),
+            ({"SessionToken": "a\r\nHost: b"}, "control character"),
+            ({"SessionToken": "a" * 9000}, "too long"),
+        ):  # above 8 KiB
             self.use_credential_process(**members)
 
             self.assertIn(explanation, self.message_of_failed_drill())
 
     def test_a_profile_that_gives_no_keys_is_explained(self):
-        for line, explanation in (("credential_process = false", "exit status"),
-                                  ("credential_process = yes", "Message too"),  # endless output
-                                  ("role_arn = r", "export-credentials"),  # varve assumes no role
-                                  ("", "the profile shop")):
+        for line, explanation in (
+            ("credential_process = false", "exit status"),
+            ("credential_process = yes", "Message too"),  # endless output
+            ("role_arn = r", "export-credentials"),  # varve assumes no role
+            ("", "the profile shop"),
+        ):
             self.write_aws_file("config", "[profile shop]\n" + line)
 
             self.assertIn(explanation, self.message_of_failed_drill())

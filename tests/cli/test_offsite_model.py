@@ -21,16 +21,29 @@ import time
 import pytest
 
 import harness
-from buckets import (AWS_KEYS, BadLink, BucketCase, FolderAsS3, Lifecycle, age_files, export,
-                     format_utc)
+from buckets import (
+    AWS_KEYS,
+    BadLink,
+    BucketCase,
+    FolderAsS3,
+    Lifecycle,
+    age_files,
+    export,
+    format_utc,
+)
 from cli_case import DAY_S, HOUR_S
 from cluster import LONG_TIMEOUTS, open_site
 from exit_status import ToolExit, VarveExit
 from harness import SEED, b64, url64
 from http_client import ProtocolError
 from nemesis import fault_switches
-from offsite_case import (REPORT_DELAY_S, YEAR_S, time_ms_of_base, wait_for_more_bases,
-                          wait_for_more_log_lines)
+from offsite_case import (
+    REPORT_DELAY_S,
+    YEAR_S,
+    time_ms_of_base,
+    wait_for_more_bases,
+    wait_for_more_log_lines,
+)
 
 pytestmark = pytest.mark.concurrent
 
@@ -67,12 +80,14 @@ class Writer(threading.Thread):
 
     def request(self, method, target, body=None):
         """Repeats the request, at random nodes, until one can serve it."""
+
         def attempt():
             try:
                 response = random.choice(self.daemons).request(method, target, body)
                 return response.status < 500 and response
             except (OSError, ProtocolError):
                 return None
+
         return harness.until(attempt, "no node responds")
 
     def random_key(self):
@@ -100,8 +115,12 @@ class Writer(threading.Thread):
         content[key] = (value, None, None if lives_ms else 0)
         if lives_ms == SOON_MS:  # it is gone when the restores begin, and so is the older value
             del content[key]
-        return {"op": "put", "key64": url64(key), "value": b64(value),
-                **({"ttl_ms": lives_ms} if lives_ms else {})}
+        return {
+            "op": "put",
+            "key64": url64(key),
+            "value": b64(value),
+            **({"ttl_ms": lives_ms} if lives_ms else {}),
+        }
 
     def expiry_of(self, key):
         item = self.request("GET", "/kv?key64=" + url64(key)).json()
@@ -115,16 +134,35 @@ class Writer(threading.Thread):
         content[b"serial"] = (serial, None, 0)
 
         # With the check, a batch whose outcome is unknown can be sent again.
-        response = self.request("POST", "/kv/batch", {"ops": [
-            {"op": "check", "key": "serial", "revision": revision}, *ops,
-            {"op": "put", "key": "serial", "value": b64(serial)}]})
+        response = self.request(
+            "POST",
+            "/kv/batch",
+            {
+                "ops": [
+                    {"op": "check", "key": "serial", "revision": revision},
+                    *ops,
+                    {"op": "put", "key": "serial", "value": b64(serial)},
+                ]
+            },
+        )
         assert response.status in (200, 412), response
         item = self.request("GET", "/kv/serial?encoding=base64").json()
         assert item["value"] == b64(serial), (item, response)
         time_ms = item["modified_at_ms"]
-        self.moments.append(Moment(item["revision"], time_ms, {
-            key: (value, changed or time_ms, self.expiry_of(key) if expiry is None else expiry)
-            for key, (value, changed, expiry) in content.items()}))
+        self.moments.append(
+            Moment(
+                item["revision"],
+                time_ms,
+                {
+                    key: (
+                        value,
+                        changed or time_ms,
+                        self.expiry_of(key) if expiry is None else expiry,
+                    )
+                    for key, (value, changed, expiry) in content.items()
+                },
+            )
+        )
 
     def run(self):
         try:
@@ -158,27 +196,40 @@ class ModelCase(BucketCase):
         if program == "minio":
             args = ["server", "--address=127.0.0.1:%d" % port, "--certs-dir", self.dir / "certs"]
         else:
-            args = ["serve", "s3", "--addr=127.0.0.1:%d" % port,
-                    "--auth-key", ",".join(AWS_KEYS.values())]
+            args = [
+                "serve",
+                "s3",
+                "--addr=127.0.0.1:%d" % port,
+                "--auth-key",
+                ",".join(AWS_KEYS.values()),
+            ]
             (self.folder / "0").mkdir(parents=True)
             for number in range(1001):  # so varve's objects are on the second page of a listing
                 (self.folder / "0" / ("other %d" % number)).touch()
-        env = dict(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), AWS_KEYS.values()),
-                   MINIO_BROWSER="off", MINIO_UPDATE="off")
-        server = subprocess.Popen([program, *args, "--quiet", self.dir / "s3"],
-                                  env=harness.clean_env(env), stderr=subprocess.DEVNULL)
+        env = dict(
+            zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), AWS_KEYS.values()),
+            MINIO_BROWSER="off",
+            MINIO_UPDATE="off",
+        )
+        server = subprocess.Popen(
+            [program, *args, "--quiet", self.dir / "s3"],
+            env=harness.clean_env(env),
+            stderr=subprocess.DEVNULL,
+        )
         self.addCleanup(server.wait)
         self.addCleanup(server.kill)
 
         def listens():
             with socket.socket() as probe:
                 return probe.connect_ex(("127.0.0.1", port)) == 0
+
         harness.until(listens)
         self.link = self.serve_as_s3(BadLink(port))
 
         right, self.env = self.env, self.env | {"AWS_SECRET_ACCESS_KEY": "wrong"}
-        self.assertIn("SignatureDoesNotMatch",
-                      self.assert_restore_fails(code=ToolExit.OTHER_FAILURE))
+        self.assertIn(
+            "SignatureDoesNotMatch", self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
+        )
         self.env = right
 
     def restart_exited(self, senders):
@@ -195,6 +246,7 @@ class ModelCase(BucketCase):
         def is_reached():
             self.restart_exited(senders)
             return len(writer.moments) >= goal or not writer.is_alive()
+
         harness.until(is_reached)
 
     def break_bucket(self, writer, senders):
@@ -207,6 +259,7 @@ class ModelCase(BucketCase):
             def all_have_opened():
                 self.restart_exited(senders)
                 return all(sender.has_opened_bucket() for sender in senders)
+
             harness.until(all_have_opened, lambda: "\n".join(sender.log() for sender in senders))
 
             self.folder.rename(self.dir / "away")
@@ -227,14 +280,18 @@ class ModelCase(BucketCase):
         writer = Writer(daemons)
         writer.start()
         self.addCleanup(writer.stop_requested.set)
-        faults = [fail_server, lambda: self.kill_and_restart(senders),
-                  lambda: self.break_bucket(writer, senders)]
+        faults = [
+            fail_server,
+            lambda: self.kill_and_restart(senders),
+            lambda: self.break_bucket(writer, senders),
+        ]
         for _ in range(max(RESTORES // 4, 1)):
             for fault in self.random.sample(faults, len(faults)):
                 self.wait_for_some_commits(writer, senders)
                 fault()
-        harness.until(lambda: self.wait_for_some_commits(writer, senders) or is_enough(),
-                      senders[0].log)
+        harness.until(
+            lambda: self.wait_for_some_commits(writer, senders) or is_enough(), senders[0].log
+        )
         writer.finish()
 
         def has_all():
@@ -243,6 +300,7 @@ class ModelCase(BucketCase):
                     sender.start()
             # A base may arrive before the changes that lead to it, and is a second span until then.
             return self.can_restore(writer.moments[-1].revision) and len(self.spans()) == 1
+
         harness.until(has_all, senders[0].log)
         for sender in senders:
             sender.kill()
@@ -264,8 +322,9 @@ class ModelCase(BucketCase):
         print("%d restores of %d moments are equal" % (RESTORES + 1, len(moments)), file=sys.stderr)
         for _ in range(max(RESTORES // 2, 1)):
             self.assert_versions_equal_model(moments, self.random.choice(candidates))
-        self.assert_narrow_reads_equal_restore([self.random.choice(candidates).revision
-                                                for _ in range(max(RESTORES // 4, 1))])
+        self.assert_narrow_reads_equal_restore(
+            [self.random.choice(candidates).revision for _ in range(max(RESTORES // 4, 1))]
+        )
 
     def assert_narrow_reads_equal_restore(self, revisions):
         """Undo and `versions` fetch only some tables, and yet agree with a full restore. The undo
@@ -280,8 +339,9 @@ class ModelCase(BucketCase):
                 empty.request("DELETE", "/kv?start=a&end=z")
                 expected = {name: item for name, item in full.items() if name.startswith(prefix)}
                 code = VarveExit.NO_SUCH_KEY if prefix and not expected else VarveExit.OK
-                self.undo_into(empty, *selection, "--until", revision, "--history", history,
-                               code=code)
+                self.undo_into(
+                    empty, *selection, "--until", revision, "--history", history, code=code
+                )
                 self.assertEqual(export(empty), expected, (prefix, revision))
 
             row = self.versions(key, "--since", revision)[0]
@@ -297,18 +357,20 @@ class ModelCase(BucketCase):
         for row in rows[1:]:
             self.assertGreater(row["revision"], since.revision)
             self.assertEqual(row["time_ms"], times[row["revision"]], row)
-        for revision, _, content in moments[moments.index(since):]:
+        for revision, _, content in moments[moments.index(since) :]:
             row = [row for row in rows if row["revision"] <= revision][-1]
             self.assertEqual(live_value_of(row), content.get(key, [None])[0], (key, revision))
 
     def start_single_server(self):
         """Returns the daemon, and a function that kills and restarts it."""
-        daemon = self.add_backup_dir(harness.Daemon(
-            env={"VARVE_" + name.upper(): text for name, text in SETTINGS.items()})).start()
+        daemon = self.add_backup_dir(
+            harness.Daemon(env={"VARVE_" + name.upper(): text for name, text in SETTINGS.items()})
+        ).start()
 
         def crash():
             daemon.kill()
             daemon.start()
+
         return daemon, crash
 
 
@@ -328,13 +390,16 @@ class Pruning(ModelCase):
     def test_two_senders_that_prune_keep_every_moment_of_the_retention_period(self):
         daemon, crash = self.start_single_server()
         keep_ms = 250 * RESTORES + 1000  # a longer run keeps more moments to choose from
-        senders = [self.start_backup([daemon], "--every=1s", "--keep=%dms" % keep_ms)
-                   for _ in range(2)]
+        senders = [
+            self.start_backup([daemon], "--every=1s", "--keep=%dms" % keep_ms) for _ in range(2)
+        ]
 
         def is_first_base_pruned():
             return not any(self.folder.glob("*/base/%016d-*" % 0))  # it has revision 0
-        moments = self.write_during_faults([daemon], senders, fail_server=crash,
-                                           is_enough=is_first_base_pruned)
+
+        moments = self.write_during_faults(
+            [daemon], senders, fail_server=crash, is_enough=is_first_base_pruned
+        )
 
         newest_base_ms = max(map(time_ms_of_base, self.folder.glob("*/base/*.zst")))
         retained = [moment for moment in moments if moment.time_ms >= newest_base_ms - keep_ms]
@@ -356,6 +421,7 @@ class Cluster(ModelCase):
                 killed[-1].start()
             killed.append(nodes[len(killed) % len(nodes)])
             killed[-1].kill()
+
         moments = self.write_during_faults(nodes, [sender], fail_server=kill_next_node)
 
         self.assert_bucket_equals_model(moments)
@@ -375,10 +441,18 @@ class Snapshots(ModelCase):
 
     def wait_for_timeline(self, sender, moments):
         """Waits until the sender's timeline can restore the last moment. Returns its id."""
+
         def find_timeline():
             own = re.findall(r"sending the changes after (\w+)", sender.log())[-1:]
-            return next((span["history"] for span in self.spans() if span["history"] in own
-                         and span["last_revision"] >= moments[-1].revision), None)
+            return next(
+                (
+                    span["history"]
+                    for span in self.spans()
+                    if span["history"] in own and span["last_revision"] >= moments[-1].revision
+                ),
+                None,
+            )
+
         return sender.until(find_timeline)
 
     def boot_snapshot_of(self, daemon):
@@ -432,8 +506,9 @@ class Snapshots(ModelCase):
         self.assertEqual(self.restored_timelines(), ends | {current_timeline: last_moment.content})
         for timeline, moments in lost_timelines.items():
             chosen, moment = ["--history", timeline], self.random.choice(moments)
-            self.assertEqual(self.restored_content(*chosen, "--until", moment.revision),
-                             moment.content)
+            self.assertEqual(
+                self.restored_content(*chosen, "--until", moment.revision), moment.content
+            )
             self.assert_versions_equal_model(moments, self.random.choice(moments), *chosen)
         print("%d timelines are equal" % (len(lost_timelines) + 1), file=sys.stderr)
 
@@ -482,8 +557,11 @@ class Freshness(ModelCase):
     def assert_restore_is_right_once_fresh(self):
         now = time.time() + REPORT_DELAY_S
         self.sender.until(lambda: self.is_fresh(now))
-        self.assertEqual({key: item[0] for key, item in self.restored_content().items()},
-                         self.model, self.sender.log())
+        self.assertEqual(
+            {key: item[0] for key, item in self.restored_content().items()},
+            self.model,
+            self.sender.log(),
+        )
         self.checks += 1
 
     def let_clock_jump(self):
@@ -508,8 +586,9 @@ class Freshness(ModelCase):
         self.write()
         harness.until(lambda: time.time() > noticed + 3)  # reports come every second
         self.assertFalse(self.is_fresh(noticed + REPORT_DELAY_S), self.sender.log())
-        self.assertIn("choose one of these timelines",
-                      self.assert_restore_fails(code=ToolExit.USAGE))
+        self.assertIn(
+            "choose one of these timelines", self.assert_restore_fails(code=ToolExit.USAGE)
+        )
         self.back_up_to_a_new_place()
 
     def check_after_each_fault(self, more_faults):
@@ -551,14 +630,18 @@ class Freshness(ModelCase):
         self.write(surely=True)
         wait_for_more_bases(self.sender, 2)
         chance = random.Random(self.random.random())  # the number of objects varies
-        affected_keys.update(key for key in list(s3.keys)
-                             if "/files/" in key or chance.random() < 0.5)
+        affected_keys.update(
+            key for key in list(s3.keys) if "/files/" in key or chance.random() < 0.5
+        )
         wait_for_more_log_lines(self.sender, "making ", 2)  # the first may follow an older listing
 
     def test_a_fresh_metric_means_a_right_restore_from_s3_that_archives_and_expires(self):
         port = self.link.port if self.link else self.serve_as_s3(FolderAsS3(self.dir)).server_port
         s3 = self.serve_as_s3(Lifecycle(port))
 
-        self.check_after_each_fault(more_faults=[
-            lambda: self.apply_lifecycle_rule(s3, s3.archived),
-            lambda: self.apply_lifecycle_rule(s3, s3.expired)])
+        self.check_after_each_fault(
+            more_faults=[
+                lambda: self.apply_lifecycle_rule(s3, s3.archived),
+                lambda: self.apply_lifecycle_rule(s3, s3.expired),
+            ]
+        )

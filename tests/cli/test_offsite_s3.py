@@ -50,8 +50,9 @@ class Reports(OffsiteCase):
         sender.until(lambda: self.reported_backup_time() <= latest_true_report)
 
         self.s3.hook = accept_all
-        sender.until(lambda: self.can_restore(revision) and
-                     self.reported_backup_time() > latest_true_report)
+        sender.until(
+            lambda: self.can_restore(revision) and self.reported_backup_time() > latest_true_report
+        )
 
 
 class MaintenancePage(OffsiteCase):
@@ -63,6 +64,7 @@ class MaintenancePage(OffsiteCase):
                 return None
             asked.add((method, key))
             return 200, WEB_PAGE
+
         self.serve_as_s3(FolderAsS3(self.dir)).hook = send_page_once_for_each_request
 
         self.back_up_until(self.put_and_flush("a")).stop()
@@ -78,8 +80,9 @@ class Signatures(OffsiteCase):
         self.serve_as_s3(FolderAsS3(self.dir))
         self.back_up_until(self.put_and_flush("a")).stop()
 
-        done = run_varve(None, "backup", "ls", self.bucket,
-                         env=self.env | {"AWS_SECRET_ACCESS_KEY": "wrong"})
+        done = run_varve(
+            None, "backup", "ls", self.bucket, env=self.env | {"AWS_SECRET_ACCESS_KEY": "wrong"}
+        )
 
         self.assertNotEqual(done.returncode, VarveExit.OK)
         self.assertIn(b"403", done.stderr)
@@ -103,6 +106,7 @@ class UnreliableServer(SharedBackupCase):
                 return None
             refused.add(key)
             return 503
+
         self.s3.hook = refuse_each_object_once
 
         self.assertEqual(self.restored_keys(), [b"a"])
@@ -149,11 +153,13 @@ class ThrottledUploads(OffsiteCase):
 
     def assert_first_base_outlasts_throttling_of(self, part_of_key):
         """Throttles these uploads until the sender logs a failure, after its quick retries."""
+
         def hook(method, key):
             if key.endswith(".zst") and not self.objects("changes"):
                 self.put("a")  # at the start of the span, so the base has to wait for this change
                 return None
             return 503 if method == "PUT" and part_of_key in key else None
+
         self.s3.hook = hook
         sender = self.start_backup([self.daemon])
         sender.until(lambda: "responded with 503" in sender.log())
@@ -180,8 +186,9 @@ class Interruptions(OffsiteCase):
 
     def kill_restore_before_its_changes(self, store):
         has_arrived, may_continue = self.hold_requests(self.s3, "/changes/")
-        with subprocess.Popen(self.tool_command("restore", store),
-                              env=harness.clean_env(self.env)) as restore:
+        with subprocess.Popen(
+            self.tool_command("restore", store), env=harness.clean_env(self.env)
+        ) as restore:
             harness.until(has_arrived.is_set)
             restore.kill()
         may_continue.set()
@@ -209,9 +216,14 @@ class Interruptions(OffsiteCase):
             if any(folder.rglob("*.sst")):
                 is_down.set()
             return 503 if is_down.is_set() else None
+
         self.s3.hook = fail_after_table
-        with subprocess.Popen(command, env=harness.clean_env(self.env),
-                              stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+        with subprocess.Popen(
+            command,
+            env=harness.clean_env(self.env),
+            stdin=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        ) as process:
             harness.until(is_down.is_set)
             process.send_signal(signal_number)
         self.s3.hook = accept_all
@@ -224,8 +236,17 @@ class Interruptions(OffsiteCase):
         tmp.mkdir()
         self.env["TMPDIR"] = str(tmp)
         drill, restore = self.tool_command("drill"), self.tool_command("restore", tmp / "store")
-        undo = [varve_path(), "--url", url_of(self.daemon), "backup", *self.key_args, "undo",
-                self.bucket, "a", "--until=2"]  # the revision of "b"
+        undo = [
+            varve_path(),
+            "--url",
+            url_of(self.daemon),
+            "backup",
+            *self.key_args,
+            "undo",
+            self.bucket,
+            "a",
+            "--until=2",
+        ]  # the revision of "b"
 
         for command in (drill, restore, undo):
             self.interrupt_once_a_table_is_in(tmp, command, signal.SIGTERM)
@@ -233,7 +254,7 @@ class Interruptions(OffsiteCase):
 
         # SIGKILL allows no cleanup. So the folder is private, and the next drill removes it.
         self.interrupt_once_a_table_is_in(tmp, drill, signal.SIGKILL)
-        leftover, = tmp.iterdir()
+        (leftover,) = tmp.iterdir()
         self.assertEqual(stat.S_IMODE(leftover.stat().st_mode), 0o700)
         self.run_tool("drill")
         self.assertEqual(os.listdir(tmp), [])

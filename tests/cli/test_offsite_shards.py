@@ -13,8 +13,10 @@ class Shards(OffsiteCase):
     def setUp(self):
         super().setUp()
         site = open_site(self)
-        self.nodes = {name: self.add_backup_dir(site.group(name, 1, **LONG_TIMEOUTS).nodes[0])
-                      for name in ("east", "west")}
+        self.nodes = {
+            name: self.add_backup_dir(site.group(name, 1, **LONG_TIMEOUTS).nodes[0])
+            for name in ("east", "west")
+        }
         self.east = self.nodes["east"]
         self.backed_up_revisions = {}  # by group, as of restore_group
         start_groups(site.groups)
@@ -24,9 +26,11 @@ class Shards(OffsiteCase):
         before = self.east.request("GET", "/cluster/slots")
         after = before.json() | {
             "slots": [[0, 4095, "west"], [4096, 8191, "east"], [8192, 16383, "west"]],
-            "move": {"id": "m", "slots": [0, 4095], "from": "east", "to": "west", "phase": "given"}}
-        response = self.east.request("PUT", "/admin/cluster/slots", after,
-                                     [("If-Match", before.header("ETag"))])
+            "move": {"id": "m", "slots": [0, 4095], "from": "east", "to": "west", "phase": "given"},
+        }
+        response = self.east.request(
+            "PUT", "/admin/cluster/slots", after, [("If-Match", before.header("ETag"))]
+        )
         self.assertEqual(response.status, 200, response)
 
     def test_keys_that_a_group_has_given_away_are_not_restored(self):
@@ -81,9 +85,18 @@ class Shards(OffsiteCase):
         varve(self.east, "del", "--prefix", "k", "--yes")
 
         for name, revision in self.backed_up_revisions.items():
-            done = run_varve(url_of(self.east), "backup", "undo", self.dir / name, "k", "-y",
-                             "--until=%d" % revision, "--group", name,
-                             launcher=launcher_of(self.east))
+            done = run_varve(
+                url_of(self.east),
+                "backup",
+                "undo",
+                self.dir / name,
+                "k",
+                "-y",
+                "--until=%d" % revision,
+                "--group",
+                name,
+                launcher=launcher_of(self.east),
+            )
             # The keys of the other group are not taken for new ones.
             self.assertRegex(done.stderr, b"(?s)only one group.*\n0 new")
 

@@ -52,9 +52,19 @@ class Pruning(SlipCase):
     @pytest.mark.quick
     def test_a_keep_that_is_missing_ambiguous_or_tiny_is_refused(self):
         """Other backup tools take 6m for six months. Here it would erase nearly all backups."""
-        for options in ([], ["--keep=6m"], ["--keep=120m"], ["--keep=12m", "--every=12m"],
-                        ["--keep=1h30m"], ["--keep=14d", "--keep=60m"], ["--keep=6M"],
-                        ["--keep=1y"], ["--keep=14"], ["--keep=0"], ["--keep=3599s", "--every=1h"]):
+        for options in (
+            [],
+            ["--keep=6m"],
+            ["--keep=120m"],
+            ["--keep=12m", "--every=12m"],
+            ["--keep=1h30m"],
+            ["--keep=14d", "--keep=60m"],
+            ["--keep=6M"],
+            ["--keep=1y"],
+            ["--keep=14"],
+            ["--keep=0"],
+            ["--keep=3599s", "--every=1h"],
+        ):
             done = self.varve_backup("to", self.folder, *options)
 
             self.assertEqual(done.returncode, VarveExit.USAGE, options)
@@ -79,8 +89,9 @@ class Pruning(SlipCase):
         self.env = self.daemon.env
         for number in range(count):
             switches.set("clock_set", number * days_apart * DAY_S)
-            sender = self.start_backup([self.daemon], "--every=%dd" % (days_apart - 1),
-                                       "--keep=90d")
+            sender = self.start_backup(
+                [self.daemon], "--every=%dd" % (days_apart - 1), "--keep=90d"
+            )
             sender.until(lambda: BASE_IS_COMPLETE in sender.log())
             sender.stop()
 
@@ -110,8 +121,9 @@ class Place(SlipCase):
 
     def assert_refused_as_bucket(self, *places):
         for place in places:
-            done = run_varve(url_of(self.daemon), "backup", "to", str(place), "--keep=14d",
-                             env=self.env)
+            done = run_varve(
+                url_of(self.daemon), "backup", "to", str(place), "--keep=14d", env=self.env
+            )
             self.assertEqual(done.returncode, VarveExit.REFUSED, done)
             self.assertIn(b"choose a new folder", done.stderr)
 
@@ -135,8 +147,9 @@ class Place(SlipCase):
         (self.dir / "link").symlink_to(store)
         before = read_tree(store), read_tree(backup)
 
-        self.assert_refused_as_bucket(self.daemon.data_dir, store, store / "new",
-                                      self.dir / "link/new", backup / "new")
+        self.assert_refused_as_bucket(
+            self.daemon.data_dir, store, store / "new", self.dir / "link/new", backup / "new"
+        )
 
         self.assertEqual((read_tree(store), read_tree(backup)), before)
 
@@ -188,8 +201,9 @@ class Replace(SlipCase):
 
     def restore_with_replace(self, target, *args, source=None, code=ToolExit.OK):
         """Restores `source`, or else self.backup. Returns all that the tool prints."""
-        done = run_varve_tool("restore", source or self.backup, target, "--replace",
-                              *map(str, args))
+        done = run_varve_tool(
+            "restore", source or self.backup, target, "--replace", *map(str, args)
+        )
         self.assertEqual(done.returncode, code, done)
         return done.stdout
 
@@ -209,8 +223,16 @@ class Replace(SlipCase):
         shutil.copytree(self.backup, store_with_backups / "backups/monday")
         before = read_tree(self.dir), read_tree(self.daemon.dir)
 
-        for target in (self.store.parent, self.backup.parent, another_backup, bucket, notes,
-                       notes / ".profile", store_of_rocksdb, store_with_backups):
+        for target in (
+            self.store.parent,
+            self.backup.parent,
+            another_backup,
+            bucket,
+            notes,
+            notes / ".profile",
+            store_of_rocksdb,
+            store_with_backups,
+        ):
             self.restore_with_replace(target, code=ToolExit.OTHER_FAILURE)
 
         self.assertTrue((read_tree(self.dir), read_tree(self.daemon.dir)) == before)
@@ -220,19 +242,26 @@ class Replace(SlipCase):
         backup, store, home = self.backup, self.store, self.store.parent  # home has both
         before = read_tree(home)
 
-        for command in (("restore", backup, store), ("restore", backup, home),
-                        ("restore", store, backup), ("restore", store, backup, "--replace"),
-                        ("drill", backup, store), ("drill", backup, home),
-                        ("backup", store, backup), ("backup", backup, self.dir / "new"),
-                        ("repair", backup, "--accept-data-loss"),
-                        ("repair", home, "--accept-data-loss")):
+        for command in (
+            ("restore", backup, store),
+            ("restore", backup, home),
+            ("restore", store, backup),
+            ("restore", store, backup, "--replace"),
+            ("drill", backup, store),
+            ("drill", backup, home),
+            ("backup", store, backup),
+            ("backup", backup, self.dir / "new"),
+            ("repair", backup, "--accept-data-loss"),
+            ("repair", home, "--accept-data-loss"),
+        ):
             done = run_varve_tool(*command)
             self.assertNotEqual(done.returncode, ToolExit.OK, done)
 
         # Opening a store renews its manifest, so compare the store's keys, and all other files.
         after = read_tree(home)
-        self.assertEqual([path for path in before
-                          if path.parent != store and after[path] != before[path]], [])
+        self.assertEqual(
+            [path for path in before if path.parent != store and after[path] != before[path]], []
+        )
         self.assertEqual(list(export(store)), [b"a"])
 
     def test_a_users_store_that_is_named_like_an_unfinished_copy_is_not_removed(self):
@@ -240,13 +269,21 @@ class Replace(SlipCase):
         self.back_up_until(self.revision).stop()
         self.daemon.stop()
         bucket, target = self.folder, self.dir / "new"
-        users_store = shutil.copytree(self.store, self.dir / "new.partial",
-                                      ignore=shutil.ignore_patterns("LOCK"))
+        users_store = shutil.copytree(
+            self.store, self.dir / "new.partial", ignore=shutil.ignore_patterns("LOCK")
+        )
         before = read_tree(users_store)
 
-        results = [run_varve_tool(*command, target) for command in (
-            ("restore", bucket), ("restore", self.backup), ("drill", bucket),
-            ("drill", self.backup), ("backup", self.store))]
+        results = [
+            run_varve_tool(*command, target)
+            for command in (
+                ("restore", bucket),
+                ("restore", self.backup),
+                ("drill", bucket),
+                ("drill", self.backup),
+                ("backup", self.store),
+            )
+        ]
 
         self.assertTrue(read_tree(users_store) == before)
         for done in results:
@@ -268,8 +305,9 @@ class Replace(SlipCase):
         self.daemon.stop()
         self.restore_with_replace(self.store)
 
-        message = self.restore_with_replace(self.store, source=self.store_put_aside,
-                                            code=ToolExit.OTHER_FAILURE)
+        message = self.restore_with_replace(
+            self.store, source=self.store_put_aside, code=ToolExit.OTHER_FAILURE
+        )
 
         self.assertRegex(message, b"(?s)is a store, not a backup.*varve-tool backup.*rename")
         run_varve_tool("backup", self.store_put_aside, self.dir / "copy")  # as it advises
@@ -280,16 +318,31 @@ class Replace(SlipCase):
         """It cannot be renamed, so the operator has to empty it, and carry its revision over."""
         revision = self.put("b")
         self.daemon.stop()
-        as_mount_point = [*harness.require_namespaces("--mount"), "sh", "-c",
-                          'mount --bind "$0" "$0" && exec "$@"', self.store]
+        as_mount_point = [
+            *harness.require_namespaces("--mount"),
+            "sh",
+            "-c",
+            'mount --bind "$0" "$0" && exec "$@"',
+            self.store,
+        ]
 
-        done = subprocess.run([*as_mount_point, harness.require_built("VARVE_TOOL"), "restore",
-                               self.backup, self.store, "--replace"],
-                              capture_output=True, check=False)
+        done = subprocess.run(
+            [
+                *as_mount_point,
+                harness.require_built("VARVE_TOOL"),
+                "restore",
+                self.backup,
+                self.store,
+                "--replace",
+            ],
+            capture_output=True,
+            check=False,
+        )
 
         self.assertEqual(done.returncode, ToolExit.OTHER_FAILURE, done)
-        self.assertRegex(done.stderr,
-                         b"mount point.* without --replace. Add --above %d," % revision)
+        self.assertRegex(
+            done.stderr, b"mount point.* without --replace. Add --above %d," % revision
+        )
         self.assertNotIn(b"cluster", done.stderr)
 
     def start_daemon_and_put(self):
@@ -382,13 +435,18 @@ class Undo(SlipCase):
         """That happens if somebody east of Greenwich writes their local time with a Z."""
         in_an_hour = format_utc(int(time.time() + HOUR_S) * 1000)
 
-        of_undo = self.undo_into(self.daemon, "--all", "--overwrite", "--until", in_an_hour,
-                                 code=VarveExit.USAGE)
+        of_undo = self.undo_into(
+            self.daemon, "--all", "--overwrite", "--until", in_an_hour, code=VarveExit.USAGE
+        )
         self.daemon.stop()
-        of_restore = self.run_tool("restore", self.daemon.data_dir, "--replace", "--until",
-                                   in_an_hour, code=ToolExit.USAGE)
+        of_restore = self.run_tool(
+            "restore", self.daemon.data_dir, "--replace", "--until", in_an_hour, code=ToolExit.USAGE
+        )
 
         self.assertIn("is in the future", of_undo)
         self.assertIn("is in the future", of_restore)
-        self.assertEqual(list(pathlib.Path(self.daemon.dir).glob("data.*")), [],
-                         "the store was put aside, or a copy is left")
+        self.assertEqual(
+            list(pathlib.Path(self.daemon.dir).glob("data.*")),
+            [],
+            "the store was put aside, or a copy is left",
+        )

@@ -34,9 +34,11 @@ class UndoCase(BucketCase):
     def setUp(self):
         super().setUp()
         self.tokens = self.dir / "tokens"
-        write_private(self.tokens,
-                      "ops read,write,admin,backup %s\napp read,write %s prefix=user/\n"
-                      % (digest("ops"), digest("app")))
+        write_private(
+            self.tokens,
+            "ops read,write,admin,backup %s\napp read,write %s prefix=user/\n"
+            % (digest("ops"), digest("app")),
+        )
         self.let_undo_use_the_token("app")
         (self.dir / "tmp").mkdir()
         self.env = {"VARVE_CLIENT_TOKEN": "ops", "TMPDIR": str(self.dir / "tmp")}
@@ -61,11 +63,14 @@ class UndoCase(BucketCase):
 
     def content(self):
         """Returns {key: (value in base64, expiry)} of the server."""
-        done = run_varve(url_of(*self.nodes), "export", env=self.env,
-                         launcher=launcher_of(self.nodes[0]))
+        done = run_varve(
+            url_of(*self.nodes), "export", env=self.env, launcher=launcher_of(self.nodes[0])
+        )
         self.assertEqual(done.returncode, VarveExit.OK, done.stderr)
-        return {line["key"]: (line["value"], line.get("expires_at"))
-                for line in map(json.loads, done.stdout.splitlines()[:-1])}
+        return {
+            line["key"]: (line["value"], line.get("expires_at"))
+            for line in map(json.loads, done.stdout.splitlines()[:-1])
+        }
 
     def back_up(self):
         """Runs `varve backup to` until the bucket has the present state. Returns its revision."""
@@ -77,10 +82,25 @@ class UndoCase(BucketCase):
     def start_undo(self, *args, stdin=subprocess.DEVNULL):
         with open(self.dir / "stderr", "wb") as stderr:
             process = subprocess.Popen(
-                [*launcher_of(self.nodes[0]), varve_path(), "--url", url_of(*self.nodes), "--json",
-                 "--token-file", self.dir / "token", "backup", "undo", self.bucket, *map(str, args),
-                 *self.key_args],
-                env=harness.clean_env(self.env), stdin=stdin, stdout=subprocess.PIPE, stderr=stderr)
+                [
+                    *launcher_of(self.nodes[0]),
+                    varve_path(),
+                    "--url",
+                    url_of(*self.nodes),
+                    "--json",
+                    "--token-file",
+                    self.dir / "token",
+                    "backup",
+                    "undo",
+                    self.bucket,
+                    *map(str, args),
+                    *self.key_args,
+                ],
+                env=harness.clean_env(self.env),
+                stdin=stdin,
+                stdout=subprocess.PIPE,
+                stderr=stderr,
+            )
         self.addCleanup(process.kill)
         return process
 
@@ -119,7 +139,8 @@ class UndoCase(BucketCase):
         return format_utc(now_ms)
 
     def check_that_undo_refuses_a_time_whose_writes_the_bucket_lacks(
-            self, keys=("user/price", "user/banned"), options=()):
+        self, keys=("user/price", "user/banned"), options=()
+    ):
         """It would silently bring back an older value than that of the requested time."""
         price, banned = keys
         self.put([price], b"1")
@@ -134,8 +155,14 @@ class UndoCase(BucketCase):
         for key in (banned, price, "other"):
             self.request("DELETE", "/kv/" + key)
 
-        self.undo("user/", "--until", format_utc(unsent_ms), "--yes", *options,
-                  code=VarveExit.OTHER_FAILURE)
+        self.undo(
+            "user/",
+            "--until",
+            format_utc(unsent_ms),
+            "--yes",
+            *options,
+            code=VarveExit.OTHER_FAILURE,
+        )
         self.assertIn("accept that state with --until %d" % last_revision, self.undo_stderr())
         self.assertEqual(self.content(), {})
 
@@ -154,10 +181,12 @@ class UndoCase(BucketCase):
         self.request("DELETE", "/kv?prefix=user")
         self.put([*keys[::2], "user/new"], b"bad")  # so half is changed, and half is missing
 
-        process, keyboard = self.start_undo_until_its_question("user/", "--until", revision,
-                                                               "--overwrite")
-        self.assertRegex(self.undo_stderr(),
-                         r"(?s)1000 missing.*user/0001.*1000 changed.*1 new.*user/new")
+        process, keyboard = self.start_undo_until_its_question(
+            "user/", "--until", revision, "--overwrite"
+        )
+        self.assertRegex(
+            self.undo_stderr(), r"(?s)1000 missing.*user/0001.*1000 changed.*1 new.*user/new"
+        )
 
         # Others write between the comparison and the answer, and then during undo's own writes.
         put_before, deleted_before, put_during = keys[:2], keys[2], keys[::15]
@@ -219,8 +248,15 @@ class OneNode(UndoCase):
 
     def check_that_history_selects_staging(self, until, single_backup, staging):
         # The server cannot tell what has happened to another store after its bucket's end.
-        self.undo("user/", "--until=0s", "--history", staging, "--overwrite", "--yes",
-                  code=VarveExit.OTHER_FAILURE)
+        self.undo(
+            "user/",
+            "--until=0s",
+            "--history",
+            staging,
+            "--overwrite",
+            "--yes",
+            code=VarveExit.OTHER_FAILURE,
+        )
 
         self.undo("user/", until, "--history", staging, "--overwrite", "--yes")
 
@@ -307,14 +343,16 @@ class OneNode(UndoCase):
         self.request("DELETE", "/kv?prefix=user/")
         self.put(["user/a", "user/b"], b"bad")  # so a and b are changed, and c and d are missing
 
-        process, keyboard = self.start_undo_until_its_question("user/", "--until", revision,
-                                                               "--overwrite")
+        process, keyboard = self.start_undo_until_its_question(
+            "user/", "--until", revision, "--overwrite"
+        )
         self.put(["user/b", "user/c"], b"newer")
         os.write(keyboard, b"y\n")
         self.wait_for_undo(process)
 
-        self.assertEqual(self.content(),
-                         good | {"user/b": item(b"newer"), "user/c": item(b"newer")})
+        self.assertEqual(
+            self.content(), good | {"user/b": item(b"newer"), "user/c": item(b"newer")}
+        )
 
     def test_undo_writes_nothing_without_a_prefix_a_moment_the_right_and_consent(self):
         self.put(["user/a", "users"], b"good")
@@ -364,9 +402,11 @@ class Shards(UndoCase):
     def start_nodes(self):
         site = open_site(self)
         self.groups = {
-            name: self.add_backup_dir(site.group(name, 1, **LONG_TIMEOUTS,
-                                                 token_file=str(self.tokens)).nodes[0])
-            for name in ("east", "west")}
+            name: self.add_backup_dir(
+                site.group(name, 1, **LONG_TIMEOUTS, token_file=str(self.tokens)).nodes[0]
+            )
+            for name in ("east", "west")
+        }
         start_groups(site.groups)
         shard(**self.groups)
         return [self.groups["east"]]
@@ -381,7 +421,8 @@ class Shards(UndoCase):
 
     def test_undo_refuses_a_time_whose_writes_the_bucket_lacks(self):
         self.check_that_undo_refuses_a_time_whose_writes_the_bucket_lacks(
-            keys=self.two_keys_of_east(), options=["--group=east"])
+            keys=self.two_keys_of_east(), options=["--group=east"]
+        )
 
     def test_undo_needs_the_name_of_the_group_whose_bucket_it_reads(self):
         key, _ = self.two_keys_of_east()

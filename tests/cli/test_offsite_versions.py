@@ -10,16 +10,23 @@ from buckets import export, format_utc
 from cli_case import UNREACHABLE_URL
 from exit_status import VarveExit
 from harness import b64
-from offsite_case import (OffsiteCase, SharedBackupCase, cut_last_byte, modified_at_ms,
-                          wait_until_later_than)
+from offsite_case import (
+    OffsiteCase,
+    SharedBackupCase,
+    cut_last_byte,
+    modified_at_ms,
+    wait_until_later_than,
+)
 from programs import run_varve
 
 
 class VersionsCase(OffsiteCase):
     def versions_of_k(self, *args, code=VarveExit.OK):
         """Returns (operation, revision, value) of each row."""
-        return [(row["op"], row["revision"], row["value"])
-                for row in self.versions(b"k", *args, code=code)]
+        return [
+            (row["op"], row["revision"], row["value"])
+            for row in self.versions(b"k", *args, code=code)
+        ]
 
     def batch(self, *ops):
         self.assertEqual(self.daemon.request("POST", "/kv/batch", {"ops": list(ops)}).status, 200)
@@ -41,8 +48,10 @@ class EventfulKey(SharedBackupCase, VersionsCase):
         self.daemon.request("DELETE", "/kv?start=a&end=k")  # 4 ends before the key
         self.daemon.request("DELETE", "/kv?prefix=k")  # 5
         self.daemon.request("DELETE", "/kv?prefix=k")  # at 6 the key is gone already
-        self.batch({"op": "put", "key": "k", "value": b64(b"never seen")},  # 7
-                   {"op": "put", "key": "k", "value": b64(b"\xff" * 1000)})
+        self.batch(
+            {"op": "put", "key": "k", "value": b64(b"never seen")},  # 7
+            {"op": "put", "key": "k", "value": b64(b"\xff" * 1000)},
+        )
         self.daemon.request("DELETE", "/kv/k")  # 8
         self.put_and_wait_for_backup(sender, "other")
 
@@ -52,8 +61,9 @@ class EventfulKey(SharedBackupCase, VersionsCase):
 
     def test_since_begins_with_the_value_that_the_key_had_at_that_moment(self):
         for while_it_was_two in (2, 4, format_utc(self.shared.two_ms)):
-            self.assertEqual(self.versions_of_k("--since", while_it_was_two),
-                             [self.TWO, *self.AFTER_TWO])
+            self.assertEqual(
+                self.versions_of_k("--since", while_it_was_two), [self.TWO, *self.AFTER_TWO]
+            )
         self.assertEqual(self.versions_of_k("--since=0s"), self.AFTER_TWO[-1:])
 
     def test_a_key_that_never_existed_is_listed_as_absent(self):
@@ -65,8 +75,9 @@ class EventfulKey(SharedBackupCase, VersionsCase):
     def test_a_row_of_text_has_the_time_the_revision_and_the_escaped_value(self):
         text = run_varve(UNREACHABLE_URL, "backup", "versions", self.bucket, "k").stdout.decode()
 
-        self.assertRegex(text.splitlines()[1],
-                         r"^%s +2  put +two\\x0a$" % format_utc(self.shared.two_ms))
+        self.assertRegex(
+            text.splitlines()[1], r"^%s +2  put +two\\x0a$" % format_utc(self.shared.two_ms)
+        )
 
 
 class Versions(VersionsCase):
@@ -85,8 +96,9 @@ class Versions(VersionsCase):
 
         harness.until(lambda: b"k" not in export(self.daemon))
 
-        self.assertEqual([(op, value) for op, _, value in self.versions_of_k()],
-                         [("put", b"brief")])
+        self.assertEqual(
+            [(op, value) for op, _, value in self.versions_of_k()], [("put", b"brief")]
+        )
         self.assertEqual([op for op, _, _ in self.versions_of_k("--since=0s")], ["absent"])
 
     def test_a_gap_is_marked_and_the_next_base_tells_what_became_of_the_key(self):
@@ -98,9 +110,15 @@ class Versions(VersionsCase):
         sender = self.back_up_until(missed_delete)
         last_put = self.put_and_wait_for_backup(sender, "k")
 
-        self.assertEqual(self.versions_of_k(),
-                         [("put", first_put, b"one"), ("gap", before_gap, None),
-                          ("absent", missed_delete, None), ("put", last_put, b"v")])
+        self.assertEqual(
+            self.versions_of_k(),
+            [
+                ("put", first_put, b"one"),
+                ("gap", before_gap, None),
+                ("absent", missed_delete, None),
+                ("put", last_put, b"v"),
+            ],
+        )
         # A key that is the same in the next base needs no row after the gap.
         self.assertEqual([row["op"] for row in self.versions(b"unchanged")], ["put", "gap"])
 
@@ -111,6 +129,7 @@ class Versions(VersionsCase):
         cut_last_byte(changes_of_revision_2)
 
         # A gap has the revision after which it begins.
-        self.assertEqual(self.versions_of_k(code=VarveExit.OTHER_FAILURE),
-                         [("absent", 0, None), ("put", 1, b"v"), ("gap", 1, None),
-                          ("put", 3, b"v")])
+        self.assertEqual(
+            self.versions_of_k(code=VarveExit.OTHER_FAILURE),
+            [("absent", 0, None), ("put", 1, b"v"), ("gap", 1, None), ("put", 3, b"v")],
+        )

@@ -60,10 +60,12 @@ class Downloads(WorkCase):
             if name == late.name and not has_enough.wait(harness.WAIT_TIMEOUT_S):
                 return 403
             return None
+
         self.s3.hook = hook
 
     def test_each_command_fetches_objects_in_parallel_but_applies_them_in_order(self):
         """Each revision from 1 to LAST sets a key of its own, and the key "last", to its number."""
+
         def let_revision_91_arrive_after_all_later_ones():
             self.hold_back(self.changes[91], until_later_ones=self.LAST - 91)
 
@@ -91,15 +93,18 @@ class Downloads(WorkCase):
         self.assertRegex(message, "%s: is damaged.* up to revision 49 " % first.name)
         self.assertNotIn(second.name, message)
         self.assertEqual(self.restored_content("--until=49")[b"last"][0], b"49")
-        salvage = self.run_tool("restore", self.dir / "salvaged", "--salvage",
-                                code=ToolExit.DAMAGED)
+        salvage = self.run_tool(
+            "restore", self.dir / "salvaged", "--salvage", code=ToolExit.DAMAGED
+        )
         self.assertEqual(re.findall(r"LOST: the revisions (\d+)", salvage), ["50", "53"])
 
     def test_an_object_that_is_refused_or_gone_fails_the_restore_with_its_name(self):
         name = self.changes[50].name
 
-        for status, code, reason in ((403, ToolExit.OTHER_FAILURE, "responded with 403"),
-                                     ((404, NO_SUCH_KEY), ToolExit.DAMAGED, "is missing")):
+        for status, code, reason in (
+            (403, ToolExit.OTHER_FAILURE, "responded with 403"),
+            ((404, NO_SUCH_KEY), ToolExit.DAMAGED, "is missing"),
+        ):
             self.s3.hook = lambda method, key: status if name in key else None
 
             self.assertRegex(self.assert_restore_fails(code=code), "%s: .*%s" % (name, reason))
@@ -117,9 +122,12 @@ class Downloads(WorkCase):
         # For example: applying changes: [####      ]  40 %  0:05 left  1.2 MiB, 3.4 MiB/s
         progress = rb"\r\w+ changes: \[.{10}\] +\d+ %  \d+:\d\d left  [\d.]+ MiB, [\d.]+ MiB/s"
 
-        for command in (self.tool_command("restore", self.dir / "new"), self.tool_command("drill"),
-                        self.backup_command("versions", self.bucket, "k7"),
-                        self.backup_command("undo", self.bucket, "k7", "--until=100", "--yes")):
+        for command in (
+            self.tool_command("restore", self.dir / "new"),
+            self.tool_command("drill"),
+            self.backup_command("versions", self.bucket, "k7"),
+            self.backup_command("undo", self.bucket, "k7", "--until=100", "--yes"),
+        ):
             shown, _ = run_on_terminal(command, self.env)
 
             self.assertRegex(shown, progress, command)
@@ -137,11 +145,15 @@ class Downloads(WorkCase):
         self.assertIn(b"restored s3://bucket/shop", shown)
 
     def test_ctrl_c_during_a_download_is_not_reported_as_a_fault_of_that_file(self):
-        for command in (self.tool_command("restore", self.dir / "new"), self.tool_command("drill"),
-                        self.backup_command("undo", self.bucket, "k7", "--until=100", "--yes")):
+        for command in (
+            self.tool_command("restore", self.dir / "new"),
+            self.tool_command("drill"),
+            self.backup_command("undo", self.bucket, "k7", "--until=100", "--yes"),
+        ):
             is_downloading, may_continue = self.hold_requests(self.s3, "/files/")
-            process = subprocess.Popen(command, env=harness.clean_env(self.env),
-                                       stderr=subprocess.PIPE, text=True)
+            process = subprocess.Popen(
+                command, env=harness.clean_env(self.env), stderr=subprocess.PIPE, text=True
+            )
             harness.until(is_downloading.is_set)
 
             process.send_signal(signal.SIGINT)
@@ -156,7 +168,9 @@ class Memory(WorkCase):
     def let_listing_claim_size_of_changes(self, size):
         self.s3.change_page = lambda page: re.sub(
             r"(/changes/[^<]*</Key><LastModified>[^<]*</LastModified><Size>)\d+",
-            r"\g<1>%d" % size, page)
+            r"\g<1>%d" % size,
+            page,
+        )
 
     def test_a_restore_fetches_only_as_many_large_objects_ahead_as_fit_into_memory(self):
         """It downloads up to 160 MiB ahead: WINDOW_BYTES in offsite/storage/prefetch.c."""
@@ -168,6 +182,7 @@ class Memory(WorkCase):
         def refuse_the_first(_method, key):  # so the restore gets no further
             requested.add(os.path.basename(key))
             return 403 if changes[0] in key else None
+
         self.s3.hook = refuse_the_first
         self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
 
@@ -186,6 +201,7 @@ class Memory(WorkCase):
         def refuse_the_first(_method, key):
             requested.add(os.path.basename(key))
             return 403 if first in key else None
+
         self.s3.hook = refuse_the_first
         self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
 
@@ -198,8 +214,14 @@ class Tables(WorkCase):
         self.restart_daemon("--table-bytes=128KiB", "--memtable-bytes=128KiB")
         source = random.Random(1)
         for folder in range(200):
-            ops = [{"op": "put", "key": "%03d/%02d" % (folder, number),
-                    "value": b64(source.randbytes(4200))} for number in range(32)]
+            ops = [
+                {
+                    "op": "put",
+                    "key": "%03d/%02d" % (folder, number),
+                    "value": b64(source.randbytes(4200)),
+                }
+                for number in range(32)
+            ]
             self.daemon.request("POST", "/kv/batch?sync=false", {"ops": ops})
         self.daemon.request("POST", "/admin/compact?wait=true")
         tables = [name for name in os.listdir(self.daemon.data_dir) if name.endswith(".sst")]
@@ -225,7 +247,8 @@ class Tables(WorkCase):
         whole = self.bytes_fetched_by(lambda: self.run_tool("drill"))
         for_versions = self.bytes_fetched_by(lambda: rows.extend(self.versions(b"117/07")))
         for_undo = self.bytes_fetched_by(
-            lambda: self.undo_into(self.daemon, "117/", "--until", revision))
+            lambda: self.undo_into(self.daemon, "117/", "--until", revision)
+        )
 
         print("of %d bytes, versions fetches %d, and undo %d" % (whole, for_versions, for_undo))
         self.assertLess(max(for_versions, for_undo), whole / 10)
@@ -311,15 +334,16 @@ class Listings(WorkCase):
         self.check_that_only_a_real_loss_of_changes_is_reported()
 
     def test_pruning_removes_its_own_old_changes_and_nothing_of_a_skipped_store(self):
-        folder_of_old_store, = [path.parent for path in self.folder.glob("*/changes")]
+        (folder_of_old_store,) = [path.parent for path in self.folder.glob("*/changes")]
         files_of_old_store = set(self.objects("files"))
         age_files(self.folder)  # so that they could be pruned
         self.replace_daemon_by_an_empty_one()
 
         sender = self.start_backup([self.daemon], "--every=1s", "--keep=1s")
         self.put_and_wait_for_backup(sender, "a")
-        own_changes = [path for path in self.objects("changes")
-                       if folder_of_old_store not in path.parents]
+        own_changes = [
+            path for path in self.objects("changes") if folder_of_old_store not in path.parents
+        ]
         self.put_and_wait_for_backup(sender, "b")
         sender.until(lambda: not any(path.exists() for path in own_changes))
         sender.stop()

@@ -27,26 +27,32 @@ class Subcommands(unittest.TestCase):
             self.assertTrue(names, overview)
 
             for name in names:
-                self.assertRegex(self.output_of(f"{command} {name} --help"),
-                                 rf"(?s)^usage: {command} {name}\s.*\nexample: {command} {name}\s")
+                self.assertRegex(
+                    self.output_of(f"{command} {name} --help"),
+                    rf"(?s)^usage: {command} {name}\s.*\nexample: {command} {name}\s",
+                )
 
     def test_the_help_of_a_subcommand_lists_only_its_own_options(self):
-        for line, options in (("varve backup create -h", ["--salvage", "--stale"]),
-                              ("varve help token ls", ["--stale"]),
-                              ("varve cluster confirm --help", ["--drop"]),
-                              ("varve-tool help cluster leave", ["--config"]),
-                              ("varve-tool cluster secret --help", [])):
+        for line, options in (
+            ("varve backup create -h", ["--salvage", "--stale"]),
+            ("varve help token ls", ["--stale"]),
+            ("varve cluster confirm --help", ["--drop"]),
+            ("varve-tool help cluster leave", ["--config"]),
+            ("varve-tool cluster secret --help", []),
+        ):
             self.assertEqual(re.findall(r"--[a-z-]+", self.output_of(line)), options, line)
 
     def test_wrong_usage_gets_a_suggestion_or_its_reason(self):
-        for line, advice in (("varve backup lsit", "did you mean ls?"),
-                             ("varve backup craete --help", "did you mean create?"),
-                             ("varve token list", "did you mean ls?"),
-                             ("varve cluster stauts", "did you mean status?"),
-                             ("varve-tool cluster jion a", "did you mean join?"),
-                             ("varve backup", "varve backup create [NAME]"),
-                             ("varve backup monday", "varve backup create [NAME]"),
-                             ("varve token create shop", "--scopes is required"),
-                             ("varve cluster move 0-9", "--to is required"),
-                             ("varve cluster remove west --dry-run", "--dry-run does not apply")):
+        for line, advice in (
+            ("varve backup lsit", "did you mean ls?"),
+            ("varve backup craete --help", "did you mean create?"),
+            ("varve token list", "did you mean ls?"),
+            ("varve cluster stauts", "did you mean status?"),
+            ("varve-tool cluster jion a", "did you mean join?"),
+            ("varve backup", "varve backup create [NAME]"),
+            ("varve backup monday", "varve backup create [NAME]"),
+            ("varve token create shop", "--scopes is required"),
+            ("varve cluster move 0-9", "--to is required"),
+            ("varve cluster remove west --dry-run", "--dry-run does not apply"),
+        ):
             self.assertIn(advice, self.output_of(line, code=VarveExit.USAGE), line)

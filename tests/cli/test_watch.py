@@ -12,8 +12,16 @@ import unittest
 import pytest
 
 import harness
-from cli_case import (DAY_S, HANG_UP, HISTORY, FolderCase, http_response, json_lines,
-                      run_on_scripted_server, start_daemon)
+from cli_case import (
+    DAY_S,
+    HANG_UP,
+    HISTORY,
+    FolderCase,
+    http_response,
+    json_lines,
+    run_on_scripted_server,
+    start_daemon,
+)
 from constants import KEY_BYTES_MAX
 from exit_status import VarveExit
 from nemesis import fault_switches
@@ -32,12 +40,16 @@ class Case(FolderCase):
 
     def start_watch(self, *args, env=None):
         """Returns the process, and a function that waits for its next line of JSON."""
-        process = subprocess.Popen([varve_path(), "--url", self.url, "watch", *args],
-                                   env=harness.clean_env(env), stdout=subprocess.PIPE,
-                                   stderr=subprocess.DEVNULL)
+        process = subprocess.Popen(
+            [varve_path(), "--url", self.url, "watch", *args],
+            env=harness.clean_env(env),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+        )
         lines = queue.Queue()
-        threading.Thread(target=lambda: [lines.put(line) for line in process.stdout],
-                         daemon=True).start()
+        threading.Thread(
+            target=lambda: [lines.put(line) for line in process.stdout], daemon=True
+        ).start()
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
         return process, lambda: json.loads(lines.get(timeout=TIMEOUT_S))
@@ -71,8 +83,9 @@ class Watch(Case):
         count, position_before = next_report()
         self.assertEqual(count, 1, "an empty store has only the line `synced`")
 
-        self.varve("batch", given=json_lines({"op": "delete", "key": "a"},
-                                             {"op": "delete", "key": "b"}))
+        self.varve(
+            "batch", given=json_lines({"op": "delete", "key": "a"}, {"op": "delete", "key": "b"})
+        )
         count, position_after = next_report()
         self.assertEqual(count, 2)
         self.assertEqual(watch.wait(TIMEOUT_S), VarveExit.OTHER_FAILURE)
@@ -92,10 +105,12 @@ class BrokenFeed(unittest.TestCase):
         first_half = {"op": "delete", "key": "a", "revision": 6, "more": True}
         second_half = {"op": "delete", "key": "b", "revision": 6}
         close = [("Connection", "close")]
-        responses = [stream(json_lines(start, first_half) + b'{"op'),
-                     http_response(502, headers=close),
-                     stream(json_lines(start, first_half, second_half)),
-                     http_response(410, b'{"code":"history_gone"}', close)]  # this ends the watch
+        responses = [
+            stream(json_lines(start, first_half) + b'{"op'),
+            http_response(502, headers=close),
+            stream(json_lines(start, first_half, second_half)),
+            http_response(410, b'{"code":"history_gone"}', close),
+        ]  # this ends the watch
 
         done, requests = run_on_scripted_server(responses, "watch")
 
@@ -103,8 +118,10 @@ class BrokenFeed(unittest.TestCase):
         self.assertEqual(done.stdout, json_lines(start, first_half, second_half))
         # It asks from revision 5 on, until it has got all of revision 6.
         targets = [request.split()[1].decode() for request in requests]
-        self.assertEqual([target.partition("since=")[2] for target in targets],
-                         ["", HISTORY + ".5", HISTORY + ".5", HISTORY + ".6"])
+        self.assertEqual(
+            [target.partition("since=")[2] for target in targets],
+            ["", HISTORY + ".5", HISTORY + ".5", HISTORY + ".6"],
+        )
 
     def test_watch_of_expirations_refuses_a_listing_that_has_a_key_twice(self):
         """After the start of the feed, it lists the keys that have an expiry."""
@@ -112,8 +129,9 @@ class BrokenFeed(unittest.TestCase):
         item = {"key": "a", "revision": 5, "expires_at_ms": 1000}
         page = {"items": [item, item], "count": 2, "revision": 5}
 
-        done, _ = run_on_scripted_server([stream(json_lines(start)), stream(json_lines(page))],
-                                         "watch", "--expirations")
+        done, _ = run_on_scripted_server(
+            [stream(json_lines(start)), stream(json_lines(page))], "watch", "--expirations"
+        )
 
         self.assertEqual(done.returncode, VarveExit.OTHER_FAILURE, done.stderr)
         self.assertIn(b"damaged", done.stderr)
@@ -126,35 +144,48 @@ class Writes(Case):
     def test_batch_deletes_a_range_only_by_a_prefix_or_by_both_bounds(self):
         puts = [{"key": key, "value": ""} for key in ("a", "b", "c", "d/1", "e")]
         puts.append({"key64": harness.url64(b"\0"), "value": ""})
-        valid = [{"op": "delete_range", "start": "b", "end64": harness.url64(b"c")},
-                 {"op": "delete_range", "prefix": "d/"}]
+        valid = [
+            {"op": "delete_range", "start": "b", "end64": harness.url64(b"c")},
+            {"op": "delete_range", "prefix": "d/"},
+        ]
 
         for url in (self.url, "./data"):
             self.varve("batch", given=json_lines(*puts, *valid), url=url)
             for invalid in ({"prefix": ""}, {"start": "a"}, {}, {"prefix": "a", "end": "b"}):
-                self.varve("batch", given=json_lines({"op": "delete_range"} | invalid), url=url,
-                           code=VarveExit.USAGE)
+                self.varve(
+                    "batch",
+                    given=json_lines({"op": "delete_range"} | invalid),
+                    url=url,
+                    code=VarveExit.USAGE,
+                )
 
             self.assertEqual(self.varve("ls", url=url).split(), [b"\0", b"a", b"c", b"e"])
 
     def test_del_all_removes_even_the_least_and_the_greatest_key(self):
         keys = b"\0", b"a", b"\xff" * KEY_BYTES_MAX
         for url in (self.url, "./data"):
-            self.varve("batch", url=url, given=json_lines(*(
-                {"key64": harness.url64(key), "value": ""} for key in keys)))
+            self.varve(
+                "batch",
+                url=url,
+                given=json_lines(*({"key64": harness.url64(key), "value": ""} for key in keys)),
+            )
 
             self.varve("del", "--all", "--yes", url=url)
 
             self.assertEqual(self.varve("count", url=url), b"0\n")
 
     def test_the_milliseconds_of_an_expiry_survive_import_and_export(self):
-        item = {"key": "k", "value": "", "expires_at_ms": 2100000000250,
-                "expires_at": 2100000001}  # the same time, rounded up to a second
+        item = {
+            "key": "k",
+            "value": "",
+            "expires_at_ms": 2100000000250,
+            "expires_at": 2100000001,
+        }  # the same time, rounded up to a second
 
         for url in (self.url, "./data"):
             self.varve("import", given=json_lines(item, {"count": 1}), url=url)
 
-            exported, = self.exported_items(url=url)
+            (exported,) = self.exported_items(url=url)
             self.assertEqual({name: exported.get(name) for name in item}, item)
 
 
@@ -183,10 +214,12 @@ class Expirations(Case):
         _, next_line = self.start_watch("a/", "--expirations")
         self.assertEqual(next_line()["op"], "start")
         expiring_key64 = harness.url64(b"a/\xff")
-        in_prefix = [{"op": "delete", "key": "a/deleted"},
-                     {"op": "delete_range", "prefix": "a/range/"},
-                     {"op": "touch", "key": "a/renewed"},
-                     {"op": "put", "key64": expiring_key64, "value": "", "ttl_ms": 1}]
+        in_prefix = [
+            {"op": "delete", "key": "a/deleted"},
+            {"op": "delete_range", "prefix": "a/range/"},
+            {"op": "touch", "key": "a/renewed"},
+            {"op": "put", "key64": expiring_key64, "value": "", "ttl_ms": 1},
+        ]
 
         self.commit([*in_prefix, {"op": "put", "key": "elsewhere", "value": "", "ttl_ms": 1}])
 
@@ -206,9 +239,13 @@ class Expirations(Case):
         self.put(keys, ttl_ms=1)
         expired_at = time.time() + 0.002
         self.daemon.until(lambda: time.time() > expired_at + 1)  # beyond any clock offset
-        self.commit([{"op": "put", "key": "put-again", "value": ""},
-                     {"op": "delete", "key": "deleted"},
-                     {"op": "delete_range", "prefix": "range/"}])
+        self.commit(
+            [
+                {"op": "put", "key": "put-again", "value": ""},
+                {"op": "delete", "key": "deleted"},
+                {"op": "delete_range", "prefix": "range/"},
+            ]
+        )
         watch.send_signal(signal.SIGCONT)
 
         self.assertCountEqual(self.expirations_so_far(next_line, sentinel="last"), keys)
@@ -223,8 +260,9 @@ class Expirations(Case):
         mark = shlex.quote(self.dir + "/has-run")
         print_lines_and_delete_once = f"cat; test -e {mark} || {{ touch {mark}; {delete}; }}"
 
-        _, next_line = self.start_watch("--expirations", "--initial", "--exec",
-                                        print_lines_and_delete_once)
+        _, next_line = self.start_watch(
+            "--expirations", "--initial", "--exec", print_lines_and_delete_once
+        )
 
         self.assertEqual([next_line()["op"] for _ in range(4)], ["put", "put", "synced", "delete"])
         self.assertEqual(self.expirations_so_far(next_line, sentinel="last"), [])
@@ -232,8 +270,9 @@ class Expirations(Case):
     @pytest.mark.quick
     def test_exec_runs_once_for_each_key_that_expires(self):
         print_lines_as_one_array = 'echo "[$(paste -sd,)]"'
-        _, next_run = self.start_watch("--initial", "--expirations", "--exec",
-                                       print_lines_as_one_array)
+        _, next_run = self.start_watch(
+            "--initial", "--expirations", "--exec", print_lines_as_one_array
+        )
         self.assertEqual([line["op"] for line in next_run()], ["synced"])
 
         self.put(["a", "b"], ttl_ms=1)
@@ -259,8 +298,10 @@ class Expirations(Case):
         keys = ["k/%04d" % number for number in range(1000)]
         touched, put_again, expiring = keys[0::4], keys[2::4], keys[1::2]
         self.put(keys, ttl=8)  # the renewals below must be done within these seconds
-        watches = [self.start_watch("k/", "--expirations", *options)[1]
-                   for options in ([], ["--initial"], ["--since", "0"])]
+        watches = [
+            self.start_watch("k/", "--expirations", *options)[1]
+            for options in ([], ["--initial"], ["--since", "0"])
+        ]
         for next_line in watches:
             self.assertEqual(next_line()["op"], "start")
 

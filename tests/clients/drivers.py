@@ -19,8 +19,15 @@ import subprocess
 import threading
 
 from chromium import Browser, Tab
-from harness import (TOP, WAIT_TIMEOUT_S, clean_env, client_context, require_module,
-                     require_program, until)
+from harness import (
+    TOP,
+    WAIT_TIMEOUT_S,
+    clean_env,
+    client_context,
+    require_module,
+    require_program,
+    until,
+)
 
 require_module("urllib3")
 varve = require_module("varve")
@@ -28,8 +35,13 @@ varve = require_module("varve")
 HERE = pathlib.Path(__file__).parent
 ALL_BYTES = bytes(range(256)).decode("latin-1")
 # Deno and Bun must not contact their makers, or keep caches.
-QUIET_RUNTIMES = {"DENO_NO_UPDATE_CHECK": "1", "DENO_DIR": os.devnull, "DO_NOT_TRACK": "1",
-                  "BUN_RUNTIME_TRANSPILER_CACHE_PATH": "0", "NO_COLOR": "1"}
+QUIET_RUNTIMES = {
+    "DENO_NO_UPDATE_CHECK": "1",
+    "DENO_DIR": os.devnull,
+    "DO_NOT_TRACK": "1",
+    "BUN_RUNTIME_TRANSPILER_CACHE_PATH": "0",
+    "NO_COLOR": "1",
+}
 
 logging.getLogger("varve").setLevel(logging.ERROR)  # the tests cause its warnings
 
@@ -59,19 +71,31 @@ def plain(result):
     """What driver.js returns for the same result."""
     match result:
         case varve.Item():
-            return {"key": binary(result.key) or "", "value": binary(result.value) or "",
-                    "revision": result.revision, "modified_at": result.modified_at.timestamp(),
-                    "expires_at": result.expires_at and result.expires_at.timestamp()}
+            return {
+                "key": binary(result.key) or "",
+                "value": binary(result.value) or "",
+                "revision": result.revision,
+                "modified_at": result.modified_at.timestamp(),
+                "expires_at": result.expires_at and result.expires_at.timestamp(),
+            }
         case varve.Folder():
             return {"folder": binary(result.key)}
         case varve.Deleted():
             return {"deleted": binary(result.key)}
         case varve.DeletedRange():
-            return {"start": result.start, "end": result.end,
-                    "has_start": result.start in result, "has_end": result.end in result}
+            return {
+                "start": result.start,
+                "end": result.end,
+                "has_start": result.start in result,
+                "has_end": result.end in result,
+            }
         case varve.Commit():
-            return {"changes": [plain(change) for change in result.changes],
-                    "revision": result.revision, "position": result.position, "reset": result.reset}
+            return {
+                "changes": [plain(change) for change in result.changes],
+                "revision": result.revision,
+                "position": result.position,
+                "reset": result.reset,
+            }
         case varve.BatchResult():
             return {"revision": result.revision, "sums": [str(one) for one in result.sums]}
         case collections.abc.Iterator() | list():
@@ -81,11 +105,13 @@ def plain(result):
 
 def invoke(target, name, args, options):
     """Calls a method of a client, a batch or a transaction, with bytes in place of strings."""
+
     def convert(one):
         return one.encode("latin-1") if isinstance(one, str) else one
 
-    return getattr(target, name)(*map(convert, args),
-                                 **{name: convert(one) for name, one in options.items()})
+    return getattr(target, name)(
+        *map(convert, args), **{name: convert(one) for name, one in options.items()}
+    )
 
 
 class PythonDriver:
@@ -115,8 +141,13 @@ class PythonDriver:
                 return plain(getattr(self, name)(*args, **options))
             return plain(invoke(self.db, name, args, options))
         except varve.VarveError as error:
-            raise Failure(type(error).__name__, error, error.code, getattr(error, "revision", None),
-                          binary(getattr(error, "key", None))) from error
+            raise Failure(
+                type(error).__name__,
+                error,
+                error.code,
+                getattr(error, "revision", None),
+                binary(getattr(error, "key", None)),
+            ) from error
         except (TypeError, ValueError, RuntimeError) as error:
             raise Failure("UsageError", error) from error
 
@@ -139,6 +170,7 @@ class PythonDriver:
 
     def begin_blocked_update(self, key, **options):
         """Begins an increment whose function reads, and then waits for `finish_blocked_update`."""
+
         def increment(item):
             has_begun.set()
             return self.block_until(self.may_end, str(item.json() + 1 if item else 1))
@@ -157,6 +189,7 @@ class PythonDriver:
 
     def count_tries_of_concurrent_updates(self, key, callers):
         """Updates a key so many times at once, and returns how often the function has run."""
+
         def increment(item):
             tries.append(item)
             return str(item.json() + 1 if item else 1)
@@ -171,6 +204,7 @@ class PythonDriver:
         are further steps: "once", "in_retry" and "each_time" make a call outside of the
         transaction, in its first attempt, its second or all, and "throw" raises a ValueError. See
         transactions.py."""
+
         def perform(tx, name, args, options):
             if name == "throw":
                 raise ValueError("thrown by the function")
@@ -197,6 +231,7 @@ class PythonDriver:
     def count_commits_of_workers(self, keys_by_worker, total):
         """Each worker adds 1 to all its keys in one transaction after the other, until there are
         `total` commits. Returns the number of each worker."""
+
         def work(worker):
             def increment(tx):
                 for key in keys_by_worker[worker]:
@@ -243,8 +278,10 @@ class PythonDriver:
         return self.seen
 
     def read_mirror(self):
-        return {"stale": self.copy.stale,
-                "values": {key: item.text for key, item in self.copy.items()}}
+        return {
+            "stale": self.copy.stale,
+            "values": {key: item.text for key, item in self.copy.items()},
+        }
 
     def mirror_has(self, key):
         return key in self.copy
@@ -270,6 +307,7 @@ class PythonDriver:
     def begin_lock(self, name, key, **options):
         """A holder with this name begins a `with` block for the lock. This does not wait until it
         has the lock, as `await_lock` does. `end_lock` leaves the block."""
+
         def hold():
             try:
                 with self.db.lock(key, **options) as lock:
@@ -319,6 +357,7 @@ class Blocking:
         """Objects of asyncio are not thread-safe, so even a call that does not wait belongs in the
         loop's thread. `anext` also ties a generator to the loop, which closes it once it has been
         dropped. Otherwise this thread would close its TLS connection while the loop reads it."""
+
         async def call():
             return function(*args, **options)
 
@@ -393,7 +432,10 @@ class NodeDriver(JavaScriptDriver):
         self.process = subprocess.Popen(
             [*self.COMMAND, HERE / "pipe.js"],
             env=clean_env({**QUIET_RUNTIMES, self.CA_VARIABLE: ca_file, **variables}),
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            encoding="utf-8",
+        )
 
     def close(self):
         self.process.communicate()
@@ -440,5 +482,6 @@ class ChromiumDriver(JavaScriptDriver):
         self.site.close()
 
     def perform(self, command):
-        return self.tab.run('import("./driver.js").then((driver) => driver.perform(%s))'
-                            % json.dumps(command))
+        return self.tab.run(
+            'import("./driver.js").then((driver) => driver.perform(%s))' % json.dumps(command)
+        )

@@ -16,8 +16,9 @@ class FeedScenarios(Scenario):
         self.call("watch", self.prefix, initial=True)
 
         first = self.call("next_commit")
-        self.assertEqual((first["reset"], first["changes"]),
-                         (True, self.call("range", self.prefix)))
+        self.assertEqual(
+            (first["reset"], first["changes"]), (True, self.call("range", self.prefix))
+        )
 
     def test_a_watch_yields_the_puts_and_deletes_of_a_batch_as_one_commit(self):
         written, deleted = self.prefix + "b", self.prefix + "\xff"
@@ -25,8 +26,9 @@ class FeedScenarios(Scenario):
         self.call("watch", self.prefix, initial=True)
         self.call("next_commit")
 
-        revision = self.call("batch", [op("put", written, large_binary, ttl=LONG_TTL_S),
-                                       op("delete", deleted)])["revision"]
+        revision = self.call(
+            "batch", [op("put", written, large_binary, ttl=LONG_TTL_S), op("delete", deleted)]
+        )["revision"]
 
         commit = self.call("next_commit")
         self.assertEqual((commit["reset"], commit["revision"]), (False, revision))
@@ -40,8 +42,10 @@ class FeedScenarios(Scenario):
 
         self.call("delete_range", start=start, end=end)
 
-        self.assertEqual(self.call("next_commit")["changes"],
-                         [{"start": start, "end": end, "has_start": True, "has_end": False}])
+        self.assertEqual(
+            self.call("next_commit")["changes"],
+            [{"start": start, "end": end, "has_start": True, "has_end": False}],
+        )
 
     def test_a_new_watch_continues_after_the_position_of_a_commit(self):
         self.call("watch", self.prefix, initial=True)
@@ -72,8 +76,9 @@ class FeedScenarios(Scenario):
         self.call("watch", self.prefix, initial=True, since=foreign_position)
 
         commit = self.call("next_commit")
-        self.assertEqual((commit["reset"], commit["changes"]),
-                         (True, self.call("range", self.prefix)))
+        self.assertEqual(
+            (commit["reset"], commit["changes"]), (True, self.call("range", self.prefix))
+        )
 
     def mirror_holds(self, values, stale=False):
         """Whether it has exactly these values, by the keys' names behind the test's prefix."""
@@ -86,8 +91,9 @@ class FeedScenarios(Scenario):
         self.call("mirror", prefix)
         self.assertTrue(self.mirror_holds({"a": "1", "b1": "1", "b2": "1", "c": "1"}))
 
-        self.call("batch", [op("delete", prefix + "a"),
-                            op("put", prefix + "d", "2", ttl=LONG_TTL_S)])
+        self.call(
+            "batch", [op("delete", prefix + "a"), op("put", prefix + "d", "2", ttl=LONG_TTL_S)]
+        )
         self.call("delete_range", prefix + "b")
         until(lambda: self.mirror_holds({"c": "1", "d": "2"}))
 
@@ -109,8 +115,9 @@ class FeedScenarios(Scenario):
 
         until(lambda: len(self.call("last_callback")["keys"]) == len(names))
         self.assertTrue(self.callback_has_seen(*names))
-        self.assertEqual(list(self.call("read_mirror")["values"]),
-                         [self.prefix + name for name in names])
+        self.assertEqual(
+            list(self.call("read_mirror")["values"]), [self.prefix + name for name in names]
+        )
 
     def test_a_mirror_calls_back_at_its_start_and_after_a_put_or_an_expiry(self):
         self.call("put", self.prefix + "a", "1")

@@ -23,8 +23,9 @@ class KeyScenarios(Scenario):
 
         item = self.call("get", key)
         self.assert_is_about_now(item.pop("modified_at"))
-        self.assertEqual(item,
-                         {"key": key, "value": "Ada", "revision": revision, "expires_at": None})
+        self.assertEqual(
+            item, {"key": key, "value": "Ada", "revision": revision, "expires_at": None}
+        )
 
         self.assertGreater(self.call("delete", key), revision)
         self.assertIsNone(self.call("get", key))
@@ -32,8 +33,12 @@ class KeyScenarios(Scenario):
     def test_keys_and_values_may_have_any_bytes(self):
         """The drivers take strings with one character for each byte."""
         byte_order_mark, url_syntax, long_binary = "\xef\xbb\xbf", "a/../b c+d?e#%", "\xff" * 4000
-        values = {self.prefix + ALL_BYTES: ALL_BYTES * 300, self.prefix + url_syntax: "",
-                  self.prefix + byte_order_mark: byte_order_mark, self.prefix + long_binary: "long"}
+        values = {
+            self.prefix + ALL_BYTES: ALL_BYTES * 300,
+            self.prefix + url_syntax: "",
+            self.prefix + byte_order_mark: byte_order_mark,
+            self.prefix + long_binary: "long",
+        }
 
         for key, value in values.items():
             self.call("put", key, value)
@@ -65,13 +70,18 @@ class KeyScenarios(Scenario):
         request. A key that is not UTF-8, or a line break, must not confuse that."""
         taken, absent = self.prefix + "taken\xff\n", self.prefix + "absent"
         self.call("put", taken, "v")
-        second_check_fails = [op("put", self.prefix + "other", "two\nlines"),
-                              op("check", absent, revision=0), op("check", taken, revision=0)]
+        second_check_fails = [
+            op("put", self.prefix + "other", "two\nlines"),
+            op("check", absent, revision=0),
+            op("check", taken, revision=0),
+        ]
 
-        failures = [self.assert_fails("Conflict", "put", taken, "w", if_absent=True),
-                    self.assert_fails("Conflict", "batch", second_check_fails),
-                    self.assert_fails("Conflict", "delete", absent, if_revision=1),
-                    self.assert_fails("Conflict", "touch", absent, ttl=1)]
+        failures = [
+            self.assert_fails("Conflict", "put", taken, "w", if_absent=True),
+            self.assert_fails("Conflict", "batch", second_check_fails),
+            self.assert_fails("Conflict", "delete", absent, if_revision=1),
+            self.assert_fails("Conflict", "touch", absent, ttl=1),
+        ]
 
         self.assertEqual([failure.key for failure in failures], [taken, taken, absent, absent])
         self.assertIn(absent, str(failures[-1]))
@@ -121,14 +131,18 @@ class KeyScenarios(Scenario):
         self.call("batch", [op("put", self.prefix + name, name) for name in names])
 
         self.assertEqual([item["value"] for item in self.call("range", self.prefix)], names)
-        self.assertEqual(self.list_names(reverse=True, limit=PAGE_ITEMS + 1),
-                         names[::-1][:PAGE_ITEMS + 1])
-        self.assertEqual(self.call("keys", start=self.prefix + "0007", end=self.prefix + "0009"),
-                         [self.prefix + "0007", self.prefix + "0008"])
+        self.assertEqual(
+            self.list_names(reverse=True, limit=PAGE_ITEMS + 1), names[::-1][: PAGE_ITEMS + 1]
+        )
+        self.assertEqual(
+            self.call("keys", start=self.prefix + "0007", end=self.prefix + "0009"),
+            [self.prefix + "0007", self.prefix + "0008"],
+        )
         self.assertEqual(self.list_names(limit=0), [])
         self.assertEqual(self.list_names(after=self.prefix + "0007"), names[8:])
-        self.assertEqual(self.list_names(after=self.prefix + "2007", reverse=True),
-                         names[:2007][::-1])
+        self.assertEqual(
+            self.list_names(after=self.prefix + "2007", reverse=True), names[:2007][::-1]
+        )
 
         self.call("delete_range", self.prefix + "1")  # 1000 to 1999
         self.call("delete_range", start=self.prefix + "0", end=self.prefix + "05")  # 0000 to 0499
@@ -158,8 +172,10 @@ class KeyScenarios(Scenario):
         by_slash = self.call("range", prefix, delimiter="/")
         by_byte = self.call("range", prefix + "c", delimiter="\xff")
 
-        self.assertEqual(by_slash, [items["a"], {"folder": prefix + "b/"},
-                                    {"folder": prefix + "c\xff/"}, items["c\xff2"]])
+        self.assertEqual(
+            by_slash,
+            [items["a"], {"folder": prefix + "b/"}, {"folder": prefix + "c\xff/"}, items["c\xff2"]],
+        )
         self.assertEqual(by_byte, [{"folder": prefix + "c\xff"}])
         self.assert_fails("Refused", "range", prefix, delimiter="")
 
@@ -183,7 +199,7 @@ class KeyScenarios(Scenario):
 
         self.assertEqual(self.list_names(**bounds), within)
         self.assertEqual(self.list_names(**bounds, reverse=True), within[::-1])
-        self.assertEqual(self.list_names(**bounds, limit=PAGE_ITEMS + 1), within[:PAGE_ITEMS + 1])
+        self.assertEqual(self.list_names(**bounds, limit=PAGE_ITEMS + 1), within[: PAGE_ITEMS + 1])
 
     def test_an_empty_after_gives_the_first_page(self):
         self.put_names(["a", "b"])
@@ -195,8 +211,9 @@ class KeyScenarios(Scenario):
         self.put_names(["a", "b"])
 
         self.assert_fails("Refused", "delete_range", self.prefix, start=self.prefix + "b")
-        self.assert_fails("Refused", "batch",
-                          [op("delete_range", self.prefix, end=self.prefix + "b")])
+        self.assert_fails(
+            "Refused", "batch", [op("delete_range", self.prefix, end=self.prefix + "b")]
+        )
 
         self.assertEqual(self.list_names(), ["a", "b"])
 
@@ -213,8 +230,9 @@ class KeyScenarios(Scenario):
                 # Without a ttl, the expiry stays to the millisecond.
                 revision = self.call("increment_by_update", key)
                 item = self.call("get", key)
-                self.assertEqual((item["value"], item["revision"], item["expires_at"]),
-                                 ("2", revision, expiry))
+                self.assertEqual(
+                    (item["value"], item["revision"], item["expires_at"]), ("2", revision, expiry)
+                )
 
                 self.call("increment_by_update", key, ttl=10 * LONG_TTL_S)
                 self.assert_expires_in(self.call("get", key), 10 * LONG_TTL_S)
@@ -271,11 +289,12 @@ class KeyScenarios(Scenario):
 
     def test_a_batch_returns_the_exact_sum_of_each_add(self):
         new, old = self.prefix + "new", self.prefix + "old"
-        too_large_for_a_double = 2 ** 62 + 1
+        too_large_for_a_double = 2**62 + 1
         self.call("put", old, str(too_large_for_a_double))
 
-        result = self.call("batch",
-                           [op("check", new, revision=0), op("add", new, 5), op("add", old, 1)])
+        result = self.call(
+            "batch", [op("check", new, revision=0), op("add", new, 5), op("add", old, 1)]
+        )
 
         self.assertEqual(result["sums"], ["5", str(too_large_for_a_double + 1)])
         self.assertEqual(self.call("add", new, -7), 5 - 7)
@@ -285,8 +304,9 @@ class KeyScenarios(Scenario):
         revision = self.call("batch", [op("put", checked, "actual")])["revision"]
         self.call("put", kept, "v")
 
-        failure = self.assert_fails("Conflict", "batch",
-                                    [op("delete", kept), op("check", checked, value="other")])
+        failure = self.assert_fails(
+            "Conflict", "batch", [op("delete", kept), op("check", checked, value="other")]
+        )
 
         self.assertEqual((failure.revision, self.value_of(kept)), (revision, "v"))
 
@@ -331,18 +351,24 @@ class KeyScenarios(Scenario):
         key = self.prefix + "k"
         self.call("put", key, "1")
 
-        self.assert_each_fails_as_a_wrong_call([
-            op("put", key, "2", if_revision=None), op("put", key, "2", if_absent=None),
-            op("put_json", key, 2, if_revision=None), op("delete", key, if_revision=None),
-            op("batch", [op("check", key, revision=None), op("delete", key)]),
-            # These contradict each other.
-            op("put", key, "2", if_absent=True, if_revision=1),
-            # The option is called if_revision.
-            op("put", key, "2", revision=1), op("delete", key, revision=1),
-            # The writes of batches and transactions take no conditions.
-            op("batch", [op("delete", key, if_revision=1)]),
-            op("transaction", [op("put", key, "2", if_revision=1)]),
-            op("transaction", [op("delete", key, if_revision=1)])])
+        self.assert_each_fails_as_a_wrong_call(
+            [
+                op("put", key, "2", if_revision=None),
+                op("put", key, "2", if_absent=None),
+                op("put_json", key, 2, if_revision=None),
+                op("delete", key, if_revision=None),
+                op("batch", [op("check", key, revision=None), op("delete", key)]),
+                # These contradict each other.
+                op("put", key, "2", if_absent=True, if_revision=1),
+                # The option is called if_revision.
+                op("put", key, "2", revision=1),
+                op("delete", key, revision=1),
+                # The writes of batches and transactions take no conditions.
+                op("batch", [op("delete", key, if_revision=1)]),
+                op("transaction", [op("put", key, "2", if_revision=1)]),
+                op("transaction", [op("delete", key, if_revision=1)]),
+            ]
+        )
 
         self.assertEqual(self.value_of(key), "1")
 
@@ -350,21 +376,35 @@ class KeyScenarios(Scenario):
         key, prefix = self.prefix + "k", self.prefix
         self.call("put", key, "1")
 
-        self.assert_each_fails_as_a_wrong_call([
-            # A key, a prefix or a value must be text or bytes. get_many takes a list of keys.
-            op("get", 5), op("get", None), op("get_many", key), op("get_many", [key, 5]),
-            op("count", [prefix]), op("count", []), op("count", None), op("mirror", None),
-            op("delete_range", [prefix]), op("put", key, 5), op("update_to", key, None),
-            op("transaction", [op("put", key, "2"), op("put", key, 3)]),
-            # An amount must be an integer.
-            op("add", key, True), op("add", key, {"ttl": 1}),
-            # There are no such options.
-            op("count", prefx="a"), op("increment_by_update", key, retries=1),
-            op("batch", [op("put", key, "2", expires=1)]),
-            # These numbers are too small.
-            op("keys", prefix, limit=-1), op("increment_by_update", key, timeout=0),
-            op("transaction", [op("put", key, "2")], timeout=0),
-            op("connect", self.urls, max_connections=0)])
+        self.assert_each_fails_as_a_wrong_call(
+            [
+                # A key, a prefix or a value must be text or bytes. get_many takes a list of keys.
+                op("get", 5),
+                op("get", None),
+                op("get_many", key),
+                op("get_many", [key, 5]),
+                op("count", [prefix]),
+                op("count", []),
+                op("count", None),
+                op("mirror", None),
+                op("delete_range", [prefix]),
+                op("put", key, 5),
+                op("update_to", key, None),
+                op("transaction", [op("put", key, "2"), op("put", key, 3)]),
+                # An amount must be an integer.
+                op("add", key, True),
+                op("add", key, {"ttl": 1}),
+                # There are no such options.
+                op("count", prefx="a"),
+                op("increment_by_update", key, retries=1),
+                op("batch", [op("put", key, "2", expires=1)]),
+                # These numbers are too small.
+                op("keys", prefix, limit=-1),
+                op("increment_by_update", key, timeout=0),
+                op("transaction", [op("put", key, "2")], timeout=0),
+                op("connect", self.urls, max_connections=0),
+            ]
+        )
 
         self.connect(self.urls)
         self.assertEqual(self.value_of(key), "1")

@@ -23,6 +23,7 @@ class Tasks(Case):
 
     def run_and_assert_no_key_is_left(self, scenario, url=None):
         """Runs `scenario(db)`. No key of the test may be left, such as a lock or a ticket."""
+
         async def main():
             async with self.connect(url) as db:
                 await asyncio.wait_for(scenario(db), WAIT_TIMEOUT_S)
@@ -103,8 +104,10 @@ class Tasks(Case):
                 tasks = [asyncio.create_task(db.lock(key, ttl=3600))]
                 await asyncio.to_thread(until, lambda: self.scan("prefix=%s.queue/" % key)["count"])
                 proxy.go_down()
-                tasks += [asyncio.create_task(db.lock(key, ttl=3600, timeout=timeout))
-                          for timeout in (0, None)]
+                tasks += [
+                    asyncio.create_task(db.lock(key, ttl=3600, timeout=timeout))
+                    for timeout in (0, None)
+                ]
                 await asyncio.sleep(0)  # lets them begin
 
                 for task in tasks:
@@ -118,14 +121,17 @@ class Tasks(Case):
     @pytest.mark.gate
     def test_cancelled_updates_pass_their_turn_on(self):
         """Updates of one key take turns. One is cancelled in its turn, and one while it waits."""
+
         async def scenario(db):
             async def block(_):
                 has_begun.set()
                 await asyncio.Event().wait()
 
             has_begun = asyncio.Event()
-            running, waiting, last = [asyncio.create_task(db.update(self.prefix, change))
-                                      for change in (block, block, lambda _: "last")]
+            running, waiting, last = [
+                asyncio.create_task(db.update(self.prefix, change))
+                for change in (block, block, lambda _: "last")
+            ]
             await has_begun.wait()
 
             running.cancel()
@@ -161,6 +167,7 @@ class Tasks(Case):
 
     def test_cancelled_transactions_leave_the_queues_for_turns(self):
         """One is cancelled in its turn, and one while it waits behind that."""
+
         async def scenario(db):
             async def lose_and_then_block(tx):
                 if await tx.get(self.prefix):
@@ -205,6 +212,7 @@ class Tasks(Case):
     @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
     def test_a_plain_function_may_write_in_a_transaction_but_not_read(self):
         """A plain function cannot await a get, and would take the coroutine for a found item."""
+
         def lacks_await(tx):
             tx.put(self.prefix, "found" if tx.get(self.prefix) else "absent")
 
@@ -221,6 +229,7 @@ class Tasks(Case):
 
     def test_a_transaction_that_leaves_work_for_later_writes_nothing(self):
         """Its commit would lack the writes of code that has not run yet, such as this credit."""
+
         async def credit(tx):
             await tx.get(self.prefix + "credit")
             tx.put(self.prefix + "credit", "30")
@@ -240,7 +249,7 @@ class Tasks(Case):
                 with self.assertRaises(TypeError, msg=fn.__name__):
                     await db.transaction(fn)
 
-            forgotten, = tasks  # it has used the transaction after its end
+            (forgotten,) = tasks  # it has used the transaction after its end
             self.assertIsInstance(forgotten.exception(), RuntimeError)
             self.assertEqual(await db.count(self.prefix), 0)
 
@@ -284,6 +293,7 @@ class Tasks(Case):
     def test_a_mirror_continues_after_its_callback_has_awaited_a_cancelled_task(self):
         """The callback then raises CancelledError. That must be logged like any other error, and
         not be taken for a cancellation of the mirror."""
+
         async def stop_a_worker(mirror):
             sizes.put_nowait(len(mirror))
             worker = asyncio.create_task(asyncio.Event().wait())
@@ -336,6 +346,7 @@ class Tasks(Case):
 
     def test_a_client_keeps_nothing_of_a_loop_that_has_ended(self):
         """A client may be used by one `asyncio.run` after the other, and must not leak them."""
+
         async def read():
             await db.get(self.prefix)
             return weakref.ref(asyncio.get_running_loop())

@@ -48,12 +48,18 @@ class PythonObjects(BlockingCase):
             self.assertRaisesRegex(RuntimeError, "again for each block", opened.__enter__)
 
     def test_an_open_mirror_and_a_held_lock_do_not_keep_a_process_from_exiting(self):
-        program = ("import sys, varve; db = varve.connect(sys.argv[1], timeout=600); "
-                   "db.mirror('k', on_change=len); db.lock('lock', ttl=3600)")
+        program = (
+            "import sys, varve; db = varve.connect(sys.argv[1], timeout=600); "
+            "db.mirror('k', on_change=len); db.lock('lock', ttl=3600)"
+        )
 
-        done = subprocess.run([sys.executable, "-c", program, self.url], capture_output=True,
-                              env=clean_env({"PYTHONPATH": os.path.dirname(varve.__path__[0])}),
-                              timeout=WAIT_TIMEOUT_S, check=False)
+        done = subprocess.run(
+            [sys.executable, "-c", program, self.url],
+            capture_output=True,
+            env=clean_env({"PYTHONPATH": os.path.dirname(varve.__path__[0])}),
+            timeout=WAIT_TIMEOUT_S,
+            check=False,
+        )
 
         self.assertEqual((done.returncode, done.stderr), (0, b""))
 
@@ -123,7 +129,8 @@ class PythonFork(BlockingCase):
         parents = self.address_of_connection()
 
         self.assert_passes_in_forked_child(
-            lambda: self.assertNotEqual(self.address_of_connection(), parents))
+            lambda: self.assertNotEqual(self.address_of_connection(), parents)
+        )
         with self.db._network._state.mutex:  # another thread may hold it during the fork
             self.assert_passes_in_forked_child(self.db.close)
 
@@ -159,6 +166,7 @@ class PythonFork(BlockingCase):
 
     def test_a_child_gets_callbacks_without_reading_the_mirror(self):
         """The mirror's thread does not survive a fork, so the child must start another."""
+
         def put_and_await_the_callback():
             self.db.put("k", "child")
             until(lambda: values[-1] == "child")
@@ -171,6 +179,7 @@ class PythonFork(BlockingCase):
     def test_a_child_does_not_wait_for_the_turns_of_its_parent(self):
         """Updates of one key take turns. A turn that the parent has during the fork would never end
         in the child."""
+
         def fork_and_update_in_child(_):
             self.assert_passes_in_forked_child(lambda: self.db.update("other", lambda _: "child"))
             return "parent"
@@ -188,6 +197,7 @@ class PythonFork(BlockingCase):
 
             self.assert_passes_in_forked_child(lambda: self.assertTrue(lock.lost.is_set()))
             self.assert_passes_in_forked_child(
-                lambda: self.assertRaises(varve.LockLost, block.close))
+                lambda: self.assertRaises(varve.LockLost, block.close)
+            )
 
             self.assertEqual(self.db.get("lock").text, lock.id)

@@ -60,7 +60,8 @@ class Basics(ProcessCase):
 
         output = subprocess.check_output(
             [node, "--input-type=module", "-e", WRITE_GRACE_AND_PRINT_USERS, client, self.url],
-            text=True)
+            text=True,
+        )
 
         self.assertEqual(output.split(), ["Ada", "Grace"])
         self.assertIsNone(self.get("lock"))

@@ -106,8 +106,13 @@ class Scenarios(KeyScenarios, TransactionScenarios, FeedScenarios, LockScenarios
     def assert_every_kind_of_call_is_refused(self, code):
         self.call("watch", self.prefix)
         self.call("begin_lock", "holder", self.prefix)
-        for call in (("next_commit",), ("await_lock", "holder"), ("get", self.prefix),
-                     ("put", self.prefix, ""), ("mirror", self.prefix)):
+        for call in (
+            ("next_commit",),
+            ("await_lock", "holder"),
+            ("get", self.prefix),
+            ("put", self.prefix, ""),
+            ("mirror", self.prefix),
+        ):
             self.assertEqual(self.assert_fails("Refused", *call).code, code)
 
     def test_a_wrong_token_is_an_error_at_once(self):
@@ -186,6 +191,7 @@ class OneNode(Scenarios):
 
     def test_a_transfer_on_a_slow_link_may_take_longer_than_the_timeout(self):
         """The timeout measures silence. A busy machine may need several tries."""
+
         def try_call(*call):
             with contextlib.suppress(Failure):
                 return self.call(*call)
@@ -211,6 +217,7 @@ class OneNode(Scenarios):
 
     def test_a_watch_or_mirror_that_cannot_begin_fails_although_reads_are_served(self):
         """Only one that has begun waits out an outage. Before, the cause may be permanent."""
+
         def read_is_served():
             with contextlib.suppress(Failure):  # the timeout is short
                 return self.call("get", self.prefix) is None
@@ -309,8 +316,9 @@ class LargeReads(unittest.TestCase):
             self.addCleanup(driver.close)
             driver.call("connect", daemon.url, timeout=WAIT_TIMEOUT_S)
 
-            driver.call("transaction", [*reads, op("get", "d"),
-                                        outside_in_first_attempt("put", "d", "")])
+            driver.call(
+                "transaction", [*reads, op("get", "d"), outside_in_first_attempt("put", "d", "")]
+            )
 
             self.assertEqual(driver.call("attempts"), 2)
 
@@ -337,8 +345,11 @@ class ThousandKeys(unittest.TestCase):
         daemon.start()
 
         for driver in drivers:
-            until(lambda driver=driver: driver.call("last_callback") ==
-                  {"stale": False, "keys": renewed})
+            until(
+                lambda driver=driver: (
+                    driver.call("last_callback") == {"stale": False, "keys": renewed}
+                )
+            )
 
 
 class OnSite(Scenarios):
@@ -368,6 +379,7 @@ class Cluster(OnSite):
 
     def kill_or_pause_each_node_in_turn(self, progress):
         """Restarts each when the client has made progress without it. The second one is paused."""
+
         def await_progress():
             progress.clear()
             self.assertTrue(progress.wait(WAIT_TIMEOUT_S))
@@ -428,8 +440,12 @@ class Shards(OnSite):
 
     @classmethod
     def start_store(cls):
-        start_groups([cls.site.group(name, nodes=1, http_threads=1, **LONG_TIMEOUTS)
-                      for name in ("low", "high")])
+        start_groups(
+            [
+                cls.site.group(name, nodes=1, http_threads=1, **LONG_TIMEOUTS)
+                for name in ("low", "high")
+            ]
+        )
         cls.low, cls.high = cls.site.nodes
         shard(low=cls.low, high=cls.high)
 
@@ -581,14 +597,22 @@ class ChromiumOneNode(OneNode, unittest.TestCase):
         key = self.prefix + "k"
         proxy = self.connect_through_proxy(receipt_prefix=self.prefix + "receipts/")
         proxy.hold_requests(b'"get"')  # the prefetch of the second attempt
-        self.call("begin_calls", 1, "transaction", [
-            op("get", key), outside_in_first_attempt("put", key, ""), op("put", key, "ours")])
+        self.call(
+            "begin_calls",
+            1,
+            "transaction",
+            [op("get", key), outside_in_first_attempt("put", key, ""), op("put", key, "ours")],
+        )
         until(lambda: proxy.held)
         commit = next(sent for sent in proxy.sent if self.COMMIT in sent).split(b"\r\n\r\n")[-1]
 
         self.call("delete", key)
-        self.owner.request("POST", "/kv/batch", {"ops": list(map(json.loads, commit.splitlines()))},
-                           bearer_token(self.token))
+        self.owner.request(
+            "POST",
+            "/kv/batch",
+            {"ops": list(map(json.loads, commit.splitlines()))},
+            bearer_token(self.token),
+        )
         written_by_copy = self.call("get", key)
         proxy.released.set()
 

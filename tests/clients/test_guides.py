@@ -14,16 +14,30 @@ import time
 
 import pytest
 
-from harness import (TOP, WAIT_TIMEOUT_S, ProcessCase, b64, clean_env, free_port, require_module,
-                     require_program, until)
+from harness import (
+    TOP,
+    WAIT_TIMEOUT_S,
+    ProcessCase,
+    b64,
+    clean_env,
+    free_port,
+    require_module,
+    require_program,
+    until,
+)
 from processes import start_process
 from programs import varve_path
 
 pytestmark = pytest.mark.integration
 
 # Their base64 has + and /, and some are not UTF-8. An argument of a program cannot have NUL.
-PAIRS = {b"app/name": b"shop", b"/empty": b"", "größe".encode(): b"line\nbreak\n",
-         b"\xfb\xff\xfe>?": bytes(range(256)), b"large": random.Random(1).randbytes(200_000)}
+PAIRS = {
+    b"app/name": b"shop",
+    b"/empty": b"",
+    "größe".encode(): b"line\nbreak\n",
+    b"\xfb\xff\xfe>?": bytes(range(256)),
+    b"large": random.Random(1).randbytes(200_000),
+}
 
 
 class GuideCase(ProcessCase):
@@ -42,8 +56,15 @@ class GuideCase(ProcessCase):
 
     def run_program(self, *command, given=b""):
         """Asserts its success, and returns the CompletedProcess."""
-        done = subprocess.run(command, cwd=self.dir, env=self.env, input=given, capture_output=True,
-                              timeout=5 * WAIT_TIMEOUT_S, check=False)
+        done = subprocess.run(
+            command,
+            cwd=self.dir,
+            env=self.env,
+            input=given,
+            capture_output=True,
+            timeout=5 * WAIT_TIMEOUT_S,
+            check=False,
+        )
         self.assertEqual(done.returncode, 0, done.stderr)
         return done
 
@@ -51,8 +72,14 @@ class GuideCase(ProcessCase):
         return self.run_program("sh", "-ec", command)
 
     def start_server(self, *command, **options):
-        start_process(self, command, cwd=self.dir, stdout=subprocess.DEVNULL,
-                      stderr=subprocess.DEVNULL, **options)
+        start_process(
+            self,
+            command,
+            cwd=self.dir,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            **options,
+        )
 
 
 @pytest.mark.gate
@@ -84,20 +111,30 @@ class MovingIn(GuideCase):
     def start_etcd(self):
         """Returns when it serves etcdctl."""
         url = "http://127.0.0.1:%d" % free_port()
-        self.start_server(require_program("etcd"), "--listen-client-urls", url,
-                          "--advertise-client-urls", url,
-                          "--listen-peer-urls", "http://127.0.0.1:%d" % free_port(),
-                          env=clean_env({"ETCD_UNSUPPORTED_ARCH": "arm64"}))  # 3.4 needs that there
-        self.env |= {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_DIAL_TIMEOUT": "100s",
-                     "ETCDCTL_COMMAND_TIMEOUT": "100s"}
+        self.start_server(
+            require_program("etcd"),
+            "--listen-client-urls",
+            url,
+            "--advertise-client-urls",
+            url,
+            "--listen-peer-urls",
+            "http://127.0.0.1:%d" % free_port(),
+            env=clean_env({"ETCD_UNSUPPORTED_ARCH": "arm64"}),
+        )  # 3.4 needs that there
+        self.env |= {
+            "ETCDCTL_ENDPOINTS": url,
+            "ETCDCTL_DIAL_TIMEOUT": "100s",
+            "ETCDCTL_COMMAND_TIMEOUT": "100s",
+        }
         self.run_program("etcdctl", "get", "any")
 
     def test_the_guides_commands_import_the_keys_of_etcd_except_those_with_a_lease(self):
         require_program("jq")
         require_program("etcdctl")
         self.start_etcd()
-        export, list_leased_keys, convert_and_import = self.blocks("migration.md",
-                                                                   "Move in from etcd")
+        export, list_leased_keys, convert_and_import = self.blocks(
+            "migration.md", "Move in from etcd"
+        )
 
         # The commands also work while etcd is empty.
         self.assertEqual(self.shell(export + convert_and_import).stderr, b"0 keys written\n")
@@ -117,8 +154,16 @@ class MovingIn(GuideCase):
     def start_redis(self, port):
         """Returns a client, once it responds."""
         # Redis is one program with several names. Only this one comes without a running service.
-        self.start_server("redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
-                          executable=require_program("redis-check-rdb"))
+        self.start_server(
+            "redis-server",
+            "--port",
+            str(port),
+            "--bind",
+            "127.0.0.1",
+            "--save",
+            "",
+            executable=require_program("redis-check-rdb"),
+        )
         redis = require_module("redis")
         client = self.enterContext(redis.Redis(port=port))
 
@@ -145,11 +190,15 @@ class MovingIn(GuideCase):
 
         self.assertIn(b"left out: b'hash'", done.stderr)
         self.assert_store_has_exactly(strings)
-        expiries = {key: item["expires_at"] for key, item in self.stored_items().items()
-                    if "expires_at" in item}
+        expiries = {
+            key: item["expires_at"]
+            for key, item in self.stored_items().items()
+            if "expires_at" in item
+        }
         self.assertEqual(list(expiries), [b"counter"])
-        self.assertAlmostEqual(expiries[b"counter"], time.time() + ttl_s,
-                               delta=600)  # allows for a slow machine
+        self.assertAlmostEqual(
+            expiries[b"counter"], time.time() + ttl_s, delta=600
+        )  # allows for a slow machine
 
 
 class OtherLanguages(GuideCase):

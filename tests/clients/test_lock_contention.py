@@ -51,31 +51,58 @@ class Holders(unittest.TestCase):
         arguments = {
             "python": [sys.executable, HERE / "holder.py", KEY, str(TTL_S)],
             "js": ["node", "--no-warnings", HERE / "holder.js", KEY, str(TTL_S)],
-            "command": [varve_path(), "--timeout=2s", "lock", KEY, "--ttl=%ds" % TTL_S, "--",
-                        "sh", HERE / "holder.sh", KEY],
+            "command": [
+                varve_path(),
+                "--timeout=2s",
+                "lock",
+                KEY,
+                "--ttl=%ds" % TTL_S,
+                "--",
+                "sh",
+                HERE / "holder.sh",
+                KEY,
+            ],
         }[KINDS[number % len(KINDS)]]
         while not self.ends.is_set():
-            env = clean_env({"VARVE_URL": ",".join(random.sample(self.urls, len(self.urls))),
-                             "HOLDER_SEED": str(random.getrandbits(32)),
-                             "PYTHONPATH": str(TOP / "api/clients/python/src")})
+            env = clean_env(
+                {
+                    "VARVE_URL": ",".join(random.sample(self.urls, len(self.urls))),
+                    "HOLDER_SEED": str(random.getrandbits(32)),
+                    "PYTHONPATH": str(TOP / "api/clients/python/src"),
+                }
+            )
             process = self.processes[number] = subprocess.Popen(
-                [*self.site.client_launcher, *arguments, self.journal], env=env,
-                stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+                [*self.site.client_launcher, *arguments, self.journal],
+                env=env,
+                stdin=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+                text=True,
+            )
             if self.ends.is_set():
                 process.kill()
             errors = process.communicate()[1]
             # The command also exits when it is done, or has met a node that is down.
-            self.assertIn(process.returncode, (-signal.SIGKILL, VarveExit.OK, VarveExit.UNREACHABLE,
-                                               VarveExit.REFUSED, VarveExit.OUTCOME_UNKNOWN),
-                          errors)
+            self.assertIn(
+                process.returncode,
+                (
+                    -signal.SIGKILL,
+                    VarveExit.OK,
+                    VarveExit.UNREACHABLE,
+                    VarveExit.REFUSED,
+                    VarveExit.OUTCOME_UNKNOWN,
+                ),
+                errors,
+            )
 
     def lines(self, word):
         """The rest of each line of the journal that begins with this word; see holder.py."""
         return [rest for first, *rest in read_journal(self.journal) if first == word]
 
     def steps(self):
-        return [Step(int(token), float(at), int(pid), kind)
-                for token, at, pid, kind in self.lines("works")]
+        return [
+            Step(int(token), float(at), int(pid), kind)
+            for token, at, pid, kind in self.lines("works")
+        ]
 
     def await_holder(self, kinds=KINDS):
         """Returns the first step of the next holder of one of these kinds."""
@@ -153,8 +180,13 @@ class Holders(unittest.TestCase):
     def test_only_one_holder_works_and_writes_at_a_time_under_faults(self):
         """Processes in all three clients compete for one lock. They note each step of their work
         in a journal, with the lock's fencing token, and make writes that the lock guards."""
-        db = self.enterContext(varve.connect([node.address_url for node in self.group.nodes],
-                                             token=self.site.token, ssl_context=self.site.tls))
+        db = self.enterContext(
+            varve.connect(
+                [node.address_url for node in self.group.nodes],
+                token=self.site.token,
+                ssl_context=self.site.tls,
+            )
+        )
         beginning = next(db.watch(KEY)).position
         began = time.monotonic()
 
@@ -165,18 +197,31 @@ class Holders(unittest.TestCase):
         steps = sorted(self.steps(), key=lambda step: (step.time, step.token))
         for earlier, later in itertools.pairwise(steps):
             self.assertLessEqual(earlier.token, later.token, (earlier, later))
-        self.assertEqual(len({step.token for step in steps}),
-                         len({(step.token, step.pid) for step in steps}), "two share a token")
+        self.assertEqual(
+            len({step.token for step in steps}),
+            len({(step.token, step.pid) for step in steps}),
+            "two share a token",
+        )
 
         def mark_end():
             with contextlib.suppress(varve.Unavailable, varve.OutcomeUnknown):  # an election
                 return db.put(KEY + "/end", "")
 
         last_revision = until(mark_end, "the last write")
-        writes = self.assert_only_the_holder_has_written(db.watch(KEY, since=beginning),
-                                                         last_revision)
+        writes = self.assert_only_the_holder_has_written(
+            db.watch(KEY, since=beginning), last_revision
+        )
         self.assertGreater(writes, 0)
         kinds = collections.Counter(kind for _, kind in {(s.token, s.kind) for s in steps})
-        print("%d holders, %d faults, %.0f s: acquisitions %s; guarded writes: %d accepted, "
-              "%d refused" % (HOLDERS, FAULTS, time.monotonic() - began, dict(kinds), writes,
-                              len(self.lines("refused"))))
+        print(
+            "%d holders, %d faults, %.0f s: acquisitions %s; guarded writes: %d accepted, "
+            "%d refused"
+            % (
+                HOLDERS,
+                FAULTS,
+                time.monotonic() - began,
+                dict(kinds),
+                writes,
+                len(self.lines("refused")),
+            )
+        )

@@ -60,7 +60,7 @@ class Open(RecipeCase):
 
         self.shell(command)
 
-        expected = resumes_after + PHOTO[len(resumes_after):]
+        expected = resumes_after + PHOTO[len(resumes_after) :]
         self.assertTrue((self.home / "photo.jpg").read_bytes() == expected)
 
     def test_curl_uploads_a_file_and_resumes_its_download(self):
@@ -74,16 +74,20 @@ class Open(RecipeCase):
 
         self.assertTrue(self.request("GET", "files/photo.jpg").body == PHOTO)
         folder_url = upload.split()[-1]
-        self.assert_downloads_photo("curl -f -C - -O %sphoto.jpg" % folder_url,
-                                    resumes_after=PARTIAL_FILE)
+        self.assert_downloads_photo(
+            "curl -f -C - -O %sphoto.jpg" % folder_url, resumes_after=PARTIAL_FILE
+        )
 
     def test_wget_downloads_only_what_is_missing_of_a_file(self):
         require_program("wget")
         settings, download = self.recipe("wget", token="files")
         self.write(".wgetrc", settings)
 
-        for missing, present in (("all", b""), ("a part", PARTIAL_FILE),
-                                 ("nothing", bytes(len(PHOTO)))):
+        for missing, present in (
+            ("all", b""),
+            ("a part", PARTIAL_FILE),
+            ("nothing", bytes(len(PHOTO))),
+        ):
             with self.subTest(missing=missing):
                 self.assert_downloads_photo(download, resumes_after=present)
 
@@ -98,16 +102,23 @@ class Open(RecipeCase):
         """Returns the figures of ccache, and the object file."""
         stats = self.shell("rm -rf .cache main.o && ccache cc -c main.c && ccache --print-stats")
         figures = dict(line.split("\t") for line in stats.splitlines())
-        return ({"misses": int(figures["cache_miss"]), "hits": int(figures["direct_cache_hit"]),
-                 "errors": int(figures["remote_storage_error"])},
-                (self.home / "main.o").read_bytes())
+        return (
+            {
+                "misses": int(figures["cache_miss"]),
+                "hits": int(figures["direct_cache_hit"]),
+                "errors": int(figures["remote_storage_error"]),
+            },
+            (self.home / "main.o").read_bytes(),
+        )
 
     def test_ccache_finds_the_result_of_an_earlier_build_in_the_store(self):
         require_program("ccache")
         settings = self.recipe("ccache", token="ccache")[0].rstrip()
         # Its own time limits are too short for a busy machine.
-        self.write(".config/ccache/ccache.conf",
-                   settings + "|connect-timeout=60000|operation-timeout=60000\n")
+        self.write(
+            ".config/ccache/ccache.conf",
+            settings + "|connect-timeout=60000|operation-timeout=60000\n",
+        )
         self.write("main.c", "int main(void) { return 42; }\n")
 
         first, compiled = self.compile_without_local_cache()
@@ -118,8 +129,11 @@ class Open(RecipeCase):
         self.assertEqual(fetched, compiled)
 
     def test_the_rate_limiter_refuses_only_the_third_call_of_a_user_with_a_limit_of_two(self):
-        self.write("limit.py", self.recipe("A rate limiter", token="rate")[0] +
-                   'print(*(is_allowed(user, limit=2, window_s=3600) for user in "aabab"))')
+        self.write(
+            "limit.py",
+            self.recipe("A rate limiter", token="rate")[0]
+            + 'print(*(is_allowed(user, limit=2, window_s=3600) for user in "aabab"))',
+        )
 
         self.assertEqual(self.shell(sys.executable + " limit.py"), "True True True False True\n")
 
@@ -129,8 +143,10 @@ class WithTokens(Open):
 
     def test_git_clones_a_repository_whose_files_are_keys(self):
         require_program("git")
-        self.shell("git init -q source && cd source && git -c user.name=a -c user.email=a@a "
-                   "commit -q --allow-empty -m first && git update-server-info")
+        self.shell(
+            "git init -q source && cd source && git -c user.name=a -c user.email=a@a "
+            "commit -q --allow-empty -m first && git update-server-info"
+        )
         top = self.home / "source/.git"
         for path in filter(lambda path: path.is_file(), top.rglob("*")):
             self.request("PUT", "files/project.git/%s" % path.relative_to(top), path.read_bytes())
@@ -154,24 +170,36 @@ class Applications(RecipeCase):
 
     def use_token(self, token):
         """Programs find the server, this token, the client for Python and varve from now on."""
-        self.env |= {"VARVE_URL": self.daemon.url,
-                     "VARVE_CLIENT_TOKEN": token, "PYTHONDONTWRITEBYTECODE": "1",
-                     "PYTHONPATH": str(TOP / "api/clients/python/src"),
-                     "PATH": os.path.dirname(varve_path()) + ":" + os.environ["PATH"]}
+        self.env |= {
+            "VARVE_URL": self.daemon.url,
+            "VARVE_CLIENT_TOKEN": token,
+            "PYTHONDONTWRITEBYTECODE": "1",
+            "PYTHONPATH": str(TOP / "api/clients/python/src"),
+            "PATH": os.path.dirname(varve_path()) + ":" + os.environ["PATH"],
+        }
 
     def recipe(self, heading, token):
         self.use_token(token)
         return super().recipe(heading, token)
 
     def start(self, *command):
-        return start_process(self, command, cwd=self.home, env=self.env, text=True,
-                             stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        return start_process(
+            self,
+            command,
+            cwd=self.home,
+            env=self.env,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+        )
 
     def start_while_server_is_down(self, program):
         """The server starts only when the program has failed to reach it, and sleeps."""
-        says_so = ("import time; sleep = time.sleep\n"
-                   "def first(seconds): print('sleeps'); time.sleep = sleep\n"
-                   "time.sleep = first\n")
+        says_so = (
+            "import time; sleep = time.sleep\n"
+            "def first(seconds): print('sleeps'); time.sleep = sleep\n"
+            "time.sleep = first\n"
+        )
         self.daemon.stop()
         process = self.start(sys.executable, "-uc", says_so + program)
         said = process.stdout.readline()
@@ -187,8 +215,11 @@ class Applications(RecipeCase):
         """The first is the recipe's program, and the second its `varve lock`. Each prints its
         fencing token when it leads."""
         program, command = self.recipe("Leader election", token="leader")
-        self.assertLessEqual(len([line for line in program.splitlines() if line]), 10,
-                             "the recipe is no longer short")
+        self.assertLessEqual(
+            len([line for line in program.splitlines() if line]),
+            10,
+            "the recipe is no longer short",
+        )
         first = self.start_while_server_is_down("def lead(lock): print(lock.revision)\n" + program)
         first_token = int(first.stdout.readline())
         self.write("scheduler", "#!/bin/sh\necho $VARVE_LOCK_REVISION\n").chmod(0o755)
@@ -219,8 +250,10 @@ class Applications(RecipeCase):
         recipe.save_user("1", {"email": "new", "name": "Ada"})
         recipe.save_user("2", None)
 
-        self.assertEqual([recipe.find_user(email) for email in ("old", "gone", "new")],
-                         [None, None, {"email": "new", "name": "Ada"}])
+        self.assertEqual(
+            [recipe.find_user(email) for email in ("old", "gone", "new")],
+            [None, None, {"email": "new", "name": "Ada"}],
+        )
         self.assertRaisesRegex(ValueError, "another user", recipe.save_user, "3", {"email": "new"})
         self.assertEqual(list(recipe.db.keys("users/")), ["users/by-email/new", "users/by-id/1"])
 
@@ -245,8 +278,10 @@ class Applications(RecipeCase):
 
         # The index has exactly one entry for each user, whose value is the user's id.
         index = [(item.key, item.text) for item in recipe.db.range("users/by-email/")]
-        expected = [("users/by-email/" + user.json()["email"], user.key.rpartition("/")[2])
-                    for user in recipe.db.range("users/by-id/")]
+        expected = [
+            ("users/by-email/" + user.json()["email"], user.key.rpartition("/")[2])
+            for user in recipe.db.range("users/by-id/")
+        ]
         self.assertCountEqual(index, expected)
 
     def test_transfers_never_overdraw_a_balance(self):
@@ -258,8 +293,10 @@ class Applications(RecipeCase):
         recipe.transfer("ada", "ada", 10)  # this must change nothing
 
         # 100 is enough for three times 30, so the other five fail, and 10 are left.
-        self.assertCountEqual([type(transfer.exception()) for transfer in transfers],
-                              [type(None)] * 3 + [ValueError] * 5)
+        self.assertCountEqual(
+            [type(transfer.exception()) for transfer in transfers],
+            [type(None)] * 3 + [ValueError] * 5,
+        )
         self.assertEqual((recipe.total("ada"), recipe.total("ada", "grace")), (10, 100))
 
     def test_a_transfer_refuses_a_fraction(self):
@@ -326,8 +363,10 @@ class Applications(RecipeCase):
         jobs, exit_in_job = 12, 7
         # The dead worker's claim on its job expires after this ttl.
         program = self.recipe("A job queue", token="jobs")[0].replace("ttl=15", "ttl=2")
-        submits_and_dies = ("for i in range(%d): submit(str(i))\n"
-                            "import os; work(lambda job: os._exit(%d))" % (jobs, exit_in_job))
+        submits_and_dies = (
+            "for i in range(%d): submit(str(i))\n"
+            "import os; work(lambda job: os._exit(%d))" % (jobs, exit_in_job)
+        )
         first_worker = self.start(sys.executable, "-c", program + submits_and_dies)
         self.assertEqual(first_worker.wait(), exit_in_job)
 
@@ -342,11 +381,15 @@ class Applications(RecipeCase):
         recipe tries each three times, and then moves it to jobs/failed/."""
         program = self.recipe("A job queue", token="jobs")[0].replace("ttl=15", "ttl=3600")
         self.addCleanup(self.shell, "varve del --prefix jobs/ --yes")
-        self.write("worker.py", program + """
+        self.write(
+            "worker.py",
+            program
+            + """
 db.delete_range("jobs/")
 for job in ("bad", b"\\xff", "7"): submit(job)
 for _ in range(TRIES + 1): work_once(lambda job: str(int(job) * 6))
-print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""")
+print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""",
+        )
 
         output = self.shell(sys.executable + " worker.py")
 
@@ -371,8 +414,13 @@ print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""")
         require_module(module)
         with socket.create_server(("127.0.0.1", 0)) as listener:
             address = listener.getsockname()
-            process = subprocess.Popen([sys.executable, "-m", module, *args], cwd=self.home,
-                                       env=self.env, stdin=listener, start_new_session=True)
+            process = subprocess.Popen(
+                [sys.executable, "-m", module, *args],
+                cwd=self.home,
+                env=self.env,
+                stdin=listener,
+                start_new_session=True,
+            )
         self.enterContext(process)
         self.addCleanup(os.killpg, process.pid, signal.SIGKILL)
 
@@ -416,7 +464,10 @@ print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""")
     def test_fastapi_starts_again_in_each_test(self):
         """`with TestClient(app)` runs the lifespan like this, each time on a new event loop."""
         require_module("fastapi")
-        self.write("twice.py", self.recipe("A FastAPI service", token="shop")[0] + """
+        self.write(
+            "twice.py",
+            self.recipe("A FastAPI service", token="shop")[0]
+            + """
 import asyncio
 
 async def test():
@@ -424,7 +475,8 @@ async def test():
         await add_to_cart("twice", "tea")
 
 asyncio.run(test())
-asyncio.run(test())""")
+asyncio.run(test())""",
+        )
 
         self.shell(sys.executable + " twice.py")
 

@@ -36,10 +36,15 @@ class Differences:
     def test_no_kind_of_write_is_sent_twice_when_its_connection_breaks(self):
         """In Deno and Bun, `fetch` does that by itself, unless the body is a stream."""
         key = self.prefix + "k"
-        writes = [(b"PUT /kv", "put", key, "1"), (b"PUT /kv", "put", key + "-empty", ""),
-                  (b"POST /kv", "add", key, 1), (b"POST /kv", "increment_by_update", key),
-                  (b"POST /kv", "transaction", [op("get", key), op("put", key, "")]),
-                  (b"DELETE /kv", "delete", key), (b"DELETE /kv", "delete_range", key)]
+        writes = [
+            (b"PUT /kv", "put", key, "1"),
+            (b"PUT /kv", "put", key + "-empty", ""),
+            (b"POST /kv", "add", key, 1),
+            (b"POST /kv", "increment_by_update", key),
+            (b"POST /kv", "transaction", [op("get", key), op("put", key, "")]),
+            (b"DELETE /kv", "delete", key),
+            (b"DELETE /kv", "delete_range", key),
+        ]
 
         for request, *write in writes:
             with self.subTest(write), LossyProxy(self.daemon.port) as proxy:
@@ -121,8 +126,15 @@ class NodeDifferences(Differences, Case):
             const signal = process.getBuiltinModule && new AbortController().signal;
             await connect("%s").transaction(getAll, { signal });""" % (CLIENT, self.url)
 
-        done = subprocess.run(["node", "--input-type=module"], input=script, env=clean_env({}),
-                              capture_output=True, text=True, timeout=WAIT_TIMEOUT_S, check=True)
+        done = subprocess.run(
+            ["node", "--input-type=module"],
+            input=script,
+            env=clean_env({}),
+            capture_output=True,
+            text=True,
+            timeout=WAIT_TIMEOUT_S,
+            check=True,
+        )
 
         self.assertNotIn("MaxListenersExceededWarning", done.stderr)
 
@@ -139,9 +151,15 @@ class DenoDifferences(Differences, Case):
             await lock.release();
             console.log(lock.id);""" % (CLIENT, self.url, self.prefix)
 
-        done = subprocess.run(["deno", "run", "--allow-net", "--no-prompt", "-"], input=script,
-                              env=clean_env(QUIET_RUNTIMES), capture_output=True, text=True,
-                              timeout=WAIT_TIMEOUT_S, check=False)
+        done = subprocess.run(
+            ["deno", "run", "--allow-net", "--no-prompt", "-"],
+            input=script,
+            env=clean_env(QUIET_RUNTIMES),
+            capture_output=True,
+            text=True,
+            timeout=WAIT_TIMEOUT_S,
+            check=False,
+        )
 
         self.assertRegex(done.stdout, r"^deno:\d+:", done.stderr)
 
@@ -156,8 +174,9 @@ class RuntimeOneNode(OneNodeWithTls):
 
     def start_runtime_with_variables(self, ca_file, **variables):
         """Besides these, it gets VARVE_URL and VARVE_CACERT. It trusts only `ca_file`."""
-        self.use_driver(self.Driver(ca_file, VARVE_URL=self.owner_url, VARVE_CACERT=self.ca_file,
-                                    **variables))
+        self.use_driver(
+            self.Driver(ca_file, VARVE_URL=self.owner_url, VARVE_CACERT=self.ca_file, **variables)
+        )
 
     def test_varve_cacert_alone_is_an_error_that_names_the_runtimes_own_variable(self):
         """`fetch` cannot be given a CA, so the client must not ignore that variable in silence."""
@@ -177,8 +196,9 @@ class RuntimeOneNode(OneNodeWithTls):
     def test_the_variable_for_a_token_file_wins_over_that_for_a_token(self):
         token_file = self.owner.dir + "/token"
         write_private(token_file, self.token + "\n")
-        self.start_runtime_with_variables(self.ca_file, VARVE_CLIENT_TOKEN="wrong",
-                                          VARVE_CLIENT_TOKEN_FILE=token_file)
+        self.start_runtime_with_variables(
+            self.ca_file, VARVE_CLIENT_TOKEN="wrong", VARVE_CLIENT_TOKEN_FILE=token_file
+        )
 
         # In an old Node the client cannot read files, and says so.
         lacks_modules = ["node", "-p", "!process.getBuiltinModule"]
@@ -209,17 +229,27 @@ class RuntimeOneNode(OneNodeWithTls):
 
     def test_json_stringify_gives_items_and_folders_as_text_or_else_as_base64(self):
         text, binary = self.prefix + "a", self.prefix + "b\xff"
-        revision = self.call("batch", [op("put", text, "Ada"), op("put", binary, "\xff"),
-                                       op("put", self.prefix + "c/1", "")])["revision"]
+        revision = self.call(
+            "batch",
+            [op("put", text, "Ada"), op("put", binary, "\xff"), op("put", self.prefix + "c/1", "")],
+        )["revision"]
         stamp = {"revision": revision, "modifiedAt": unittest.mock.ANY, "expiresAt": None}
 
         listed = self.stringified("range", self.prefix, delimiter="/")
 
-        self.assertEqual(listed, [
-            {"key": text, "value": "Ada", "encoding": "utf8", **stamp},
-            {"key64": url64(binary.encode("latin-1")), "value": b64(b"\xff"), "encoding": "base64",
-             **stamp},
-            {"key": self.prefix + "c/"}])
+        self.assertEqual(
+            listed,
+            [
+                {"key": text, "value": "Ada", "encoding": "utf8", **stamp},
+                {
+                    "key64": url64(binary.encode("latin-1")),
+                    "value": b64(b"\xff"),
+                    "encoding": "base64",
+                    **stamp,
+                },
+                {"key": self.prefix + "c/"},
+            ],
+        )
 
     def test_json_stringify_gives_the_items_of_a_mirror_and_the_changes_of_a_commit(self):
         written, deleted = self.prefix + "a", self.prefix + "b"
@@ -230,9 +260,10 @@ class RuntimeOneNode(OneNodeWithTls):
         self.call("mirror", self.prefix)
 
         self.assertEqual(self.stringified("the_mirror"), [item])
-        self.assertCountEqual(self.stringified("next_commit")["changes"],
-                              [{"type": "put", "key": written, "item": item},
-                               {"type": "delete", "key": deleted}])
+        self.assertCountEqual(
+            self.stringified("next_commit")["changes"],
+            [{"type": "put", "key": written, "item": item}, {"type": "delete", "key": deleted}],
+        )
 
     def test_a_counter_is_a_number_until_that_would_round_it(self):
         max_safe_integer = 2**53 - 1
@@ -240,16 +271,19 @@ class RuntimeOneNode(OneNodeWithTls):
             key, largest = self.prefix + str(sign), sign * max_safe_integer
 
             self.assertEqual(self.stringified("add", key, largest), largest)  # a bigint would throw
-            self.assertEqual(self.call("add_and_describe_type", key, 2 * sign),
-                             "bigint %d" % (largest + 2 * sign))
+            self.assertEqual(
+                self.call("add_and_describe_type", key, 2 * sign),
+                "bigint %d" % (largest + 2 * sign),
+            )
 
     def test_watch_takes_its_prefix_in_an_object_of_options_as_range_does(self):
         self.call("batch", [op("put", self.prefix + name, "") for name in ("a/1", "b/1")])
 
         self.call("watch_with_options_object", prefix=self.prefix + "a/", initial=True)
 
-        self.assertEqual(self.call("next_commit")["changes"],
-                         self.call("range", self.prefix + "a/"))
+        self.assertEqual(
+            self.call("next_commit")["changes"], self.call("range", self.prefix + "a/")
+        )
 
     def test_watch_does_not_take_a_wrong_prefix_for_all_keys(self):
         for options in {"prefix": None}, {"prefx": self.prefix}, {"start": self.prefix}:
@@ -267,8 +301,9 @@ class RuntimeOneNode(OneNodeWithTls):
     def test_a_transaction_that_is_aborted_before_its_commit_writes_nothing(self):
         key = self.prefix + "k"
 
-        self.assert_fails("Abort", "transaction",
-                          [op("put", key, ""), outside_in_first_attempt("abort_waits")])
+        self.assert_fails(
+            "Abort", "transaction", [op("put", key, ""), outside_in_first_attempt("abort_waits")]
+        )
 
         self.assertIsNone(self.value_of(key))
 

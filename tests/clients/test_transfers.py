@@ -17,8 +17,15 @@ import pytest
 
 from cluster import LONG_TIMEOUTS, open_site
 from drivers import HERE, TOP, ChromiumDriver, varve
-from harness import (WAIT_TIMEOUT_S, Daemon, budget_choose, clean_env, require_module,
-                     require_program, until)
+from harness import (
+    WAIT_TIMEOUT_S,
+    Daemon,
+    budget_choose,
+    clean_env,
+    require_module,
+    require_program,
+    until,
+)
 from lossy import LossyProxy
 from processes import read_journal, start_process
 
@@ -56,14 +63,19 @@ class Bank(unittest.TestCase):
         if kind == "js":
             program = ["node", "--no-warnings", HERE / "node_teller.js"]
         env = clean_env({"TELLER_SEED": str(random.getrandbits(32)), **variables})
-        return start_process(self, [*program, kind, str(WORKERS[kind]), self.journal], env=env,
-                             stdin=subprocess.DEVNULL)
+        return start_process(
+            self,
+            [*program, kind, str(WORKERS[kind]), self.journal],
+            env=env,
+            stdin=subprocess.DEVNULL,
+        )
 
     def lines(self):
         return read_journal(self.journal)
 
     def await_transfers_and_audits(self):
         """Waits until each client has done its share."""
+
         def has_done_its_share(kind, lines):
             transfers = sum(line[0] == kind and line[-1] == "done" for line in lines)
             audits = sum(line[:2] == [kind, "audit"] for line in lines)
@@ -165,6 +177,7 @@ class InChromium(Bank):
 
     def test_transfers_with_receipts_are_serializable_although_responses_are_lost(self):
         """Chromium resends a commit whose response is lost. That must not repeat the transfer."""
+
         def has_done_enough():
             self.noted = driver.tab.run("journal")
             self.assertEqual(driver.tab.faults, [])
@@ -190,6 +203,7 @@ class ThreeNodes(Bank):
     def test_transfers_are_serializable_through_kills_of_the_leader(self):
         """Workers in all three clients move money between accounts. The total never changes, no
         transfer overdraws, and each has happened as often as its client has said."""
+
         def find_leader():
             return next((machine for machine in group.machines if machine.member.is_leader()), None)
 
@@ -197,9 +211,15 @@ class ThreeNodes(Bank):
         group = site.group("bank", http_threads=1, changes_keep="1d", **LONG_TIMEOUTS).start()
         urls = [node.address_url for node in group.nodes]
         db = varve.connect(urls, token=site.token, ssl_context=site.tls, timeout=WAIT_TIMEOUT_S)
-        self.open_bank_and_start_workers(db, {
-            "VARVE_URL": ",".join(urls), "VARVE_CLIENT_TOKEN": site.token,
-            "VARVE_CACERT": site.ca_file, "NODE_EXTRA_CA_CERTS": site.ca_file})
+        self.open_bank_and_start_workers(
+            db,
+            {
+                "VARVE_URL": ",".join(urls),
+                "VARVE_CLIENT_TOKEN": site.token,
+                "VARVE_CACERT": site.ca_file,
+                "NODE_EXTRA_CA_CERTS": site.ca_file,
+            },
+        )
 
         for _ in range(budget_choose(1, 3, 50)):
             self.await_transfers_and_audits()

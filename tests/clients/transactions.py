@@ -31,9 +31,19 @@ class TransactionScenarios(Scenario):
         old, new, binary = self.prefix + "old", self.prefix + "new", self.prefix + ALL_BYTES
         self.call("put", old, "1")
 
-        *_, got_old, got_new, got_binary = self.call("transaction", [
-            op("get", old), op("delete", old), op("delete", new), op("put_json", new, [2]),
-            op("put", binary, ALL_BYTES), op("get", old), op("get", new), op("get", binary)])
+        *_, got_old, got_new, got_binary = self.call(
+            "transaction",
+            [
+                op("get", old),
+                op("delete", old),
+                op("delete", new),
+                op("put_json", new, [2]),
+                op("put", binary, ALL_BYTES),
+                op("get", old),
+                op("get", new),
+                op("get", binary),
+            ],
+        )
 
         self.assertIsNone(got_old)
         self.assertEqual((got_new["value"], got_new["revision"]), ("[2]", 0))  # not committed yet
@@ -46,9 +56,15 @@ class TransactionScenarios(Scenario):
         gains, loses = self.prefix + "gains", self.prefix + "loses"
         self.call("put", loses, "1", ttl=LONG_TTL_S)
 
-        *_, own_write = self.call("transaction", [
-            op("get", loses), op("put", loses, "2"), op("put", gains, "2", ttl=LONG_TTL_S),
-            op("get", gains)])
+        *_, own_write = self.call(
+            "transaction",
+            [
+                op("get", loses),
+                op("put", loses, "2"),
+                op("put", gains, "2", ttl=LONG_TTL_S),
+                op("get", gains),
+            ],
+        )
 
         self.assertIsNone(self.call("get", loses)["expires_at"])
         for item in own_write, self.call("get", gains):
@@ -71,12 +87,16 @@ class TransactionScenarios(Scenario):
     def test_a_transaction_runs_again_if_a_key_that_it_has_only_read_changes(self):
         key, result = self.prefix + "k", self.prefix + "result"
 
-        for name, change in (("it appears", ("put", key, "1")),
-                             ("it gets the same value", ("put", key, "1")),
-                             ("it disappears", ("delete", key))):
+        for name, change in (
+            ("it appears", ("put", key, "1")),
+            ("it gets the same value", ("put", key, "1")),
+            ("it disappears", ("delete", key)),
+        ):
             with self.subTest(name):
-                self.call("transaction", [op("get", key), outside_in_first_attempt(*change),
-                                          op("put", result, "")])
+                self.call(
+                    "transaction",
+                    [op("get", key), outside_in_first_attempt(*change), op("put", result, "")],
+                )
 
                 self.assertEqual(self.call("attempts"), 2)
 
@@ -86,8 +106,9 @@ class TransactionScenarios(Scenario):
         def expiry_causes_a_second_attempt():
             """False if the key expires before it is read, as it may on a busy machine."""
             self.call("put", key, "v", ttl=0.3)
-            item, _ = self.call("transaction",
-                                [op("get", key), outside_in_first_attempt("await_absence", key)])
+            item, _ = self.call(
+                "transaction", [op("get", key), outside_in_first_attempt("await_absence", key)]
+            )
             self.assertIsNone(item)
             return self.call("attempts") == 2
 
@@ -97,8 +118,14 @@ class TransactionScenarios(Scenario):
         """Reading its own write is no read of the store."""
         key = self.prefix + "k"
 
-        self.call("transaction", [op("put", key, "ours"), op("get", key),
-                                  outside_in_first_attempt("put", key, "theirs")])
+        self.call(
+            "transaction",
+            [
+                op("put", key, "ours"),
+                op("get", key),
+                outside_in_first_attempt("put", key, "theirs"),
+            ],
+        )
 
         self.assertEqual((self.call("attempts"), self.value_of(key)), (1, "ours"))
 
@@ -114,8 +141,12 @@ class TransactionScenarios(Scenario):
         """An exception may come from values that never existed together. The first attempt's read
         is outdated here, so only the second attempt's exception reaches the caller."""
         read, written = self.prefix + "read", self.prefix + "written"
-        steps = [op("get", read), op("put", written, ""), outside_in_first_attempt("put", read, ""),
-                 RAISE]
+        steps = [
+            op("get", read),
+            op("put", written, ""),
+            outside_in_first_attempt("put", read, ""),
+            RAISE,
+        ]
 
         failure = self.assert_fails("UsageError", "transaction", steps)
 
@@ -160,8 +191,11 @@ class TransactionScenarios(Scenario):
         proxy = self.connect_through_proxy()
         proxy.lose_next(b"PUT /kv", count=EVERY_TRY)
 
-        self.assert_fails("OutcomeUnknown", "transaction",
-                          [op("get", key), outside_in_first_attempt("put", key, "v")])
+        self.assert_fails(
+            "OutcomeUnknown",
+            "transaction",
+            [op("get", key), outside_in_first_attempt("put", key, "v")],
+        )
 
         self.assertEqual((self.call("attempts"), self.value_of(key)), (1, "v"))
 
@@ -198,8 +232,10 @@ class TransactionScenarios(Scenario):
         counter, absent = self.prefix + "counter", self.prefix + "absent"
         proxy = self.connect_through_proxy()
 
-        got_counter, got_absent, _ = self.call("transaction", [
-            op("get", counter), op("get", absent), outside_in_each_attempt("put", counter, "1")])
+        got_counter, got_absent, _ = self.call(
+            "transaction",
+            [op("get", counter), op("get", absent), outside_in_each_attempt("put", counter, "1")],
+        )
 
         self.assertEqual((got_counter["value"], got_absent, self.call("attempts")), ("1", None, 2))
         # The first attempt has two GETs and a batch of checks, and the second a batch of gets.
@@ -209,9 +245,15 @@ class TransactionScenarios(Scenario):
     def test_a_retry_that_writes_checks_its_prefetched_reads(self):
         read, written = self.prefix + "read", self.prefix + "written"
 
-        item, *_ = self.call("transaction", [
-            op("get", read), outside_in_first_attempt("put", read, "1"),
-            outside_in_second_attempt("put", read, "2"), op("put", written, "")])
+        item, *_ = self.call(
+            "transaction",
+            [
+                op("get", read),
+                outside_in_first_attempt("put", read, "1"),
+                outside_in_second_attempt("put", read, "2"),
+                op("put", written, ""),
+            ],
+        )
 
         self.assertEqual((item["value"], self.call("attempts")), ("2", 3))
 
@@ -219,10 +261,15 @@ class TransactionScenarios(Scenario):
         """Only the second attempt reads `b`, after both keys have changed since its prefetch."""
         a, b = self.prefix + "a", self.prefix + "b"
 
-        got_a, *_ = self.call("transaction", [
-            op("get", a), outside_in_first_attempt("put", a, "old"),
-            outside_in_second_attempt("batch", [op("put", a, "new"), op("put", b, "new")]),
-            outside_in_second_attempt("use_last_transaction", "get", b)])
+        got_a, *_ = self.call(
+            "transaction",
+            [
+                op("get", a),
+                outside_in_first_attempt("put", a, "old"),
+                outside_in_second_attempt("batch", [op("put", a, "new"), op("put", b, "new")]),
+                outside_in_second_attempt("use_last_transaction", "get", b),
+            ],
+        )
 
         self.assertEqual(got_a["value"], "new")
 
@@ -232,9 +279,16 @@ class TransactionScenarios(Scenario):
 
         for rival in ("increment_by_update", key), ("put_by_transaction", key, "2"):
             with self.subTest(rival[0]):
-                failure = self.assert_fails("Unavailable", "transaction", [
-                    op("get", key), outside_in_first_attempt("put", key, "1"),
-                    outside_in_second_attempt(*rival, timeout=0.2), op("delete", key)])
+                failure = self.assert_fails(
+                    "Unavailable",
+                    "transaction",
+                    [
+                        op("get", key),
+                        outside_in_first_attempt("put", key, "1"),
+                        outside_in_second_attempt(*rival, timeout=0.2),
+                        op("delete", key),
+                    ],
+                )
 
                 self.assertIn("waiting for other transactions", str(failure))
                 self.assertEqual(self.value_of(key), "1")
@@ -244,10 +298,15 @@ class TransactionScenarios(Scenario):
         """Otherwise one change of a setting would make all its readers run one at a time."""
         setting, own = self.prefix + "setting", self.prefix + "own"
 
-        item, *_ = self.call("transaction", [
-            op("get", setting), outside_in_first_attempt("put", setting, "1"),
-            outside_in_second_attempt("put_by_transaction", setting, "2", timeout=0.8),
-            op("put", own, "")])
+        item, *_ = self.call(
+            "transaction",
+            [
+                op("get", setting),
+                outside_in_first_attempt("put", setting, "1"),
+                outside_in_second_attempt("put_by_transaction", setting, "2", timeout=0.8),
+                op("put", own, ""),
+            ],
+        )
 
         self.assertEqual(item["value"], "2")
 
@@ -255,10 +314,16 @@ class TransactionScenarios(Scenario):
         """The turn lapses. The nested update then adds 1, which the third attempt sees."""
         key = self.prefix + "k"
 
-        item, *_ = self.call("transaction", [
-            op("get", key), outside_in_first_attempt("put", key, "1"),
-            outside_in_second_attempt("increment_by_update", key, timeout=ENDLESS_S),
-            op("delete", key)], timeout=ENDLESS_S)
+        item, *_ = self.call(
+            "transaction",
+            [
+                op("get", key),
+                outside_in_first_attempt("put", key, "1"),
+                outside_in_second_attempt("increment_by_update", key, timeout=ENDLESS_S),
+                op("delete", key),
+            ],
+            timeout=ENDLESS_S,
+        )
 
         self.assertEqual(item["value"], "2")
 

@@ -17,8 +17,9 @@ class ClusterCase(unittest.TestCase):
     def setUpClass(cls):
         cls.site = open_site(cls)
         members = [cls.site.new_etcd().start()] if cls.has_separate_etcd else []
-        cls.group = cls.site.group("test", nodes=0, separate_etcd=members,
-                                   etcd_entry_bytes="64KiB", **LONG_TIMEOUTS)
+        cls.group = cls.site.group(
+            "test", nodes=0, separate_etcd=members, etcd_entry_bytes="64KiB", **LONG_TIMEOUTS
+        )
 
     @classmethod
     def add_node(cls, name, **settings):
@@ -32,6 +33,7 @@ class ClusterCase(unittest.TestCase):
 
     def restart(self, node, **settings):
         """The node has these settings until the test ends."""
+
         def restart_with(all_settings):
             if node.alive():
                 node.stop()

@@ -43,8 +43,9 @@ class Basics(unittest.TestCase):
             node.stop()
 
     def test_every_node_of_a_sharded_store_shows_all_keys_after_a_slot_has_moved(self):
-        groups = east, west = start_groups([self.site.group(name, nodes=1, **LONG_TIMEOUTS)
-                                            for name in ("east", "west")])
+        groups = east, west = start_groups(
+            [self.site.group(name, nodes=1, **LONG_TIMEOUTS) for name in ("east", "west")]
+        )
         varve(east, "cluster", "shard", east.url, west.url)
         keys = ["k%02d" % number for number in range(20)]  # enough for both groups to get some
         for key in keys:

@@ -48,15 +48,20 @@ def create_token(target, name):
 
 def add_tokens(target, *names):
     """Adds tokens whose texts are their names, with one change."""
-    change_tokens(target, "import", given="".join(
-        "%s read,write,admin %s\n" % (name, digest(name)) for name in names))
+    change_tokens(
+        target,
+        "import",
+        given="".join("%s read,write,admin %s\n" % (name, digest(name)) for name in names),
+    )
 
 
 def put_status(node, token, key="k"):
     """Puts a key with this token until the node serves. Returns the status."""
+
     def attempt():
         status = node.request("PUT", "/raw/" + key, b"v", bearer_token(token)).status
         return status != 503 and status
+
     return node.until(attempt)
 
 
@@ -76,8 +81,9 @@ def mirror(node):
 def cut_off(machine):
     """A context in which the machine has no link to the others of its group."""
     others = [other for other in machine.group.machines if other is not machine]
-    return machine.site.cut_links([link for other in others
-                                   for link in ((other, machine), (machine, other))])
+    return machine.site.cut_links(
+        [link for other in others for link in ((other, machine), (machine, other))]
+    )
 
 
 @pytest.mark.concurrent
@@ -124,7 +130,8 @@ class Three(unittest.TestCase):
 
         brief, lasting = (
             change_tokens(self.a, "create", "for-" + ttl, "--scopes=write", "--ttl", ttl)["token"]
-            for ttl in ("1ms", "1d"))
+            for ttl in ("1ms", "1d")
+        )
 
         for node in self.group.nodes:
             assert_only_the_lasting_token_works(node)
@@ -137,13 +144,20 @@ class Three(unittest.TestCase):
         etcd must refuse them all, whichever way they came. A valid token must notice nothing."""
         add_tokens(self.a, "revoked", "valid")
         revoked = bearer_token("revoked")
-        requests = {self.open_connection(self.c): request for request in (
-            ("PUT", "/raw/revoked/small", b"v"), ("DELETE", "/kv?prefix=k", None),
-            ("POST", "/admin/tokens", {"name": "heir", "scopes": ["write"]}),
-            ("DELETE", "/admin/cluster/nodes/" + self.b.machine.name, None))}
+        requests = {
+            self.open_connection(self.c): request
+            for request in (
+                ("PUT", "/raw/revoked/small", b"v"),
+                ("DELETE", "/kv?prefix=k", None),
+                ("POST", "/admin/tokens", {"name": "heir", "scopes": ["write"]}),
+                ("DELETE", "/admin/cluster/nodes/" + self.b.machine.name, None),
+            )
+        }
         valid, large = self.open_connection(self.c), self.open_connection(self.c)
-        commands = {command: self.open_session(self.c, "revoked")
-                    for command in ("set revoked/set v", "incr revoked/incr", "exec")}
+        commands = {
+            command: self.open_session(self.c, "revoked")
+            for command in ("set revoked/set v", "incr revoked/incr", "exec")
+        }
         commands["exec"].pipeline([("multi",), ("set", "revoked/multi", "v")])
         feed = self.enterContext(self.c.connect())
         feed.send(make_request("GET", "/changes", headers=revoked))
@@ -164,8 +178,10 @@ class Three(unittest.TestCase):
             self.assertEqual(self.c.request("GET", "/token", headers=revoked).status, 200)
             # This one needs many entries, so it is still queued when etcd refuses the first.
             large.send(make_request("PUT", "/raw/revoked/large", os.urandom(MIB), revoked))
-            self.c.until(lambda: re.search(r'_used\{.*"commit_bytes".*\} [1-9]',
-                                           metrics_text(self.c)), "it waits for its commit")
+            self.c.until(
+                lambda: re.search(r'_used\{.*"commit_bytes".*\} [1-9]', metrics_text(self.c)),
+                "it waits for its commit",
+            )
 
         # Each client of the revoked token is refused or disconnected, and has changed nothing.
         for conn in *requests, large:
@@ -225,8 +241,9 @@ class Three(unittest.TestCase):
 
         for writer in writers:
             writer.result()  # raises if one of its writes has failed
-        self.assertEqual(int(varve(self.a, "get", "counter")),
-                         sum(counter.result() for counter in counters))
+        self.assertEqual(
+            int(varve(self.a, "get", "counter")), sum(counter.result() for counter in counters)
+        )
 
     def test_tokens_that_are_created_at_once_all_work_although_a_node_is_killed(self):
         """All creations replace the same list in etcd, so one could overwrite another."""
@@ -247,8 +264,10 @@ class Three(unittest.TestCase):
             version = witness.request("GET", "/admin/tokens").json()["version"]
             with concurrent.futures.ThreadPoolExecutor(at_once) as pool, witness.connect() as conn:
                 results = pool.map(try_create, range(at_once * turn, at_once * (turn + 1)))
-                witness.until(lambda: conn.request("GET", "/admin/tokens").json()["version"] >
-                              version, "the first token is in the list")
+                witness.until(
+                    lambda: conn.request("GET", "/admin/tokens").json()["version"] > version,
+                    "the first token is in the list",
+                )
                 victim.machine.kill()
                 victim.start()
             acknowledged = list(filter(None, results))
@@ -274,8 +293,9 @@ class Absent(unittest.TestCase):
         with cut_off(away):
             self.assertIn(away.name, revoke(a.node, "cut"))
             write = away.node.request("PUT", "/raw/late", b"v", bearer_token("cut"))
-            read = away.node.request("GET", "/kv/range?consistency=stale",
-                                     headers=bearer_token("cut"))
+            read = away.node.request(
+                "GET", "/kv/range?consistency=stale", headers=bearer_token("cut")
+            )
             self.assertEqual((write.status, read.status), (503, 200))
         self.assertEqual(put_status(away.node, "cut", key="late"), 401)
 
@@ -290,14 +310,17 @@ class Absent(unittest.TestCase):
         away.wipe()
         shutil.rmtree(mirror(away.node).parent)
         away.node.start()
-        self.assertEqual({token: put_status(away.node, token) for token in ("off", "cut", "kept")},
-                         {"off": 401, "cut": 401, "kept": 200})
+        self.assertEqual(
+            {token: put_status(away.node, token) for token in ("off", "cut", "kept")},
+            {"off": 401, "cut": 401, "kept": 200},
+        )
         self.assertEqual(mirror(away.node).read_text(), mirror(a.node).read_text())
         varve(a.node, "get", "late", code=VarveExit.NO_SUCH_KEY)
 
     def test_a_node_that_may_lack_a_token_says_that_it_is_not_ready(self):
         """A client gives up after a 401, but tries another node after a 503 or LOADING. So only a
         node that is ready may call a token invalid."""
+
         def refusals_of_new_token(node):
             """HTTP's status and code, and the error on the Redis port."""
             answer = node.request("GET", "/raw/k?consistency=stale", headers=bearer_token("new"))
@@ -334,8 +357,9 @@ class Absent(unittest.TestCase):
         b.stop()
         a.wait_quorum_lost()
         # GET /cluster has the list for the tool, but does not show it to a managed token.
-        self.assertNotIn("token_list",
-                         a.request("GET", "/cluster", headers=bearer_token("kept")).json())
+        self.assertNotIn(
+            "token_list", a.request("GET", "/cluster", headers=bearer_token("kept")).json()
+        )
 
         said = node_tool(c, "init", "--again", "--accept-data-loss")
         a.stop()
@@ -351,7 +375,7 @@ class One(unittest.TestCase):
     def setUp(self):
         self.site = open_site(self)
         self.group = self.site.group("one", nodes=1, backup_dir=self.site.dir)
-        self.node, = self.group.nodes
+        (self.node,) = self.group.nodes
 
     def test_the_list_of_tokens_outlives_init_a_restore_and_leave(self):
         node, node_settings = self.node, self.node.settings
@@ -374,8 +398,10 @@ class One(unittest.TestCase):
         node_tool(node, "leave")
         node.settings = single_settings
         node.start()
-        self.assertEqual({token: put_status(node, token) for token in ("first", "second", "kept")},
-                         {"first": 401, "second": 401, "kept": 200})
+        self.assertEqual(
+            {token: put_status(node, token) for token in ("first", "second", "kept")},
+            {"first": 401, "second": 401, "kept": 200},
+        )
 
     def test_a_damaged_list_of_tokens_admits_nobody_and_can_be_repaired(self):
         """etcd has the list, and the node keeps a copy in a file, its mirror."""
@@ -392,8 +418,10 @@ class One(unittest.TestCase):
         # A damaged list in etcd admits no token, until the last intact mirror is imported.
         node.machine.member.request("kv/put", key=b64(b"varve/tokens"), value=b64(b"damaged"))
         self.assertEqual([put_status(node, "app"), put_status(node, "")], [401, 401])
-        self.assertIn("damaged", varve(node, "token", "create", "x", "--scopes=read",
-                                       code=VarveExit.OTHER_FAILURE))
+        self.assertIn(
+            "damaged",
+            varve(node, "token", "create", "x", "--scopes=read", code=VarveExit.OTHER_FAILURE),
+        )
         varve(node, "token", "import", str(mirror(node)) + ".old")
         self.assertEqual(put_status(node, "app"), 200)
 
@@ -425,9 +453,11 @@ class One(unittest.TestCase):
 
         self.assertIn(b"does not follow", said)
         self.assertEqual(sorted(os.listdir(roots_folder)), files_before)
-        self.assertNotIn(b"no cluster",
-                         run_varve_tool("cluster", "position", self.node.data_dir).stdout,
-                         "the store has left its cluster in spite of the refusal")
+        self.assertNotIn(
+            b"no cluster",
+            run_varve_tool("cluster", "position", self.node.data_dir).stdout,
+            "the store has left its cluster in spite of the refusal",
+        )
 
 
 @pytest.mark.races_timer
@@ -442,8 +472,9 @@ class Differing(unittest.TestCase):
         write_private(b.settings["token_file"], "app write %s\n" % digest("app"))
 
         group.start()
-        a.until(lambda: a.cluster_stats()["nodes_ready"] == 2 ==
-                a.cluster_stats()["members_healthy"])
+        a.until(
+            lambda: a.cluster_stats()["nodes_ready"] == 2 == a.cluster_stats()["members_healthy"]
+        )
 
         self.assertIn("pair0 and pair1 differ in token_file, cache.", varve(a, "cluster", "status"))
         self.assertEqual(metric(b, "varve_cluster_nodes_differing"), 1)
@@ -487,8 +518,12 @@ class Shards(unittest.TestCase):
         """Each group has its own list of tokens, and the node that is asked passes a change to all
         of them. The steps build on each other, and each has its own checks."""
         self.site = open_site(self)
-        start_groups([self.site.group("east", nodes=1),
-                      self.site.group("west", nodes=1, max_value_bytes="1MiB")])
+        start_groups(
+            [
+                self.site.group("east", nodes=1),
+                self.site.group("west", nodes=1, max_value_bytes="1MiB"),
+            ]
+        )
         east, west = self.site.nodes
         add_tokens(east, "early")
         add_tokens(west, "stray")
@@ -504,8 +539,9 @@ class Shards(unittest.TestCase):
         west.stop()
 
     def check_that_a_group_joins_only_without_own_tokens_and_gets_the_stores(self, east, west):
-        self.assertIn("token stray",
-                      varve(east, "cluster", "add", west.url, code=VarveExit.REFUSED))
+        self.assertIn(
+            "token stray", varve(east, "cluster", "add", west.url, code=VarveExit.REFUSED)
+        )
 
         varve(west, "token", "revoke", "stray")
         varve(east, "cluster", "add", west.url)
@@ -523,8 +559,10 @@ class Shards(unittest.TestCase):
 
         listing = varve(east, "token", "ls")
 
-        self.assertEqual(re.findall(r"(?m)^(\S+) .*\[only in (.*)]$", listing),
-                         [("twin", "east"), ("spare", "west"), ("twin", "west")])
+        self.assertEqual(
+            re.findall(r"(?m)^(\S+) .*\[only in (.*)]$", listing),
+            [("twin", "east"), ("spare", "west"), ("twin", "west")],
+        )
 
     def check_that_no_change_succeeds_while_a_group_is_down(self, east, west):
         west.machine.kill()
@@ -535,8 +573,9 @@ class Shards(unittest.TestCase):
         self.assertEqual(answer.json()["code"], "group_unavailable")
 
         # A revocation reports its failure, but takes effect in the groups that respond.
-        self.assertIn("group west",
-                      varve(east, "token", "revoke", "early", code=VarveExit.OUTCOME_UNKNOWN))
+        self.assertIn(
+            "group west", varve(east, "token", "revoke", "early", code=VarveExit.OUTCOME_UNKNOWN)
+        )
         self.assertEqual(put_status(east, "early"), 401)
 
     def check_that_changes_reach_a_group_that_is_back(self, east, west):

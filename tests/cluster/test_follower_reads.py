@@ -31,8 +31,11 @@ def reads_without_log_entry(node, read=None):
     else:
         try_request(node, "GET", "/raw/k/1")
     after = node.cluster_stats()
-    return after["follower_reads"] - before["follower_reads"] == \
-        after["barriers"] - before["barriers"] > 0
+    return (
+        after["follower_reads"] - before["follower_reads"]
+        == after["barriers"] - before["barriers"]
+        > 0
+    )
 
 
 class Three(unittest.TestCase):
@@ -43,8 +46,9 @@ class Three(unittest.TestCase):
         cls.addClassCleanup(cls.group.stop)
 
     def setUp(self):
-        self.node, self.other = [machine.node for machine in self.group.machines
-                                 if not machine.member.is_leader()][:2]
+        self.node, self.other = [
+            machine.node for machine in self.group.machines if not machine.member.is_leader()
+        ][:2]
         until(lambda: reads_without_log_entry(self.node), "the node has found a follower")
         self.conn = self.enterContext(self.node.connect())
         self.resp = self.enterContext(self.node.resp())
@@ -52,6 +56,7 @@ class Three(unittest.TestCase):
 
     def ways_to_find_k1(self):
         """Each returns whether it finds k/1. The long ones meet it in a later step, on a worker."""
+
         def document(*request):
             return self.conn.request(*request).json()
 
@@ -63,8 +68,12 @@ class Three(unittest.TestCase):
             "page": lambda: document("GET", "/kv/range?prefix=k/")["items"],
             "folders": lambda: b"k/" in self.conn.request("GET", "/kv/range?delimiter=/").body,
             "count": lambda: document("GET", "/kv/range?count_only=true")["count"],
-            "check": lambda: self.conn.request("POST", "/kv/batch", {"ops": [
-                {"op": "check", "key": "k/1", "revision": 0}]}).status == 412,
+            "check": lambda: (
+                self.conn.request(
+                    "POST", "/kv/batch", {"ops": [{"op": "check", "key": "k/1", "revision": 0}]}
+                ).status
+                == 412
+            ),
             "long batch": lambda: document("POST", "/kv/batch", long_batch)["results"][-1]["found"],
             "get": lambda: self.resp.call("get", "k/1"),
             "long mget": lambda: self.resp.call("mget", *["absent"] * LONG_READ_KEYS, "k/1")[-1],
@@ -88,11 +97,14 @@ class Three(unittest.TestCase):
     def test_an_expired_key_is_not_read(self):
         """Only log entries advance the cluster's time, so a read through a follower may go by a
         time that is a second old. It must not find a key that has expired in that second."""
+
         def export_finds_k1():
             return b"k/1" in self.conn.request("GET", "/kv/range", headers=ACCEPT_NDJSON).body
 
-        ways = self.ways_to_find_k1() | {"export": export_finds_k1,
-                                         "setnx": lambda: not self.resp.call("setnx", "k/1", 1)}
+        ways = self.ways_to_find_k1() | {
+            "export": export_finds_k1,
+            "setnx": lambda: not self.resp.call("setnx", "k/1", 1),
+        }
         for name, finds_k1 in ways.items():
             with self.subTest(name):
                 self.resp.call("set", "k/1", "v", "px", 1)
@@ -113,8 +125,11 @@ class Three(unittest.TestCase):
         # misses the write of k/1.
         self.addCleanup(self.node.switches.clear)
         self.node.switches.set("sync_hangs", ALWAYS)
-        one_memtable = {"ops": [{"op": "put", "key": "filler/%d" % i, "value": ""}
-                                for i in range(MEMTABLE_ENTRIES)]}
+        one_memtable = {
+            "ops": [
+                {"op": "put", "key": "filler/%d" % i, "value": ""} for i in range(MEMTABLE_ENTRIES)
+            ]
+        }
         for _ in range(12):  # more memtables than a store keeps
             self.assertEqual(self.other.request("POST", "/kv/batch", one_memtable).status, 200)
         self.assertEqual(self.other.request("PUT", "/raw/k/1", b"new").status, 200)
@@ -131,6 +146,7 @@ class Three(unittest.TestCase):
     def test_an_idle_cluster_writes_about_one_entry_a_second(self):
         """The three idle nodes take turns with their heartbeats, and sync only every 5 s. Otherwise
         each would write and sync once a second. The log's version counts its entries."""
+
         def writes_and_syncs_rarely():
             entries = 6
             began, first = time.monotonic(), self.node.cluster_stats()["version"]
@@ -159,6 +175,7 @@ class Growing(unittest.TestCase):
         fourth.node.start()
         self.assertFalse(reads_without_log_entry(node))
 
-        until(lambda: try_request(node, "DELETE", "/admin/cluster/nodes/" + fourth.name),
-              "a removal")
+        until(
+            lambda: try_request(node, "DELETE", "/admin/cluster/nodes/" + fourth.name), "a removal"
+        )
         until(lambda: reads_without_log_entry(node), "reads write nothing again")

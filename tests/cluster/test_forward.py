@@ -54,8 +54,12 @@ def quota_used(node, resource, holder='[^"]*', headers=()):
 
 def names_of(items):
     """The key of each item, or the prefix of a folder, as bytes."""
-    return [base64.urlsafe_b64decode(item["key64"] + "==") if "key64" in item
-            else item.get("key", item.get("prefix")).encode() for item in items]
+    return [
+        base64.urlsafe_b64decode(item["key64"] + "==")
+        if "key64" in item
+        else item.get("key", item.get("prefix")).encode()
+        for item in items
+    ]
 
 
 class Store(unittest.TestCase):
@@ -68,8 +72,10 @@ class Store(unittest.TestCase):
         cls.fake_node_tls = cls.site.fake_node_tls()
         start_groups(groups)
         cls.nodes = cls.a, cls.b, cls.c = [group.nodes[0] for group in groups]
-        cls.map = {"slots": THIRDS,
-                   "groups": {group.name: [{"url": group.nodes[0].url}] for group in groups}}
+        cls.map = {
+            "slots": THIRDS,
+            "groups": {group.name: [{"url": group.nodes[0].url}] for group in groups},
+        }
 
     @classmethod
     def tearDownClass(cls):
@@ -92,6 +98,7 @@ class Store(unittest.TestCase):
     def fake_b(self, response):
         """Replaces b, for a, by a server that sends this response to each GET. Yields the list of
         the targets that it receives, among which are a's health checks and its polls of the map."""
+
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_GET(self):
                 targets.append(self.path)
@@ -125,22 +132,31 @@ class Forwarding(Store):
         other_etag, same_id = '"1"', ("X-Request-Id", "x")  # the body of an error has the id
 
         for name, method, target, headers in [
-                ("get", "GET", "/raw/" + key, []),
-                ("head", "HEAD", "/raw/" + key, []),
-                ("range of bytes", "GET", "/raw/" + key, [("Range", "bytes=2-4")]),
-                ("not modified", "GET", "/raw/" + key, [("If-None-Match", etag)]),
-                ("failed read", "GET", "/raw/" + key, [("If-Match", other_etag)]),
-                ("JSON", "GET", "/kv/" + key, []),
-                ("absent key", "GET", "/kv/" + key_in_group("b"), []),
-                ("failed delete", "DELETE", "/raw/" + key, [("If-Match", other_etag)]),
-                ("empty header field", "DELETE", "/raw/" + key, [("If-Match", "")])]:
+            ("get", "GET", "/raw/" + key, []),
+            ("head", "HEAD", "/raw/" + key, []),
+            ("range of bytes", "GET", "/raw/" + key, [("Range", "bytes=2-4")]),
+            ("not modified", "GET", "/raw/" + key, [("If-None-Match", etag)]),
+            ("failed read", "GET", "/raw/" + key, [("If-Match", other_etag)]),
+            ("JSON", "GET", "/kv/" + key, []),
+            ("absent key", "GET", "/kv/" + key_in_group("b"), []),
+            ("failed delete", "DELETE", "/raw/" + key, [("If-Match", other_etag)]),
+            ("empty header field", "DELETE", "/raw/" + key, [("If-Match", "")]),
+        ]:
             with self.subTest(name):
                 forwarded = self.a.request(method, target, headers=[*headers, same_id])
                 direct = self.b.request(method, target, headers=[*headers, same_id])
 
                 self.assertEqual((forwarded.status, forwarded.body), (direct.status, direct.body))
-                for field in ("ETag", "Content-Type", "Content-Length", "Content-Range", "Vary",
-                              "Last-Modified", "Content-Security-Policy", "X-Varve-Group"):
+                for field in (
+                    "ETag",
+                    "Content-Type",
+                    "Content-Length",
+                    "Content-Range",
+                    "Vary",
+                    "Last-Modified",
+                    "Content-Security-Policy",
+                    "X-Varve-Group",
+                ):
                     self.assertEqual(forwarded.header(field), direct.header(field), (field, direct))
 
     def test_a_forwarded_delete_removes_the_key_at_its_owner(self):
@@ -171,14 +187,18 @@ class Forwarding(Store):
                     self.assertEqual(answer.body, value)
                     self.assertEqual(answer.header("Content-Length"), str(size))
 
-        until(lambda: quota_used(self.a, "forwarded_bytes") + quota_used(self.a, "forwards") == 0,
-              "all is released")
+        until(
+            lambda: quota_used(self.a, "forwarded_bytes") + quota_used(self.a, "forwards") == 0,
+            "all is released",
+        )
 
     def test_a_batch_is_forwarded_to_the_group_of_its_tag_or_to_the_one_that_it_names(self):
         # Keys with the same {tag} have the same slot. The body is too large for the event loop.
         tag = "{%s}" % key_in_group("b")
-        one_slot = [{"op": "put", "key": tag + "1", "value": b64(b"x" * 100000)},
-                    {"op": "add", "key": tag + "n"}]
+        one_slot = [
+            {"op": "put", "key": tag + "1", "value": b64(b"x" * 100000)},
+            {"op": "add", "key": tag + "n"},
+        ]
         answer = self.expect(200, self.a, "POST", "/kv/batch", {"ops": one_slot})
         _, added = answer.json()["results"]
         self.assertEqual(added["value"], "1")
@@ -200,8 +220,11 @@ class Forwarding(Store):
         KEY. So one group has both."""
         key = self.own_key_in_group("b")
         suffixes = map("".join, itertools.product("0123456789abcdefghijklmnopqrstuvwxyz", repeat=4))
-        lock_key = next(name for name in (key + ".lock-" + suffix for suffix in suffixes)
-                        if slot_of(name) == slot_of(key))
+        lock_key = next(
+            name
+            for name in (key + ".lock-" + suffix for suffix in suffixes)
+            if slot_of(name) == slot_of(key)
+        )
 
         # A 423 has this body. The forwarding node must not take its "code" for the owner's refusal.
         self.expect(200, self.a, "LOCK", "/raw/" + key, b'{"ID":"one","code":"no_quorum"}')
@@ -246,9 +269,12 @@ class Forwarding(Store):
     @contextlib.contextmanager
     def fake_b_that_drops_a_write_on_a_reused_connection(self):
         """It responds to all else with 200. Yields the list of the DELETEs that it receives."""
+
         def serve(conn):
-            with contextlib.suppress(OSError), \
-                    self.fake_node_tls.wrap_socket(conn, server_side=True) as conn:
+            with (
+                contextlib.suppress(OSError),
+                self.fake_node_tls.wrap_socket(conn, server_side=True) as conn,
+            ):
                 for earlier_requests in itertools.count():
                     if not (text := conn.recv(64 * KIB)):
                         return
@@ -307,15 +333,19 @@ class Forwarding(Store):
 
     def import_keys(self, keys, value=b"v" * 10):
         """The keys are text or bytes."""
-        lines = [{"key64": url64(key.encode() if isinstance(key, str) else key),
-                  "value": b64(value)} for key in keys] + [{"count": len(keys)}]
+        lines = [
+            {"key64": url64(key.encode() if isinstance(key, str) else key), "value": b64(value)}
+            for key in keys
+        ] + [{"count": len(keys)}]
         varve(self.a, "import", given="".join(json.dumps(line) + "\n" for line in lines))
 
     def import_keys_with_folders_and_odd_characters(self, value=b"v" * 10):
         """Returns the keys in order, as bytes. The last one is not UTF-8."""
-        keys = sorted(("%s%s%d" % (self.prefix, start, i)).encode()
-                      for start in ("", "d/", 'e"\\/', "é")
-                      for i in range(budget_choose(5, 30, 30))) + [self.prefix.encode() + b"\xff"]
+        keys = sorted(
+            ("%s%s%d" % (self.prefix, start, i)).encode()
+            for start in ("", "d/", 'e"\\/', "é")
+            for i in range(budget_choose(5, 30, 30))
+        ) + [self.prefix.encode() + b"\xff"]
         self.import_keys(keys, value)
         return keys
 
@@ -350,8 +380,9 @@ class Forwarding(Store):
                 step = -1 if reverse == "true" else 1
 
                 self.assertEqual(names_of(self.read_all_pages(query)), keys[::step])
-                self.assertEqual(names_of(self.read_all_pages(query + "&delimiter=/")),
-                                 folded[::step])
+                self.assertEqual(
+                    names_of(self.read_all_pages(query + "&delimiter=/")), folded[::step]
+                )
                 items, end = self.read_stream(query)
                 self.assertEqual(names_of(items), keys[::step][:limit])
                 self.assertEqual(end["truncated"], limit < len(keys))
@@ -395,8 +426,12 @@ class Forwarding(Store):
         for base in "listings-", "{listings}":
             self.import_keys(listings.keys_under(base))
 
-            listings.check_over_http(self, lambda *request: next(nodes).request(*request), base,
-                                     count=budget_choose(15, 200, 2000))
+            listings.check_over_http(
+                self,
+                lambda *request: next(nodes).request(*request),
+                base,
+                count=budget_choose(15, 200, 2000),
+            )
 
     @not_under_tsan("only its size differs")
     def test_a_page_ends_where_a_groups_page_does(self):
@@ -413,8 +448,10 @@ class Forwarding(Store):
 
         for items in paged, streamed:
             self.assertEqual([item["key"] for item in items], sorted(large + small))
-            self.assertEqual({len(item["value"]) for item in items},
-                             {len(b64(small_value)), len(b64(large_value))})
+            self.assertEqual(
+                {len(item["value"]) for item in items},
+                {len(b64(small_value)), len(b64(large_value))},
+            )
 
     @not_under_tsan("only its size differs")
     def test_a_node_holds_only_one_item_that_exceeds_a_page_while_it_merges(self):
@@ -422,8 +459,14 @@ class Forwarding(Store):
         item, and the merging node must receive only the one that comes first."""
         large, small = b"\1" * 1000000, b"\1"
         large_json_bytes = len(large) * len(r"\u0001")  # more than the 4 MiB of a page
-        values = [("b", large), ("c", large), ("a", large), ("b", small), ("c", large),
-                  ("a", small)]
+        values = [
+            ("b", large),
+            ("c", large),
+            ("a", large),
+            ("b", small),
+            ("c", large),
+            ("a", small),
+        ]
         keys = [self.own_key_in_group(group, "%d-%%d" % i) for i, (group, _) in enumerate(values)]
         for key, (_, value) in zip(keys, values):
             self.expect(200, self.a, "PUT", "/raw/" + key, value)
@@ -452,16 +495,21 @@ class Forwarding(Store):
 
         first, last, _ = B_THIRD
         self.set_map(self.b, slots=[[0, first, "a"], [first + 1, last, "b"], C_THIRD])  # one less
-        self.assertEqual(self.expect(410, self.a, "GET", next_page).json()["code"],
-                         "history_changed")
+        self.assertEqual(
+            self.expect(410, self.a, "GET", next_page).json()["code"], "history_changed"
+        )
 
 
 class LittleMemory(Store):
     """Each node has the memory for one large value at a time, and for the chunks of four streams of
     one token."""
 
-    SETTINGS = LONG_TIMEOUTS | {"responses_in_flight_bytes": "4MiB", "stream_idle": "1h",
-                                "body_min_rate": 0, "response_min_rate": 0}
+    SETTINGS = LONG_TIMEOUTS | {
+        "responses_in_flight_bytes": "4MiB",
+        "stream_idle": "1h",
+        "body_min_rate": 0,
+        "response_min_rate": 0,
+    }
 
     def test_merged_exports_do_not_wait_for_each_other(self):
         """An export needs the first key of both groups before it reads on from either. So two
@@ -472,9 +520,17 @@ class LittleMemory(Store):
             self.expect(200, self.a, "PUT", "/raw/" + key, value)
 
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            exports = [pool.submit(self.expect, 200, self.a, "GET",
-                                   "/kv/range?prefix=" + self.prefix, headers=ACCEPT_NDJSON)
-                       for _ in range(4)]
+            exports = [
+                pool.submit(
+                    self.expect,
+                    200,
+                    self.a,
+                    "GET",
+                    "/kv/range?prefix=" + self.prefix,
+                    headers=ACCEPT_NDJSON,
+                )
+                for _ in range(4)
+            ]
 
         for export in exports:
             last_line = export.result().body.splitlines()[-1]
@@ -495,6 +551,7 @@ class Tokens(Store):
 
     def test_a_token_that_waits_for_a_group_leaves_room_for_others(self):
         """A group's share is no hard limit: the room beyond it is divided among the tokens."""
+
         def send_read_for_c(token):
             conn = self.enterContext(self.a.connect())
             conn.send(make_request("GET", "/raw/" + key_in_group("c"), headers=bearer_token(token)))
@@ -506,8 +563,9 @@ class Tokens(Store):
         # A third of the connections may wait for other groups, and one group gets half of those.
         max_connections = 120
         share_of_c = max_connections // 3 // 2
-        self.restart_with_tokens([self.a, self.c], ["greedy", "other"],
-                                 max_connections=max_connections)
+        self.restart_with_tokens(
+            [self.a, self.c], ["greedy", "other"], max_connections=max_connections
+        )
 
         pause(self.c.process)
         try:
@@ -526,8 +584,13 @@ class Tokens(Store):
 class Failures(Store):
     """The nodes give up soon, and have little room."""
 
-    SETTINGS = {"cluster_timeout": "3s", "max_connections": 60, "max_value_bytes": "1MiB",
-                "max_body_bytes": "2MiB", "bodies_in_flight_bytes": "4MiB"}
+    SETTINGS = {
+        "cluster_timeout": "3s",
+        "max_connections": 60,
+        "max_value_bytes": "1MiB",
+        "max_body_bytes": "2MiB",
+        "bodies_in_flight_bytes": "4MiB",
+    }
 
     def repeat_at_a_until_ok(self, *request):
         until(lambda: self.a.request(*request).status == 200, "%s %s is served" % request[:2])
@@ -541,8 +604,11 @@ class Failures(Store):
         """A merged range could repeat or miss keys, unless each slot has exactly one owner."""
         key = self.own_key_in_group("b")
         self.repeat_at_a_until_ok("PUT", "/raw/" + key, b"x")
-        ranges = [("GET", "/kv/range"), ("GET", "/kv/range?count_only=true"),
-                  ("GET", "/kv/range", None, ACCEPT_NDJSON)]
+        ranges = [
+            ("GET", "/kv/range"),
+            ("GET", "/kv/range?count_only=true"),
+            ("GET", "/kv/range", None, ACCEPT_NDJSON),
+        ]
 
         # The group b also claims all slots of a, and some of c.
         self.set_map(self.b, slots=[[0, 10999, "b"], [11000, SLOTS - 1, "c"]])
@@ -550,15 +616,22 @@ class Failures(Store):
 
         # The group b disclaims its slots above 10000, and c does not claim them.
         self.set_map(self.b, slots=[A_THIRD, [B_THIRD[0], 10000, "b"], [10001, SLOTS - 1, "c"]])
-        unowned = next(name for name in map(str, itertools.count())
-                       if 10000 < slot_of(name) <= B_THIRD[1])
+        unowned = next(
+            name for name in map(str, itertools.count()) if 10000 < slot_of(name) <= B_THIRD[1]
+        )
         self.expect_all_unavailable_at_a(
-            ranges + [("GET", "/raw/" + unowned), ("HEAD", "/raw/" + unowned)])
+            ranges + [("GET", "/raw/" + unowned), ("HEAD", "/raw/" + unowned)]
+        )
 
         # One group can still be read by its name. A range deletion fails, and says who has done it.
         self.assertIn(key, varve(self.a, "export", "--group=b"))
-        until(lambda: self.expect(503, self.a, "DELETE", "/kv?prefix=none").json().get("committed")
-              == ["a", "b", "c"], "all groups are asked")
+        until(
+            lambda: (
+                self.expect(503, self.a, "DELETE", "/kv?prefix=none").json().get("committed")
+                == ["a", "b", "c"]
+            ),
+            "all groups are asked",
+        )
 
     def test_a_refusal_that_lasts_names_its_group(self):
         """The node repeats a refused read until its timeout of 3 s. Each attempt gets only the rest
@@ -571,9 +644,13 @@ class Failures(Store):
             return re.findall(r"\?raw&wait=(\d+)&", " ".join(targets))[-1]
 
         with self.fake_b(refusal) as targets:
-            until(lambda: self.expect(503, self.a, "GET", target).json()["detail"] ==
-                  "group b: no leader" and last_forwarded_wait() == "0",
-                  "the group is named, and the wait has run out")
+            until(
+                lambda: (
+                    self.expect(503, self.a, "GET", target).json()["detail"] == "group b: no leader"
+                    and last_forwarded_wait() == "0"
+                ),
+                "the group is named, and the wait has run out",
+            )
 
     @not_under_tsan("one event loop does all of it, on 40 MiB")
     def test_a_broken_stream_has_no_last_line(self):
@@ -600,6 +677,7 @@ class Failures(Store):
     @contextlib.contextmanager
     def flood_a_with_puts_for_c(self, small_clients, large_clients):
         """Yields the list of the error codes that these clients get."""
+
         def flood(size):
             while not is_over.is_set():
                 with contextlib.suppress(OSError):
@@ -643,6 +721,7 @@ class Failures(Store):
 
         # Some puts find no place, and one that was sent gets no response.
         with self.flood_a_with_puts_for_c(small_clients=16, large_clients=8) as codes:
+
             def has_seen_both_refusals():
                 self.assert_other_groups_are_served_and_c_keeps_to_its_share()
                 return {"busy", "outcome_unknown"} <= set(codes)
@@ -655,9 +734,16 @@ class Failures(Store):
             return problem["code"] == "group_unavailable" and "group c" in problem["detail"]
 
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            list(pool.map(lambda request: until(lambda: blames_c(*request), request[1]), [
-                ("GET", "/kv/range"), ("DELETE", "/kv?prefix=k"),
-                ("GET", "/raw/%s?wait=1" % key_in_group("c"))]))
+            list(
+                pool.map(
+                    lambda request: until(lambda: blames_c(*request), request[1]),
+                    [
+                        ("GET", "/kv/range"),
+                        ("DELETE", "/kv?prefix=k"),
+                        ("GET", "/raw/%s?wait=1" % key_in_group("c")),
+                    ],
+                )
+            )
 
         # The refused deletion has not reached b.
         self.repeat_at_a_until_ok("GET", "/raw/" + key_in_group("b"), None, RAW)

@@ -8,8 +8,21 @@ import unittest
 
 import pytest
 
-from cluster import (COMMAND_TIMEOUT_S, LONG_TIMEOUTS, SLOTS, call, export, open_site, read_map,
-                     replace_map, settled_claims, slot_of, start_groups, start_varve, varve)
+from cluster import (
+    COMMAND_TIMEOUT_S,
+    LONG_TIMEOUTS,
+    SLOTS,
+    call,
+    export,
+    open_site,
+    read_map,
+    replace_map,
+    settled_claims,
+    slot_of,
+    start_groups,
+    start_varve,
+    varve,
+)
 from exit_status import VarveExit
 from harness import b64, require_built, until
 
@@ -32,8 +45,9 @@ def as_export(items):
 
 def contents(items):
     """All that a move must keep. The revisions change."""
-    return [(item["key"], item["value"], "expires_at" in item, item["modified_at_ms"])
-            for item in items]
+    return [
+        (item["key"], item["value"], "expires_at" in item, item["modified_at_ms"]) for item in items
+    ]
 
 
 def slots_problem(group):
@@ -48,7 +62,8 @@ class Life(unittest.TestCase):
     def setUp(self):
         site = open_site(self)
         self.groups = self.a, self.b, self.c = [
-            site.group(name, nodes=1, http_threads=1, **LONG_TIMEOUTS) for name in "abc"]
+            site.group(name, nodes=1, http_threads=1, **LONG_TIMEOUTS) for name in "abc"
+        ]
         # A move to c must work although that takes only small requests.
         self.c.nodes[0].settings |= {"max_body_bytes": "128KiB", "max_value_bytes": "64KiB"}
         self.backups = self.b.nodes[0].settings["backup_dir"] = site.dir + "/backups"
@@ -57,9 +72,15 @@ class Life(unittest.TestCase):
 
         # Long keys, so that a listing does not fit into the buffers on its way.
         self.keys = ["k/%05d/%s" % (i, "x" * 80) for i in range(KEYS)]
-        self.items = [{"key": key, "value": b64(random.randbytes(i % 20)), "modified_at_ms": 1 + i,
-                       **({"expires_at": FAR_FUTURE_S} if i % 7 == 0 else {})}
-                      for i, key in enumerate(self.keys)]
+        self.items = [
+            {
+                "key": key,
+                "value": b64(random.randbytes(i % 20)),
+                "modified_at_ms": 1 + i,
+                **({"expires_at": FAR_FUTURE_S} if i % 7 == 0 else {}),
+            }
+            for i, key in enumerate(self.keys)
+        ]
 
     def test_a_sharded_store_keeps_all_keys_while_it_grows_shrinks_and_is_restored(self):
         """An operator's commands, on one store from its first map on. The steps build on each
@@ -111,8 +132,9 @@ class Life(unittest.TestCase):
         for _ in range(2):  # it can be repeated
             self.cluster("shard", self.a.url, self.b.url)
 
-        self.assertEqual(settled_claims([self.a, self.b]),
-                         {"a": set(range(HALF)), "b": set(range(HALF, SLOTS))})
+        self.assertEqual(
+            settled_claims([self.a, self.b]), {"a": set(range(HALF)), "b": set(range(HALF, SLOTS))}
+        )
         self.assertIn("already", self.refusal_of("shard", self.c.url, self.a.url))
         self.assertRegex(self.cluster("status"), r"(?s)group a .*0-8191\ngroup b .*8192-16383\n")
         status = json.loads(self.cluster("status", "--json"))
@@ -151,13 +173,17 @@ class Life(unittest.TestCase):
         varve(self.a, "put", "old/" + TAG_IN_A, "v")
         varve(self.a, "cp", "old/" + TAG_IN_A, "old/" + TAG_IN_B)
 
-        for operands in (["old/" + TAG_IN_A, TAG_IN_B], ["--prefix", "k/", "new/"],
-                         ["--prefix", "k/", "new/", "--dry-run"]):
+        for operands in (
+            ["old/" + TAG_IN_A, TAG_IN_B],
+            ["--prefix", "k/", "new/"],
+            ["--prefix", "k/", "new/", "--dry-run"],
+        ):
             self.assertIn("between slots", varve(self.a, "mv", *operands, code=VarveExit.REFUSED))
         varve(self.a, "mv", "--prefix", "old/", "new/")  # each key keeps its tag
 
-        self.assertCountEqual(varve(self.b, "ls", "new/").split(),
-                              ["new/" + TAG_IN_A, "new/" + TAG_IN_B])
+        self.assertCountEqual(
+            varve(self.b, "ls", "new/").split(), ["new/" + TAG_IN_A, "new/" + TAG_IN_B]
+        )
         varve(self.a, "del", "--prefix", "new/", "--yes")
         self.assert_store_has_all_items()
 
@@ -170,8 +196,11 @@ class Life(unittest.TestCase):
     def check_that_commands_for_one_tag_work_in_either_group(self):
         for key, group in ((TAG_IN_B + "1", "b"), (TAG_IN_A + "1", "a")):
             varve(self.a, "put", key, "one")
-            varve(self.a, "batch", given=lines_of({"op": "put", "key": key + more, "value": ""}
-                                                  for more in "xy"))
+            varve(
+                self.a,
+                "batch",
+                given=lines_of({"op": "put", "key": key + more, "value": ""} for more in "xy"),
+            )
 
             self.assertEqual(varve(self.a, "get", key), "one")
             self.assertEqual(varve(self.a, "ls", key).split(), [key, key + "x", key + "y"])
@@ -200,16 +229,27 @@ class Life(unittest.TestCase):
 
     def check_that_a_body_which_forwarding_would_drop_is_refused(self):
         """These routes take no body. The owner could not refuse one that it never gets."""
-        for method, target in (("DELETE", "/kv?key=%s1" % TAG_IN_B), ("DELETE", "/kv?prefix=k/"),
-                               ("GET", "/kv/range")):
+        for method, target in (
+            ("DELETE", "/kv?key=%s1" % TAG_IN_B),
+            ("DELETE", "/kv?prefix=k/"),
+            ("GET", "/kv/range"),
+        ):
             answer = self.a.nodes[0].request(method, target, {"revision": 1})
             self.assertEqual((answer.status, answer.json()["code"]), (400, "invalid_body"))
 
     def check_that_batches_and_watches_across_groups_are_refused(self):
-        varve(self.a, "batch", code=VarveExit.REFUSED,
-              given=lines_of({"op": "delete", "key": key} for key in self.keys[:10]))
-        varve(self.a, "batch", code=VarveExit.REFUSED,
-              given=lines_of([{"op": "delete_range", "prefix": "k"}]))
+        varve(
+            self.a,
+            "batch",
+            code=VarveExit.REFUSED,
+            given=lines_of({"op": "delete", "key": key} for key in self.keys[:10]),
+        )
+        varve(
+            self.a,
+            "batch",
+            code=VarveExit.REFUSED,
+            given=lines_of([{"op": "delete_range", "prefix": "k"}]),
+        )
         self.assertIn("--group", varve(self.a, "watch", code=VarveExit.REFUSED))
 
     def check_that_wrong_moves_are_refused(self):
@@ -218,8 +258,15 @@ class Life(unittest.TestCase):
         self.assertIn("one owner", self.refusal_of("move", in_both_groups, "--to=a"))
         self.assertIn("no group", self.refusal_of("move", "1", "--to=c"))  # c is not added yet
         self.refusal_of("rebalance", "--empty=a,b")
-        for wrong in (["move", "1,3", "--to=b"], ["move", str(SLOTS), "--to=b"], ["move", "1"], [],
-                      ["move", "1", "--to=b", "--dry-run"], ["rebalance", "--abort"], ["other"]):
+        for wrong in (
+            ["move", "1,3", "--to=b"],
+            ["move", str(SLOTS), "--to=b"],
+            ["move", "1"],
+            [],
+            ["move", "1", "--to=b", "--dry-run"],
+            ["rebalance", "--abort"],
+            ["other"],
+        ):
             self.cluster(*wrong, code=VarveExit.USAGE)
 
         self.assertEqual(varve(self.a, "count"), "%d\n" % KEYS)
@@ -230,8 +277,9 @@ class Life(unittest.TestCase):
         """Returns how many slots each group has afterwards, sorted."""
         moves = map(json.loads, self.cluster("rebalance", "--json", *args).splitlines())
 
-        self.assertAlmostEqual(sum(move["slots"][1] - move["slots"][0] + 1 for move in moves),
-                               SLOTS / 3, delta=1)
+        self.assertAlmostEqual(
+            sum(move["slots"][1] - move["slots"][0] + 1 for move in moves), SLOTS / 3, delta=1
+        )
         self.assert_store_has_all_items()
         return sorted(map(len, settled_claims(self.groups).values()))
 
@@ -294,14 +342,16 @@ class Life(unittest.TestCase):
     # Restores, and slots with two owners or none
 
     def wait_until_each_slot_has_one_owner(self):
-        until(lambda: not slots_problem(self.a) and not slots_problem(self.b),
-              "the dispute is over")
+        until(
+            lambda: not slots_problem(self.a) and not slots_problem(self.b), "the dispute is over"
+        )
 
     def restore_b_from_monday(self):
         machine = self.b.machines[0]
         machine.wipe()
-        call(require_built("VARVE_TOOL"), "restore", self.backups + "/monday",
-             machine.node.data_dir)
+        call(
+            require_built("VARVE_TOOL"), "restore", self.backups + "/monday", machine.node.data_dir
+        )
         machine.node.creates_cluster = True
         self.b.start()
 
@@ -309,8 +359,9 @@ class Life(unittest.TestCase):
         """Its map may be outdated, so it first asks whether another group has any of them."""
         varve(self.b, "backup", "create", "monday")
         slots_of_b = settled_claims([self.a, self.b])["b"]
-        after_backup = next(key for key in map("lost{}".format, range(100))
-                            if slot_of(key) in slots_of_b)
+        after_backup = next(
+            key for key in map("lost{}".format, range(100)) if slot_of(key) in slots_of_b
+        )
         varve(self.a, "put", after_backup, "")
 
         self.restore_b_from_monday()
@@ -326,14 +377,20 @@ class Life(unittest.TestCase):
         slots = "%d-%d" % (first, last)
         given = before | {
             "slots": [[first, last, "b"] if other is run else other for other in before["slots"]],
-            "move": {"id": "m", "slots": [first, last], "from": "a", "to": "b", "phase": "given"}}
+            "move": {"id": "m", "slots": [first, last], "from": "a", "to": "b", "phase": "given"},
+        }
         self.assertIn("group a has slot", self.refusal_of("assign", slots, "--to=b"))
 
         # The second time, the map has an older problem of the same driver.
         for _ in range(2):
             replace_map(self.a.nodes[0], given)
-            until(lambda: "keeps their keys" in read_map(self.a)["move"].get("progress", {}).get(
-                "problem", ""), "the source refuses to delete")
+            until(
+                lambda: (
+                    "keeps their keys"
+                    in read_map(self.a)["move"].get("progress", {}).get("problem", "")
+                ),
+                "the source refuses to delete",
+            )
             given["move"]["progress"] = read_map(self.a)["move"]["progress"] | {"problem": "old"}
 
         # The commands and /health name the slots, and advise giving them back.
@@ -369,8 +426,10 @@ class Life(unittest.TestCase):
         a.start()
         until(lambda: read_map(self.b)["unconfirmed"] == slots, "b confirms the others")
         for group, node in (self.a, a), (self.b, b):
-            until(lambda group=group: slots + " have two owners" in slots_problem(group),
-                  "the slot is named")
+            until(
+                lambda group=group: slots + " have two owners" in slots_problem(group),
+                "the slot is named",
+            )
             self.assertEqual(node.cluster_stats()["slots_disputed"], 1)
             self.assertEqual(node.request("GET", "/raw/" + moved).body, b"new")
             self.assertEqual(node.request("GET", "/raw/" + kept).status, 200)
@@ -394,8 +453,13 @@ class Life(unittest.TestCase):
         replace_map(self.b.nodes[0], read_map(self.b) | {"slots": [[0, SLOTS - 1, "b"]]})
 
         # A node logs it when it has changed both maps, unless the other one was as fast.
-        until(lambda: any("stopped serving" in group.nodes[0].log() for group in groups) or
-              all("unconfirmed" in read_map(group) for group in groups), "a group stops")
+        until(
+            lambda: (
+                any("stopped serving" in group.nodes[0].log() for group in groups)
+                or all("unconfirmed" in read_map(group) for group in groups)
+            ),
+            "a group stops",
+        )
         for group in groups:
             self.assertIn("unconfirmed", read_map(group))
             answer = group.nodes[0].request("DELETE", "/kv/" + disputed, headers=NO_FORWARDING)
@@ -403,8 +467,9 @@ class Life(unittest.TestCase):
         self.assertEqual(self.a.nodes[0].request("GET", "/raw/" + undisputed).status, 200)
         self.assertIn("have two owners, a and b", self.refusal_of("status"))
 
-        self.assertIn("given up %d" % (SLOTS - len(slots_of_b)),
-                      self.cluster("confirm", "b", "--drop"))
+        self.assertIn(
+            "given up %d" % (SLOTS - len(slots_of_b)), self.cluster("confirm", "b", "--drop")
+        )
         self.wait_until_each_slot_has_one_owner()
         self.assert_store_has_all_items()
 

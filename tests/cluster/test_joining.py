@@ -15,8 +15,18 @@ import threading
 import pytest
 
 from constants import MIB
-from membership import (SHORT_TIMEOUT, MembersCase, cluster_view, etcd_members, etcd_problem, get,
-                        health_reason, member_id, put, voters)
+from membership import (
+    SHORT_TIMEOUT,
+    MembersCase,
+    cluster_view,
+    etcd_members,
+    etcd_problem,
+    get,
+    health_reason,
+    member_id,
+    put,
+    voters,
+)
 from nemesis import ALWAYS
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
@@ -49,6 +59,7 @@ class Joins(MembersCase):
     def assert_no_put_fails(self, node):
         """Puts a key every 20 ms meanwhile, and repeats none. Yields a function that waits for a
         number of further puts."""
+
         def write():
             with node.connect() as conn:
                 while not ends.wait(0.02):
@@ -128,8 +139,9 @@ class Joins(MembersCase):
 
         # The first node removes both the joiner's member of etcd and its record.
         with group.site.cut_links([(first, joiner), (joiner, first)]):
-            first.node.until(lambda: len(cluster_view(first.node)["nodes"]) ==
-                             len(etcd_members(first.node)) == 1)
+            first.node.until(
+                lambda: len(cluster_view(first.node)["nodes"]) == len(etcd_members(first.node)) == 1
+            )
 
         # With its link and enough space, the joiner begins again by itself.
         joiner.node.disk.free()
@@ -167,8 +179,12 @@ class Joins(MembersCase):
         # The wait is logged again after 15 s, and a dead learner would be removed after 12.
         leave_no_room_for_puts(third)
         third.start()
-        third.node.until(lambda: third.node.log().count("another machine is joining") >= 2 or
-                         member_id(second.node) != learner_id)
+        third.node.until(
+            lambda: (
+                third.node.log().count("another machine is joining") >= 2
+                or member_id(second.node) != learner_id
+            )
+        )
 
         self.assertEqual((member_id(second.node), voters(first.node)), (learner_id, ["n0"]))
         _, ready_status, _ = second.node.health()
@@ -220,8 +236,11 @@ class Successors(MembersCase):
         # The old node continues first, while its etcd cannot yet tell it of the removal.
         old.node.switches.clear()
         old.node.signal(signal.SIGCONT)
-        old.node.until(lambda: "does not claim" in old.node.log() or
-                       not (old.node.alive() and successor.alive()))
+        old.node.until(
+            lambda: (
+                "does not claim" in old.node.log() or not (old.node.alive() and successor.alive())
+            )
+        )
         old.member.signal(signal.SIGCONT)
 
         self.assertTrue(successor.alive(), successor.log_tail())

@@ -24,8 +24,16 @@ from constants import MIB
 from harness import SEED, budget_choose, require, require_built, until
 from linear import Violation
 from order import Order
-from workload import (LASTING_S, Count, Kept, Run, check_counter, check_expiries, check_stores,
-                      try_request)
+from workload import (
+    LASTING_S,
+    Count,
+    Kept,
+    Run,
+    check_counter,
+    check_expiries,
+    check_stores,
+    try_request,
+)
 
 pytestmark = pytest.mark.integration
 
@@ -33,8 +41,14 @@ pytestmark = pytest.mark.integration
 FAULTS = int(os.environ.get("MACHINES_FAULTS") or budget_choose(0, 0, 500))
 FAULTS_PER_HISTORY = 20
 # Flushes, compactions and trimming happen all the time, and short faults outlast a request.
-SETTINGS = {"memtable_bytes": "128KiB", "table_bytes": "256KiB", "block_cache_bytes": "1MiB",
-            "etcd_keep_bytes": "4MiB", "cluster_timeout": "1500ms", "http_threads": 1}
+SETTINGS = {
+    "memtable_bytes": "128KiB",
+    "table_bytes": "256KiB",
+    "block_cache_bytes": "1MiB",
+    "etcd_keep_bytes": "4MiB",
+    "cluster_timeout": "1500ms",
+    "http_threads": 1,
+}
 
 
 @pytest.mark.races_timer
@@ -71,8 +85,9 @@ class Histories(unittest.TestCase):
         linearizable, and all stores end equal and have each acknowledged write."""
         run = Run(self.group.nodes, name, self.random.random())
         self.addCleanup(run.stop)
-        balanced = self.faults.balanced = KeepAliveWriters(self.balancer, "balanced/" + name,
-                                                           count=3)
+        balanced = self.faults.balanced = KeepAliveWriters(
+            self.balancer, "balanced/" + name, count=3
+        )
 
         for kind in faults:
             # Before each fault the clients get time for 50 requests, unless that takes too long.
@@ -89,11 +104,13 @@ class Histories(unittest.TestCase):
 
         self.figures.update(run.check(self.order), histories=1, faults=len(faults))
         self.figures["follower reads since the nodes started"] = sum(
-            node.cluster_stats()["follower_reads"] for node in self.group.nodes)
+            node.cluster_stats()["follower_reads"] for node in self.group.nodes
+        )
         self.figures["members outvoted"] = sum(self.faults.outvoted.values())
         self.figures["writes through the load balancer"] += len(balanced.revisions)
-        self.kept |= run.kept | {key: Kept(revision, sent_s=None)
-                                 for key, revision in balanced.revisions.items()}
+        self.kept |= run.kept | {
+            key: Kept(revision, sent_s=None) for key, revision in balanced.revisions.items()
+        }
         check_stores(self.group.nodes, self.kept)
         self.faults.check_logs()
 
@@ -109,16 +126,26 @@ class Histories(unittest.TestCase):
         up and the power fails. Their requests must have an order that explains all responses, and
         no acknowledged write may be lost. A failure prints the last faults and the logs."""
         faults = self.choose_faults()
-        print("seed %d; namespaces: %s; disks: %s; %s" % (
-            self.seed, self.site.has_links, self.site.has_disks,
-            dict(collections.Counter(faults))), flush=True)
+        print(
+            "seed %d; namespaces: %s; disks: %s; %s"
+            % (
+                self.seed,
+                self.site.has_links,
+                self.site.has_disks,
+                dict(collections.Counter(faults)),
+            ),
+            flush=True,
+        )
 
         try:
             self.balancer = Balancer(self.group.start())
             for first in range(0, len(faults), FAULTS_PER_HISTORY):
-                self.run_and_check_history("h%d" % first, faults[first:first + FAULTS_PER_HISTORY])
-                print(", ".join("%d %s" % (n, what) for what, n in self.figures.items()),
-                      flush=True)
+                self.run_and_check_history(
+                    "h%d" % first, faults[first : first + FAULTS_PER_HISTORY]
+                )
+                print(
+                    ", ".join("%d %s" % (n, what) for what, n in self.figures.items()), flush=True
+                )
         except Exception:
             print(*self.faults.events[-50:], self.group.log_tails(), sep="\n", flush=True)
             raise
@@ -136,8 +163,12 @@ class Disks(unittest.TestCase):
         first, second, small = site.group("d").start().nodes
         small.disk.leave_free(16 * MIB)
         for number in range(24):  # more MiB than the small disk holds
-            until(lambda key="/raw/bulk/%d" % number:
-                  try_request(first, "PUT", key, random.randbytes(MIB)), "a put")
+            until(
+                lambda key="/raw/bulk/%d" % number: try_request(
+                    first, "PUT", key, random.randbytes(MIB)
+                ),
+                "a put",
+            )
         until(lambda: try_request(first, "PUT", "/raw/kept", b"value"), "a put")
 
         until(lambda: try_request(first, "DELETE", "/kv?prefix=bulk/"), "a delete")
@@ -148,8 +179,9 @@ class Disks(unittest.TestCase):
         # one. So the test allows twice the usual time.
         with contextlib.suppress(AssertionError):
             small.wait_for_log_lines("it discards its store")
-        self.assertIn("no space to apply the log",
-                      small.wait_for_log_lines("it discards its store")[0])
+        self.assertIn(
+            "no space to apply the log", small.wait_for_log_lines("it discards its store")[0]
+        )
         self.assertEqual(until(lambda: try_request(small, "GET", "/raw/kept")).body, b"value")
 
     def test_a_simulated_power_cut_drops_what_was_not_synced(self):
@@ -172,10 +204,15 @@ class Checks(unittest.TestCase):
 
     def test_the_check_of_expiries_catches_a_key_that_expires_early(self):
         """The key a is written at the second 100, and b at 101, with the same time to live."""
+
         def check(a_counts_from, b_counts_from):
-            check_expiries({"a": {"expires_at": a_counts_from + LASTING_S},
-                            "b": {"expires_at": b_counts_from + LASTING_S}},
-                           {"a": Kept(revision=1, sent_s=100), "b": Kept(revision=2, sent_s=101)})
+            check_expiries(
+                {
+                    "a": {"expires_at": a_counts_from + LASTING_S},
+                    "b": {"expires_at": b_counts_from + LASTING_S},
+                },
+                {"a": Kept(revision=1, sent_s=100), "b": Kept(revision=2, sent_s=101)},
+            )
 
         check(a_counts_from=100, b_counts_from=101)
         with self.assertRaises(Violation, msg="the later key expires first"):
@@ -196,10 +233,11 @@ class Checks(unittest.TestCase):
         check_counter([first, unanswered, read(at=4, result=1), incr(at=6, result=3)])
 
         for name, later in {
-                "two increments have the same result": [incr(at=0, result=1)],
-                "a read misses an increment": [read(at=2, result=0)],
-                "an increment skips a value": [incr(at=2, result=3)],
-                "a read sees a later increment": [read(at=2, result=2), incr(at=4, result=2)],
-                "a read sees a later unanswered one": [read(at=0, result=2), unanswered]}.items():
+            "two increments have the same result": [incr(at=0, result=1)],
+            "a read misses an increment": [read(at=2, result=0)],
+            "an increment skips a value": [incr(at=2, result=3)],
+            "a read sees a later increment": [read(at=2, result=2), incr(at=4, result=2)],
+            "a read sees a later unanswered one": [read(at=0, result=2), unanswered],
+        }.items():
             with self.subTest(name), self.assertRaises(Violation):
                 check_counter([first, *later])

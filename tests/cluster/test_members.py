@@ -17,10 +17,18 @@ import pytest
 
 from cluster import LONG_TIMEOUTS, cluster_tool, new_secret, open_site, varve, write_secret
 from constants import MIB
-from exit_status import VarveExit, VarvedExit
+from exit_status import VarvedExit, VarveExit
 from harness import WITH_ETCD, free_port, require_built, run_varved, until
-from membership import (SHORT_TIMEOUT, MembersCase, cluster_view, etcd_members, etcd_problem, get,
-                        put, voters)
+from membership import (
+    SHORT_TIMEOUT,
+    MembersCase,
+    cluster_view,
+    etcd_members,
+    etcd_problem,
+    get,
+    put,
+    voters,
+)
 from nemesis import ALWAYS
 from probes import metric
 from tokens import bearer_token
@@ -86,8 +94,9 @@ class Life(MembersCase):
         a.node.until(lambda: etcd_members(a.node)["n2"]["state"] == "down")
         self.wait_until_tolerates_failures(a.node, count=0)
         varve(a.node, "cluster", "status", code=VarveExit.CONDITION_FAILED)
-        self.assertIn("no quorum",
-                      varve(a.node, "cluster", "remove-node", "n1", code=VarveExit.REFUSED))
+        self.assertIn(
+            "no quorum", varve(a.node, "cluster", "remove-node", "n1", code=VarveExit.REFUSED)
+        )
 
         # Once that etcd has exited, its node starts it again.
         c.member.kill()
@@ -141,8 +150,10 @@ class Mistakes(MembersCase):
 
     def check_that_another_secret_or_cluster_name_is_not_accepted(self):
         """The nodes' certificates are derived from the secret and from the cluster's name."""
-        for mistake, site, cluster in (("another secret", open_site(self), self.group.name),
-                                       ("another cluster name", self.group.site, "other")):
+        for mistake, site, cluster in (
+            ("another secret", open_site(self), self.group.name),
+            ("another cluster name", self.group.site, "other"),
+        ):
             with self.subTest(mistake):
                 node = self.group.add_machine(secret_file=site.secret_file, cluster=cluster).node
 
@@ -189,8 +200,14 @@ class Mistakes(MembersCase):
         self.assert_exits(machine, "has the data of the node n0")
 
     def check_config_of_node(self, *flags, env=None):
-        return run_varved("--check-config", "--cluster=shop", "--node-name=a",
-                          "--peer-url=https://a.example:7070", *flags, env=env)
+        return run_varved(
+            "--check-config",
+            "--cluster=shop",
+            "--node-name=a",
+            "--peer-url=https://a.example:7070",
+            *flags,
+            env=env,
+        )
 
     def test_check_config_names_a_wrong_setting_of_a_node_and_prints_no_secret(self):
         site = open_site(self)
@@ -198,14 +215,24 @@ class Mistakes(MembersCase):
         token_file = write_secret(site.dir + "/token", "5ec2e7" * 10)
 
         for mistake, flags, message in (
-                ("no secret", [], "needs secret_file"),
-                ("a flag that only a separate etcd takes", [secret, "--cluster-create"],
-                 "varve cluster init"),
-                ("a space between hosts", [secret, "--cluster-join=a b"], "cluster_join must be"),
-                ("no room for etcd's ports, which are 100 and 200 higher",
-                 [secret, "--peer-url=https://a.example:65400"], "port too high"),
-                ("a token in place of the secret", ["--secret-file=" + token_file],
-                 "not a cluster's secret")):
+            ("no secret", [], "needs secret_file"),
+            (
+                "a flag that only a separate etcd takes",
+                [secret, "--cluster-create"],
+                "varve cluster init",
+            ),
+            ("a space between hosts", [secret, "--cluster-join=a b"], "cluster_join must be"),
+            (
+                "no room for etcd's ports, which are 100 and 200 higher",
+                [secret, "--peer-url=https://a.example:65400"],
+                "port too high",
+            ),
+            (
+                "a token in place of the secret",
+                ["--secret-file=" + token_file],
+                "not a cluster's secret",
+            ),
+        ):
             with self.subTest(mistake):
                 done = self.check_config_of_node(*flags)
 
@@ -246,7 +273,8 @@ class Mistakes(MembersCase):
     def check_that_a_token_of_either_secret_is_needed(self, a, b, old, new):
         old_token, new_token = (
             bearer_token(cluster_tool("token", self.file_of_secrets(name, secret)).strip())
-            for name, secret in (("old", old), ("new", new)))
+            for name, secret in (("old", old), ("new", new))
+        )
         a.until(lambda: a.responds_ok("/health/live"))
 
         with a.connect(anonymous=True) as conn:
@@ -264,8 +292,12 @@ class Mistakes(MembersCase):
 
         b.start(wait=False)
 
-        b.until(lambda: b.responds_ok("/health/live") and
-                "do not accept each other" in b.request("GET", "/health").json()["reason"])
+        b.until(
+            lambda: (
+                b.responds_ok("/health/live")
+                and "do not accept each other" in b.request("GET", "/health").json()["reason"]
+            )
+        )
         b.stop()
         b.settings["secret_file"] = a.settings["secret_file"]
         b.start()
@@ -322,16 +354,26 @@ class Care(MembersCase):
 
         # etcd allows one learner, so a second machine can join only after the dead one is removed.
         dead_url = "https://127.0.0.1:201"
-        until(lambda: "member" in etcd.try_request("cluster/member/add", isLearner=True,
-                                                   peerURLs=[dead_url]))
+        until(
+            lambda: (
+                "member"
+                in etcd.try_request("cluster/member/add", isLearner=True, peerURLs=[dead_url])
+            )
+        )
         second = group.add_machine().node
         put(second.start(), "k", random.randbytes(4 * MIB))
         self.assertIn("removed the learner at " + dead_url, first.log())
 
         # etcd refuses all writes while its alarm NOSPACE is raised.
         member_id = until(lambda: etcd.try_request("maintenance/status").get("header"))["member_id"]
-        until(lambda: "alarms" in etcd.try_request("maintenance/alarm", action=ACTIVATE,
-                                                   alarm=NOSPACE, memberID=member_id))
+        until(
+            lambda: (
+                "alarms"
+                in etcd.try_request(
+                    "maintenance/alarm", action=ACTIVATE, alarm=NOSPACE, memberID=member_id
+                )
+            )
+        )
         until(lambda: "cleared its alarm" in first.log() + second.log())
         put(first, "after")
 
@@ -411,8 +453,9 @@ class Restore(MembersCase):
         original.stop()
         copy = group.add_machine(node_name="n0", peer_url=original.url)
         for suffix in ("", "-etcd"):
-            shutil.copytree(original.data_dir + suffix, copy.node.data_dir + suffix,
-                            dirs_exist_ok=True)
+            shutil.copytree(
+                original.data_dir + suffix, copy.node.data_dir + suffix, dirs_exist_ok=True
+            )
         original.start()
         second = group.add_machine().node
         put(second.start(), "k")
@@ -481,8 +524,10 @@ class Upgrade(MembersCase):
             shutil.rmtree(c.data_dir)
             c.program = older
             c.start()
-            self.assertIn("does not read the format",
-                          varve(a, "cluster", "raise-format", code=VarveExit.REFUSED))
+            self.assertIn(
+                "does not read the format",
+                varve(a, "cluster", "raise-format", code=VarveExit.REFUSED),
+            )
             self.assertEqual(table_formats(a), {old_format})
 
             # Once all nodes run the newer release, the format can be raised. New tables have it.

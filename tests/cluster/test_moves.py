@@ -31,16 +31,34 @@ import unittest
 
 import pytest
 
-from cluster import (COMMAND_TIMEOUT_S, SLOTS, claims_of, export, open_site, read_map,
-                     settled_claims, slot_of, start_groups, start_varve, varve)
+from cluster import (
+    COMMAND_TIMEOUT_S,
+    SLOTS,
+    claims_of,
+    export,
+    open_site,
+    read_map,
+    settled_claims,
+    slot_of,
+    start_groups,
+    start_varve,
+    varve,
+)
 from exit_status import VarveExit
 from harness import SEED, b64, budget_choose, free_port, until
-from http_client import ProtocolError
 from history import RAW_FIELD
+from http_client import ProtocolError
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
 from resp import ReplyError
-from workload import (LASTING_S, REFUSALS, RESP_REFUSALS, RESP_UNKNOWN, Count, check_counter,
-                      try_request)
+from workload import (
+    LASTING_S,
+    REFUSALS,
+    RESP_REFUSALS,
+    RESP_UNKNOWN,
+    Count,
+    check_counter,
+    try_request,
+)
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
@@ -49,8 +67,12 @@ MOVES_PER_HISTORY = 10
 CLIENTS, BUSY_KEYS, PAUSE_S = 6, 4, 0.03
 MEGABYTES = int(os.environ.get("MEGABYTES") or budget_choose(30, 30, 1000))
 # The requests of a move, by the phase that the source is in when they arrive.
-STEPS = {"none": ["map copying"], "copying": ["map importing", "page", "changes", "map frozen"],
-         "frozen": ["frozen changes", "map given"], "given": ["given"]}
+STEPS = {
+    "none": ["map copying"],
+    "copying": ["map importing", "page", "changes", "map frozen"],
+    "frozen": ["frozen changes", "map given"],
+    "given": ["given"],
+}
 REQUEST_FAULTS = ["kill_command", "lose_response", "deliver_late", "abort_meanwhile"]
 KILLS = ["kill_driver", "kill_source_node", "kill_target_node", "kill_source", "kill_target"]
 SLOW_FAULTS = ["pause_driver", "pause_driver", "pause_source_node", "kill_etcd", "pause_etcd"]
@@ -60,8 +82,14 @@ KINDS = ["get"] * 5 + ["put", "put", "delete", "brief", "incr"]
 REFUSED, UNKNOWN = object(), object()
 REVISION_GAP = 1 << 32  # a move raises the target's revision so far above the source's
 # How `varve cluster move` may end under faults. The fault kill_command kills it.
-MOVE_EXITS = (VarveExit.OK, VarveExit.UNREACHABLE, VarveExit.REFUSED, VarveExit.CONDITION_FAILED,
-              VarveExit.OUTCOME_UNKNOWN, -signal.SIGKILL)
+MOVE_EXITS = (
+    VarveExit.OK,
+    VarveExit.UNREACHABLE,
+    VarveExit.REFUSED,
+    VarveExit.CONDITION_FAILED,
+    VarveExit.OUTCOME_UNKNOWN,
+    -signal.SIGKILL,
+)
 
 # A request at a relay: the node that it is for, its bytes, and a function that ends its connection.
 Request = collections.namedtuple("Request", "node data hang_up")
@@ -81,9 +109,12 @@ class Relay(socketserver.ThreadingTCPServer):
 
     def finish_request(self, request, _):
         request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        with contextlib.suppress(OSError), \
-                self.tls.wrap_socket(request, server_side=True) as request, \
-                request.makefile("rb") as source, self.node.connect(anonymous=True) as node:
+        with (
+            contextlib.suppress(OSError),
+            self.tls.wrap_socket(request, server_side=True) as request,
+            request.makefile("rb") as source,
+            self.node.connect(anonymous=True) as node,
+        ):
             threading.Thread(target=self.respond, args=(node.socket, request), daemon=True).start()
             while head := b"".join(itertools.takewhile(bytes.strip, source)):
                 size = re.search(rb"Content-Length: (\d+)", head)
@@ -147,10 +178,14 @@ class Client:
 
     def http(self, method, key, value=None, query=""):
         """Returns REFUSED, UNKNOWN, or for a GET the value or None."""
-        target = "/kv/%s?%s" % (key.replace("{", "%7B").replace("}", "%7D"),
-                                "raw" if method == "GET" else query)
-        answer = self._call(self.random.choice(self.nodes).connect, lambda conn: conn.request(
-            method, target, value, [RAW_FIELD] if value else []))
+        target = "/kv/%s?%s" % (
+            key.replace("{", "%7B").replace("}", "%7D"),
+            "raw" if method == "GET" else query,
+        )
+        answer = self._call(
+            self.random.choice(self.nodes).connect,
+            lambda conn: conn.request(method, target, value, [RAW_FIELD] if value else []),
+        )
         if answer in (REFUSED, UNKNOWN):
             return answer
         if answer.status in (200, 204):
@@ -160,15 +195,21 @@ class Client:
             self.revisions[key] = max(self.revisions[key], revision)
             return answer.body.decode() if method == "GET" else None
         code = answer.json()["code"]
-        if code not in REFUSALS | {"not_found", "outcome_unknown", "slot_moving",
-                                   "group_unavailable"}:
+        if code not in REFUSALS | {
+            "not_found",
+            "outcome_unknown",
+            "slot_moving",
+            "group_unavailable",
+        }:
             raise AssertionError(answer)
         return {"not_found": None, "outcome_unknown": UNKNOWN}.get(code, REFUSED)
 
     def resp(self, name, key, *more):
         """Returns REFUSED, UNKNOWN, or the reply."""
-        reply = self._call(self.random.choice(self.owners[key].nodes).resp,
-                           lambda conn: conn.pipeline([(name, key, *more)])[0])
+        reply = self._call(
+            self.random.choice(self.owners[key].nodes).resp,
+            lambda conn: conn.pipeline([(name, key, *more)])[0],
+        )
         if not isinstance(reply, ReplyError):
             return reply.decode() if isinstance(reply, bytes) else reply
         if str(reply).startswith("MOVED"):
@@ -188,8 +229,10 @@ class History:
         self.ops, self.unknown, self.counts, self.errors = [], [], [], []
         self.values, self.is_over = itertools.count(), False
         self.clients = [Client(groups, source.random()) for _ in range(CLIENTS)]
-        self.threads = [threading.Thread(target=self._work, args=(client,), daemon=True)
-                        for client in self.clients]
+        self.threads = [
+            threading.Thread(target=self._work, args=(client,), daemon=True)
+            for client in self.clients
+        ]
         for thread in self.threads:
             thread.start()
 
@@ -208,22 +251,39 @@ class History:
     def _count(self, client, name):
         begin, value = time.monotonic_ns(), client.resp(name, self.counter)
         if value is not REFUSED and (value is not UNKNOWN or name == "incr"):
-            self.counts.append(Count(begin, time.monotonic_ns(), name == "incr",
-                                     None if value is UNKNOWN else int(value or 0)))
+            self.counts.append(
+                Count(
+                    begin,
+                    time.monotonic_ns(),
+                    name == "incr",
+                    None if value is UNKNOWN else int(value or 0),
+                )
+            )
         return value not in (REFUSED, UNKNOWN)
 
     def _request(self, client, kind, key):
         """Keys get new revisions when they move, so the history has none."""
         value, ttl_ms = "%s.%d" % (kind, next(self.values)), client.random.choice((20, 200, 900))
         part = (kind, key) if kind in ("get", "delete") else ("put", key, value)
-        op = Op([part], time.monotonic_ns(), INFINITE, client=self.clients.index(client),
-                is_command=True)
+        op = Op(
+            [part],
+            time.monotonic_ns(),
+            INFINITE,
+            client=self.clients.index(client),
+            is_command=True,
+        )
         if client.random.random() < 0.5:
-            result = client.http(part[0].upper(), *part[1:], **(
-                {"query": "ttl_ms=%d" % ttl_ms} if kind == "brief" else {}))
+            result = client.http(
+                part[0].upper(),
+                *part[1:],
+                **({"query": "ttl_ms=%d" % ttl_ms} if kind == "brief" else {}),
+            )
         else:
-            result = client.resp({"put": "set", "delete": "del"}.get(part[0], "get"), *part[1:],
-                                 *(("px", ttl_ms) if kind == "brief" else ()))
+            result = client.resp(
+                {"put": "set", "delete": "del"}.get(part[0], "get"),
+                *part[1:],
+                *(("px", ttl_ms) if kind == "brief" else ()),
+            )
         if result is UNKNOWN and kind != "get":
             self.unknown.append(op)
         elif result not in (REFUSED, UNKNOWN):
@@ -236,8 +296,10 @@ class History:
         """A write of unknown outcome may take effect until its node has passed a later barrier."""
         unknown = [op for op in self.unknown if op.end == INFINITE]
         for node in nodes:
-            until(lambda node=node: try_request(node, "GET", "/cluster/slots"),
-                  "a read at " + node.url)
+            until(
+                lambda node=node: try_request(node, "GET", "/cluster/slots"),
+                "a read at " + node.url,
+            )
         for op in unknown:
             op.end = time.monotonic_ns()
 
@@ -258,8 +320,13 @@ class History:
         until(lambda: self._count(self.clients[0], "get"), "a read of the counter")
         check_counter(self.counts)
         for key in self.keys:
-            until(lambda key=key: (value := self._request(self.clients[0], "get", key)) not in
-                  (REFUSED, UNKNOWN) and not expires(value), key + " can be read, and has expired")
+            until(
+                lambda key=key: (
+                    (value := self._request(self.clients[0], "get", key)) not in (REFUSED, UNKNOWN)
+                    and not expires(value)
+                ),
+                key + " can be read, and has expired",
+            )
             check([op for op in self.ops + self.unknown if op.parts[0][1] == key], [key])
         return {"requests": len(self.ops) + len(self.counts), "unknown": len(self.unknown)}
 
@@ -276,8 +343,9 @@ def add_relays(test, nodes, sees):
 def driver_of(group):
     """The node that the group's map names as the driver of its move, or else its first one."""
     name = (read_map(group) or {}).get("move", {}).get("progress", {}).get("driver")
-    return next((node for node in group.nodes if node.settings["node_name"] == name),
-                group.nodes[0])
+    return next(
+        (node for node in group.nodes if node.settings["node_name"] == name), group.nodes[0]
+    )
 
 
 class Moves(unittest.TestCase):
@@ -285,9 +353,16 @@ class Moves(unittest.TestCase):
         self.seed = SEED
         self.random = random.Random(self.seed)
         site = open_site(self)
-        self.groups = [site.group(name, nodes=3 if MOVES else 2, http_threads=1,
-                                  cluster_timeout="2s", memtable_bytes="64KiB")
-                       for name in ("abc" if MOVES else "ab")]
+        self.groups = [
+            site.group(
+                name,
+                nodes=3 if MOVES else 2,
+                http_threads=1,
+                cluster_timeout="2s",
+                memtable_bytes="64KiB",
+            )
+            for name in ("abc" if MOVES else "ab")
+        ]
         self.nodes = [node for group in self.groups for node in group.nodes]
         add_relays(self, self.nodes, self.sees)
         self.lock = threading.Lock()
@@ -321,13 +396,20 @@ class Moves(unittest.TestCase):
     def check_quiet(self):
         """Raises Violation unless an export has exactly the quiet keys. Returns its items."""
         items = export(self.groups, "quiet/")
-        found = [(item["key"], item["value"], "expires_at" in item) for item in items
-                 if item["key"] not in self.doubtful]
-        wanted = sorted((key, b64(value.encode()), key.endswith("0"))
-                        for key, value in self.quiet.items() if value and key not in self.doubtful)
+        found = [
+            (item["key"], item["value"], "expires_at" in item)
+            for item in items
+            if item["key"] not in self.doubtful
+        ]
+        wanted = sorted(
+            (key, b64(value.encode()), key.endswith("0"))
+            for key, value in self.quiet.items()
+            if value and key not in self.doubtful
+        )
         if found != wanted:
-            raise Violation("lost: %s; not wanted: %s" % (set(wanted) - set(found),
-                                                          set(found) - set(wanted)))
+            raise Violation(
+                "lost: %s; not wanted: %s" % (set(wanted) - set(found), set(found) - set(wanted))
+            )
         self.figures["exports"] += 1
         return items
 
@@ -348,13 +430,17 @@ class Moves(unittest.TestCase):
     def sees(self, node, head, body, hang_up):
         # After the commit, all that the groups do is to read each other's maps.
         ends = self.phase == "given" and any(step == "given" for step, _ in self.faults[:1])
-        if not self.is_watching or not (b"move=" in head or head.startswith(b"PUT /admin") or
-                                        (ends and head.startswith(b"GET /cluster/slots"))):
+        if not self.is_watching or not (
+            b"move=" in head
+            or head.startswith(b"PUT /admin")
+            or (ends and head.startswith(b"GET /cluster/slots"))
+        ):
             return True
         with self.lock:
             try:
-                return self.take_step(self.name_step(head, body),
-                                      Request(node, head + body, hang_up))
+                return self.take_step(
+                    self.name_step(head, body), Request(node, head + body, hang_up)
+                )
             except Exception as error:  # passes the error to the test
                 self.errors.append(error)
                 return True
@@ -377,8 +463,12 @@ class Moves(unittest.TestCase):
         fault = self.faults.pop(0)[1]
         self.events.append("%s at %s" % (fault, step))
         self.figures["faults"] += 1
-        if step != "given" and not self.pauses and all(maps) and all(
-                node.state() == "ready" for node in self.nodes):
+        if (
+            step != "given"
+            and not self.pauses
+            and all(maps)
+            and all(node.state() == "ready" for node in self.nodes)
+        ):
             self.check_quiet()
         return getattr(self, fault)(request)
 
@@ -414,8 +504,9 @@ class Moves(unittest.TestCase):
 
     def pause(self, program):
         program.signal(signal.SIGSTOP)
-        self.pauses.append(threading.Timer(self.random.choice(PAUSES_S),
-                                           program.signal, [signal.SIGCONT]))
+        self.pauses.append(
+            threading.Timer(self.random.choice(PAUSES_S), program.signal, [signal.SIGCONT])
+        )
         self.pauses[-1].start()
         return True
 
@@ -485,8 +576,10 @@ class Moves(unittest.TestCase):
                 _, errors = self.command.communicate(timeout=COMMAND_TIMEOUT_S)
             finally:
                 self.command.kill()
-        self.events.append("%s: %d %s" % (" ".join((*self.arguments, *more)),
-                                          self.command.returncode, errors.strip()))
+        self.events.append(
+            "%s: %d %s"
+            % (" ".join((*self.arguments, *more)), self.command.returncode, errors.strip())
+        )
         if self.errors:
             raise self.errors[0]
         self.assertIn(self.command.returncode, MOVE_EXITS, errors)
@@ -524,13 +617,19 @@ class Moves(unittest.TestCase):
         """A list for each move."""
         choose, steps = self.random.choice, sum(STEPS.values(), [])
         if MOVES:
-            return [[(step, choose(choose((REQUEST_FAULTS, KILLS, SLOW_FAULTS))))
-                     for step in sorted(self.random.sample(steps, 2), key=steps.index)]
-                    for _ in range(MOVES)]
+            return [
+                [
+                    (step, choose(choose((REQUEST_FAULTS, KILLS, SLOW_FAULTS))))
+                    for step in sorted(self.random.sample(steps, 2), key=steps.index)
+                ]
+                for _ in range(MOVES)
+            ]
         # The first move begins anew with a full copy in its target.
         return [[("map frozen", "kill_driver")]] + [
-            [(choose(STEPS[phase]), choose(faults))] for phase in ("copying", "frozen", "given")
-            for faults in (REQUEST_FAULTS, KILLS)]
+            [(choose(STEPS[phase]), choose(faults))]
+            for phase in ("copying", "frozen", "given")
+            for faults in (REQUEST_FAULTS, KILLS)
+        ]
 
     def test_moves_under_faults_lose_nothing(self):
         """Slots move between groups while clients use them. At exact steps of each move, programs
@@ -547,14 +646,16 @@ class Moves(unittest.TestCase):
             for first in range(0, len(faults_by_move), MOVES_PER_HISTORY):
                 history = History(self.groups, "h%d" % first, self.random)
                 self.addCleanup(history.stop)
-                for number, faults in enumerate(faults_by_move[first:first + MOVES_PER_HISTORY],
-                                                start=first):
+                for number, faults in enumerate(
+                    faults_by_move[first : first + MOVES_PER_HISTORY], start=first
+                ):
                     # An abort would delete the copy that the first move is meant to find.
                     self.move_and_check(history, faults, may_abort=number > 0)
 
                 self.figures.update(history.check(self.nodes))
-                print(", ".join("%d %s" % (n, what) for what, n in self.figures.items()),
-                      flush=True)
+                print(
+                    ", ".join("%d %s" % (n, what) for what, n in self.figures.items()), flush=True
+                )
         except Exception:
             print(*self.events[-30:], *(group.log_tails() for group in self.groups), sep="\n")
             raise
@@ -572,11 +673,12 @@ class Large(unittest.TestCase):
 
     def setUp(self):
         site = open_site(self)
-        self.a, self.b = self.groups = [site.group(name, nodes=nodes, http_threads=1)
-                                        for name, nodes in (("a", 1), ("b", 3))]
+        self.a, self.b = self.groups = [
+            site.group(name, nodes=nodes, http_threads=1) for name, nodes in (("a", 1), ("b", 3))
+        ]
         self.on_page = lambda: None
         self.offsets = []  # for each page that was asked for, the bytes of the values before it
-        self.relay, = add_relays(self, self.a.nodes, self.sees)
+        (self.relay,) = add_relays(self, self.a.nodes, self.sees)
         start_groups(self.groups)
 
     def sees(self, _, head, *__):
@@ -592,8 +694,9 @@ class Large(unittest.TestCase):
         keys = ["k%06d" % i for i in range(megabytes * 1000000 // self.VALUE_BYTES)]
         with start_varve(self.a, "import", stdin=subprocess.PIPE) as command:
             for key in keys:
-                command.stdin.write('{"key":"%s","value":"%s"}\n' % (
-                    key, b64(random.randbytes(self.VALUE_BYTES))))
+                command.stdin.write(
+                    '{"key":"%s","value":"%s"}\n' % (key, b64(random.randbytes(self.VALUE_BYTES)))
+                )
             errors = command.communicate('{"count":%d}\n' % len(keys))[1]
         self.assertEqual(command.returncode, VarveExit.OK, errors)
         varve(self.a, "cluster", "shard", self.a.url, self.b.url)
@@ -628,8 +731,9 @@ class Large(unittest.TestCase):
         self.on_page = kill_driver_and_delete_a_copied_key
         output = self.move_all_slots_to_b()
 
-        print("%s; %d kills; %d of %d MB sent" % (output, len(deleted), sent() // 1000000,
-                                                  MEGABYTES))
+        print(
+            "%s; %d kills; %d of %d MB sent" % (output, len(deleted), sent() // 1000000, MEGABYTES)
+        )
         self.assertEqual(len(deleted), kills)
         self.assertEqual(varve(self.a, "ls").split(), keys)
 
@@ -660,8 +764,10 @@ class Large(unittest.TestCase):
         clients = 16  # each has its own keys
 
         with concurrent.futures.ThreadPoolExecutor(clients) as pool:
-            writers = [pool.submit(self.overwrite_until, is_over, keys[i::clients], last_counts)
-                       for i in range(clients)]
+            writers = [
+                pool.submit(self.overwrite_until, is_over, keys[i::clients], last_counts)
+                for i in range(clients)
+            ]
             try:
                 output = self.move_all_slots_to_b()
             finally:

@@ -22,9 +22,11 @@ class Peers(unittest.TestCase):
         node, other = self.site.group("n", **LONG_TIMEOUTS).nodes[:2]
         node.start(wait=False).until(lambda: node.responds_ok("/health/live"))
 
-        for name, host, status in (("its own name", node.machine.host_name, 200),
-                                   ("a name in server_names", node.settings["server_names"], 200),
-                                   ("another node's name", other.machine.host_name, 421)):
+        for name, host, status in (
+            ("its own name", node.machine.host_name, 200),
+            ("a name in server_names", node.settings["server_names"], 200),
+            ("another node's name", other.machine.host_name, 421),
+        ):
             with self.subTest(name):
                 answer = node.request("GET", "/cluster", headers=[("Host", host)])
 
@@ -46,12 +48,27 @@ class Peers(unittest.TestCase):
         certificate, key = self.site.other_certificate
         self.make_the_system_trust(certificate)
         self.site.tls.load_verify_locations(certificate)
-        start_groups([self.site.group("east", nodes=1, **LONG_TIMEOUTS),
-                      self.site.group("west", nodes=1, tls_cert_file=certificate, tls_key_file=key,
-                                      **LONG_TIMEOUTS)])
+        start_groups(
+            [
+                self.site.group("east", nodes=1, **LONG_TIMEOUTS),
+                self.site.group(
+                    "west", nodes=1, tls_cert_file=certificate, tls_key_file=key, **LONG_TIMEOUTS
+                ),
+            ]
+        )
         east, west = self.site.nodes
-        call(*self.site.launcher, "env", "VARVE_CLIENT_TOKEN=" + self.site.token, varve_path(),
-             "--url", west.url, "--timeout=50s", "put", "foo", "far")
+        call(
+            *self.site.launcher,
+            "env",
+            "VARVE_CLIENT_TOKEN=" + self.site.token,
+            varve_path(),
+            "--url",
+            west.url,
+            "--timeout=50s",
+            "put",
+            "foo",
+            "far",
+        )
 
         shard(east=east, west=west)  # west gets the upper half of the slots, which has "foo"
         east.stop()

@@ -21,12 +21,16 @@ def search(**switches):
     defines = ["-D%s=%d" % pair for pair in switches.items()]
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run([require_program("spin"), "-a", *defines, MODEL], cwd=folder, check=True)
-        subprocess.run(["cc", "-O1", "-w", "-DSAFETY", "-DMEMLIM=8000", "-o", "pan", "pan.c"],
-                       cwd=folder, check=True)
+        subprocess.run(
+            ["cc", "-O1", "-w", "-DSAFETY", "-DMEMLIM=8000", "-o", "pan", "pan.c"],
+            cwd=folder,
+            check=True,
+        )
 
         # -E: a read that is left to an entry blocks in the model, which is no error.
-        return subprocess.run(["./pan", "-E", "-n"], cwd=folder, check=True, text=True,
-                              stdout=subprocess.PIPE).stdout
+        return subprocess.run(
+            ["./pan", "-E", "-n"], cwd=folder, check=True, text=True, stdout=subprocess.PIPE
+        ).stdout
 
 
 class Model(unittest.TestCase):

@@ -26,8 +26,11 @@ class ClosedPort(MembersCase):
             restarted.start()
 
             # It names only one port, that of the first machine which it finds to be blocked.
-            restarted.node.until(lambda: any("port %d;" % port in health_reason(restarted.node)
-                                             for _, port in blocked))
+            restarted.node.until(
+                lambda: any(
+                    "port %d;" % port in health_reason(restarted.node) for _, port in blocked
+                )
+            )
         restarted.node.wait_ready()  # once the firewall is open
 
     def test_health_of_a_joining_node_names_the_etcd_port_that_a_firewall_blocks(self):
@@ -38,7 +41,8 @@ class ClosedPort(MembersCase):
             joining.start()
 
             joining.node.until(
-                lambda: "port %d;" % etcd_client_port(first) in health_reason(joining.node))
+                lambda: "port %d;" % etcd_client_port(first) in health_reason(joining.node)
+            )
         joining.node.wait_ready()  # once the firewall is open
 
 
@@ -77,9 +81,12 @@ class Memory(MembersCase):
     def test_the_version_of_etcd_decides_what_a_node_offers_and_when_it_warns(self):
         node = self.make_group(nodes=1, etcd_entry_bytes="auto").nodes[0]
         for version, memory_mib, offer, warns in (
-                ("3.4.23", 1024, "64KiB", True), ("3.5.13", 2048, "64KiB", False),
-                ("3.5.14", 1950, "256KiB", False),  # what a machine of 2 GiB reports
-                ("3.5.16", 512, "64KiB", False), ("3.5.16", 256, "64KiB", True)):
+            ("3.4.23", 1024, "64KiB", True),
+            ("3.5.13", 2048, "64KiB", False),
+            ("3.5.14", 1950, "256KiB", False),  # what a machine of 2 GiB reports
+            ("3.5.16", 512, "64KiB", False),
+            ("3.5.16", 256, "64KiB", True),
+        ):
             with self.subTest(version=version, memory_mib=memory_mib):
                 self.shrink(node, memory_mib, version).start()
 
@@ -122,8 +129,11 @@ class OldEtcd(MembersCase):
         """The script prints what a real etcd does when the cluster has a newer version."""
         first = self.make_group(nodes=1).start().nodes[0]
         joining = self.group.add_machine()
-        replace_etcd(joining.node, """echo '{"level":"fatal","msg":"discovery failed",""" +
-                     """"error":"incompatible with current running cluster"}'""")
+        replace_etcd(
+            joining.node,
+            """echo '{"level":"fatal","msg":"discovery failed","""
+            + """"error":"incompatible with current running cluster"}'""",
+        )
 
         joining.start()
 

@@ -23,8 +23,17 @@ from cluster_case import ClusterCase
 from constants import KIB, MIB, VALUE_BYTES_MAX
 from contention import assert_concurrent_adds, count_under_lock
 from exit_status import VarvedExit
-from harness import (ACCEPT_NDJSON, BUDGET, RAW, Daemon, budget_choose, percent, require,
-                     require_built, run_varved)
+from harness import (
+    ACCEPT_NDJSON,
+    BUDGET,
+    RAW,
+    Daemon,
+    budget_choose,
+    percent,
+    require,
+    require_built,
+    run_varved,
+)
 from http_client import ProtocolError, make_request
 from lossy import LossyProxy
 from membership import health_reason
@@ -50,19 +59,39 @@ READS_THAT_MAY_BE_STALE = {
     "batch with a get": ("POST", "/kv/batch", {"ops": [GET_K]}, []),
     "batch with a check": ("POST", "/kv/batch", {"ops": [CHECK_ABSENT]}, []),
     "raw get": ("GET", "/raw/k", None, []),
-    "batch that takes several steps": ("POST", "/kv/batch", {"ops": [GET_K] * 9000}, [])}
+    "batch that takes several steps": ("POST", "/kv/batch", {"ops": [GET_K] * 9000}, []),
+}
 READS = READS_THAT_MAY_BE_STALE | {
     "batch that also writes": ("POST", "/kv/batch", {"ops": [PUT_OTHER, GET_K]}, []),
     "poll of the changes": ("GET", "/changes?wait=0", None, []),
     "unlock": ("UNLOCK", "/raw/k", None, []),
     "write under a lock": ("POST", "/raw/k?ID=a", b"", []),
     "add beside a put": ("POST", "/kv/batch", {"ops": [{"op": "add", "key": "k"}, PUT_OTHER]}, []),
-    "checkpoint": ("POST", "/admin/cluster/checkpoint", None, [])}
-READING_COMMANDS = ["get k", "mget k absent", "exists k", "ttl k", "scan 0", "keys *", "dbsize",
-                    "randomkey", "watch k"]
+    "checkpoint": ("POST", "/admin/cluster/checkpoint", None, []),
+}
+READING_COMMANDS = [
+    "get k",
+    "mget k absent",
+    "exists k",
+    "ttl k",
+    "scan 0",
+    "keys *",
+    "dbsize",
+    "randomkey",
+    "watch k",
+]
 # These write nothing, or fail, because of what they read.
-WRITING_COMMANDS = ["set k 1 nx", "set absent 1 xx", "setnx k 1", "del absent", "getset k text",
-                    "persist k", "expire absent 1", "getdel absent", "msetnx k 1 other 1"]
+WRITING_COMMANDS = [
+    "set k 1 nx",
+    "set absent 1 xx",
+    "setnx k 1",
+    "del absent",
+    "getset k text",
+    "persist k",
+    "expire absent 1",
+    "getdel absent",
+    "msetnx k 1 other 1",
+]
 
 LONG_TTL_S = 9000  # outlasts any test
 INT64_MAX = 2**63 - 1
@@ -114,8 +143,9 @@ class Three(ClusterCase):
     def test_a_waiting_read_is_woken_by_a_write_at_another_node(self):
         etag = self.put(self.a, "awaited", b"old").header("ETag")
         with self.b.connect() as waiting:
-            waiting.send(make_request("GET", "/kv/awaited?raw&wait=50",
-                                      headers=[("If-None-Match", etag)]))
+            waiting.send(
+                make_request("GET", "/kv/awaited?raw&wait=50", headers=[("If-None-Match", etag)])
+            )
             self.b.until(lambda: self.b.request("GET", "/stats").json()["changes"]["watches"])
 
             self.put(self.a, "awaited", b"new")
@@ -128,7 +158,8 @@ class Three(ClusterCase):
         self.put(self.a, "followed", b"new")
 
         answer = self.c.request(
-            "GET", "/changes?key=followed&encoding=utf8&wait=0&since=%s.%s" % (history, revision))
+            "GET", "/changes?key=followed&encoding=utf8&wait=0&since=%s.%s" % (history, revision)
+        )
 
         self.assertEqual([change["value"] for change in answer.json()["changes"]], ["new"])
 
@@ -139,8 +170,12 @@ class Three(ClusterCase):
         self.resp(self.c).call("expire", "timed", LONG_TTL_S)
 
         items = [node.request("GET", "/kv/timed").json() for node in self.nodes]
-        feeds = [node.request("GET", "/changes?key=timed&wait=0&since=%d" % (revision - 1))
-                 .json()["changes"] for node in self.nodes]
+        feeds = [
+            node.request("GET", "/changes?key=timed&wait=0&since=%d" % (revision - 1)).json()[
+                "changes"
+            ]
+            for node in self.nodes
+        ]
 
         self.assertEqual(items, [items[0]] * len(self.nodes))
         self.assertEqual(feeds, [feeds[0]] * len(self.nodes))
@@ -148,11 +183,14 @@ class Three(ClusterCase):
         # The time of change is that of the put, and EXPIRE keeps it. The time of a commit may
         # differ from the wall clock by less than a second.
         modified_ms = items[0]["modified_at_ms"]
-        self.assertTrue(before_ms - 1000 <= modified_ms <= after_ms + 1000,
-                        (before_ms, modified_ms, after_ms))
+        self.assertTrue(
+            before_ms - 1000 <= modified_ms <= after_ms + 1000, (before_ms, modified_ms, after_ms)
+        )
         put, expire = feeds[0]
-        self.assertEqual((put["time_ms"], put["modified_at_ms"], expire["modified_at_ms"]),
-                         (modified_ms, modified_ms, modified_ms))
+        self.assertEqual(
+            (put["time_ms"], put["modified_at_ms"], expire["modified_at_ms"]),
+            (modified_ms, modified_ms, modified_ms),
+        )
 
     def test_a_touch_at_another_node_keeps_the_value_and_needs_the_key_to_exist(self):
         def touch(key):
@@ -209,10 +247,10 @@ class Three(ClusterCase):
         conn = self.resp(self.b)
 
         with self.assert_barriers(self.b, count=0):
-            first, = self.add(self.b, "lone", by=5, ttl=LONG_TTL_S).json()["results"]
+            (first,) = self.add(self.b, "lone", by=5, ttl=LONG_TTL_S).json()["results"]
             self.assertEqual(conn.call("decrby", "lone", 2), 5 - 2)
             self.assertEqual(conn.call("decr", "lone"), 5 - 2 - 1)
-            last, = self.add(self.b, "lone", ttl=1).json()["results"]
+            (last,) = self.add(self.b, "lone", ttl=1).json()["results"]
 
         # Only the value has changed: `ttl` applies only to a counter that the add creates.
         self.assertEqual(last, first | {"value": str(5 - 2 - 1 + 1)})
@@ -232,6 +270,7 @@ class Three(ClusterCase):
     def test_transactions_do_not_starve_beside_lone_increments_of_the_same_key(self):
         """A lone INCR cannot conflict. A transaction reads the key first, and begins again if that
         has changed. So it would lose every time, unless the nodes held their increments back."""
+
         def increment_alone(conn):
             results = []
             while not is_over:
@@ -247,8 +286,9 @@ class Three(ClusterCase):
                 for _ in range(budget_choose(3, 10, 300)):
                     results += conn.pipeline([["incr", "mixed"]] * 2)
                     results += conn.pipeline([["multi"], ["incr", "mixed"], ["exec"]])[-1]
-                    answer = self.c.request("POST", "/kv/batch",
-                                            {"ops": [{"op": "add", "key": "mixed"}, PUT_OTHER]})
+                    answer = self.c.request(
+                        "POST", "/kv/batch", {"ops": [{"op": "add", "key": "mixed"}, PUT_OTHER]}
+                    )
                     results.append(int(answer.json()["results"][0]["value"]))
             finally:
                 is_over = True
@@ -262,8 +302,10 @@ class Three(ClusterCase):
         self.put(self.a, "k")
         conn = self.resp(self.b)
         pipelines = {command: [command.split()] for command in READING_COMMANDS + WRITING_COMMANDS}
-        pipelines |= {"transaction": [["multi"], ["get", "k"], ["exec"]],
-                      "pipeline": [["get", "k"]] * 50}
+        pipelines |= {
+            "transaction": [["multi"], ["get", "k"], ["exec"]],
+            "pipeline": [["get", "k"]] * 50,
+        }
 
         for name, request in READS.items():
             with self.subTest(name), self.assert_barriers(self.b, count=1):
@@ -305,8 +347,11 @@ class Three(ClusterCase):
         have 64 KiB, and those of b 256 KiB. Most sizes lie at these limits."""
         self.restart(self.b, etcd_entry_bytes="256KiB")
         sizes = (56 * KIB - 1, 64 * KIB, 2 * 56 * KIB, 224 * KIB, 256 * KIB, 700000)
-        puts = [(node, "parted/%s/%d" % (name, size), random.randbytes(size))
-                for name, node in (("a", self.a), ("b", self.b)) for size in sizes]
+        puts = [
+            (node, "parted/%s/%d" % (name, size), random.randbytes(size))
+            for name, node in (("a", self.a), ("b", self.b))
+            for size in sizes
+        ]
 
         with concurrent.futures.ThreadPoolExecutor(len(puts)) as pool:
             list(pool.map(lambda put: self.put(*put), puts))
@@ -331,9 +376,11 @@ class Three(ClusterCase):
     def test_the_name_of_a_node_in_a_path_is_percent_decoded(self):
         self.a.until(lambda: self.a.request("GET", "/cluster").json()["nodes"])
 
-        for case, name, status in (("its own name a, which it does not remove", "%61", 409),
-                                   ("a NUL does not end the name", "%61%00", 404),
-                                   ("an incomplete escape", "%6", 404)):
+        for case, name, status in (
+            ("its own name a, which it does not remove", "%61", 409),
+            ("a NUL does not end the name", "%61%00", 404),
+            ("an incomplete escape", "%6", 404),
+        ):
             with self.subTest(case):
                 answer = self.a.request("DELETE", "/admin/cluster/nodes/" + name)
 
@@ -341,7 +388,8 @@ class Three(ClusterCase):
 
     def test_the_path_of_a_checkpoints_file_is_percent_decoded_and_stays_in_its_folder(self):
         checkpoint = self.a.until(
-            lambda: self.a.request("POST", "/admin/cluster/checkpoint").json().get("id"))
+            lambda: self.a.request("POST", "/admin/cluster/checkpoint").json().get("id")
+        )
         folder = "/admin/cluster/checkpoint/%s/" % percent(checkpoint.encode())
 
         for name, status in ((b"CURRENT", 200), (b"../../CURRENT", 404), (b"CURRENT\0", 404)):
@@ -357,8 +405,11 @@ class Three(ClusterCase):
         single = Daemon()
         self.addCleanup(single.remove)
 
-        subprocess.run([require_built("VARVE_TOOL"), "restore", folder + "/made", single.data_dir],
-                       check=True, capture_output=True)
+        subprocess.run(
+            [require_built("VARVE_TOOL"), "restore", folder + "/made", single.data_dir],
+            check=True,
+            capture_output=True,
+        )
 
         self.assertEqual(single.start().request("GET", "/kv/saved?raw").body, b"value")
         self.put(single, "saved")  # it is no replica, so it takes writes
@@ -391,8 +442,11 @@ class SeparateEtcd(ClusterCase):
             expiries = re.findall(r'{certificate="(\w+)"} (\d+)', metrics_text(self.a))
             return {kind: round((int(at_s) - time.time()) / 86400) for kind, at_s in expiries}
 
-        self.a.until(lambda: days_left() == dict.fromkeys(("etcd_ca", "etcd_client", "etcd_server"),
-                                                          valid_days))
+        self.a.until(
+            lambda: (
+                days_left() == dict.fromkeys(("etcd_ca", "etcd_client", "etcd_server"), valid_days)
+            )
+        )
 
     def test_a_name_that_is_used_twice_ends_the_older_process(self):
         older = self.add_node("d").start()
@@ -441,6 +495,7 @@ class CutOff(ClusterCase):
 
     def follow(self, node, *targets):
         """Returns a connection for each target, or None if the node's short timeout strikes."""
+
         def followers():
             return node.request("GET", "/stats").json()["changes"]["followers"]
 
@@ -522,8 +577,10 @@ class Health(ClusterCase):
         self.a.switches.set("name_fails", ALWAYS)
 
         self.etcd.signal(signal.SIGSTOP)
-        self.a.until(lambda: self.a.cluster_stats()["member_changes"] > reconnects,
-                     "it has given up its connection")
+        self.a.until(
+            lambda: self.a.cluster_stats()["member_changes"] > reconnects,
+            "it has given up its connection",
+        )
         self.etcd.signal(signal.SIGCONT)
 
         self.put(self.a, "k")  # asserts its success
@@ -555,8 +612,9 @@ class Health(ClusterCase):
         slow.until(lambda: slow.health() == (200, 200, ""))
 
         # Remove it. If it only stopped, the other tests would have no quorum.
-        self.a.until(lambda: self.a.request("DELETE", "/admin/cluster/nodes/slow").status
-                     in (204, 404))
+        self.a.until(
+            lambda: self.a.request("DELETE", "/admin/cluster/nodes/slow").status in (204, 404)
+        )
         self.assertEqual(slow.wait_for_exit(), VarvedExit.BAD_SETTINGS)  # as any removed node
 
 
@@ -596,8 +654,10 @@ class Crowded(ClusterCase):
     def test_a_waiting_read_beside_many_connections_completes_while_other_clients_leave(self):
         """On an event loop with many connections, a waiting request is polled for longer before it
         is suspended ("linger" in src/service/http/README.md). Its client may leave meanwhile."""
-        require(resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= 2048,
-                "the hard limit of open files is below 2048")
+        require(
+            resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= 2048,
+            "the hard limit of open files is below 2048",
+        )
         node = self.add_node("a", http_threads="1").start()
         for _ in range(600):
             self.enterContext(node.connect())
@@ -611,8 +671,9 @@ class Crowded(ClusterCase):
                 writer.send(make_request("PUT", "/kv/other", b"", RAW))
                 for conn in (reader, stays):
                     conn.send(make_request("GET", "/kv/k?raw"))
-                node.until(lambda: node.cluster_stats()["barriers"] == barriers + 2,
-                           "both reads wait")
+                node.until(
+                    lambda: node.cluster_stats()["barriers"] == barriers + 2, "both reads wait"
+                )
             self.etcd.signal(signal.SIGCONT)
 
             self.assertEqual(stays.response().body, b"text")
@@ -644,8 +705,9 @@ class Stray(ClusterCase):
         self.restart_with_endpoints(node, stray, self.etcd)
         self.etcd.signal(signal.SIGSTOP)
         self.wait_until_it_has_tried_both_members(node)
-        self.site.group("other", nodes=1, separate_etcd=[stray], cluster="test", node_name="a",
-                        **LONG_TIMEOUTS).start().stop()
+        self.site.group(
+            "other", nodes=1, separate_etcd=[stray], cluster="test", node_name="a", **LONG_TIMEOUTS
+        ).start().stop()
         self.wait_until_it_has_tried_both_members(node)
         self.etcd.signal(signal.SIGCONT)
         node.until(lambda: node.request("GET", "/kv/k?raw").body == b"text")
@@ -668,9 +730,10 @@ class Limits(ClusterCase):
         self.addCleanup(single.remove)
         single.data_dir = node.data_dir
         single.start()
-        checks = [{"op": "check", "key": key,
-                   "revision": self.put(single, key, value).json()["revision"]}
-                  for key in map(str, range(count))]
+        checks = [
+            {"op": "check", "key": key, "revision": self.put(single, key, value).json()["revision"]}
+            for key in map(str, range(count))
+        ]
         single.request("POST", "/admin/flush?wait=true")
         single.stop()
         return checks
@@ -678,6 +741,7 @@ class Limits(ClusterCase):
     def test_a_write_whose_checks_would_read_over_256_mib_is_refused(self):
         """Once a batch is in the log, every node has to read the keys of its checks, and none can
         refuse. So the limit (WORK_READ_BYTES) must hold before."""
+
         def put_other_if(checks):
             return node.request("POST", "/kv/batch", {"ops": checks + [PUT_OTHER]})
 
@@ -700,8 +764,12 @@ class Limits(ClusterCase):
 class Settings(unittest.TestCase):
     """For a node with a separate etcd. 192.0.2.1 stands for another machine."""
 
-    VALID = {"cluster": "c", "node-name": "a", "peer-url": "http://127.0.0.1:1",
-             "etcd-endpoints": "http://127.0.0.1:2379"}
+    VALID = {
+        "cluster": "c",
+        "node-name": "a",
+        "peer-url": "http://127.0.0.1:1",
+        "etcd-endpoints": "http://127.0.0.1:2379",
+    }
 
     def check_config(self, settings):
         return run_varved("--check-config", *("--%s=%s" % pair for pair in settings.items()))
@@ -710,24 +778,32 @@ class Settings(unittest.TestCase):
         self.assertEqual(self.check_config(self.VALID).returncode, VarvedExit.OK)
 
         for mistake, change in {
-                "a node's settings without a cluster": {"cluster": "none"},
-                "a capital letter in the name": {"node-name": "A"},
-                "no URL for its peers": {"peer-url": "none"},
-                "plain HTTP to another machine's etcd": {"etcd-endpoints": "http://192.0.2.1:2379"},
-                "plain HTTP between machines": {"peer-url": "http://192.0.2.1:7070"},
-                "a recovery that drops data": {"recovery-mode": "missing-tables"},
-                "an absent CA file": {"etcd-endpoints": "https://192.0.2.1:2379",
-                                      "etcd-ca-file": "absent"},
-                "an absent token file": {"peer-token-file": "absent"}}.items():
+            "a node's settings without a cluster": {"cluster": "none"},
+            "a capital letter in the name": {"node-name": "A"},
+            "no URL for its peers": {"peer-url": "none"},
+            "plain HTTP to another machine's etcd": {"etcd-endpoints": "http://192.0.2.1:2379"},
+            "plain HTTP between machines": {"peer-url": "http://192.0.2.1:7070"},
+            "a recovery that drops data": {"recovery-mode": "missing-tables"},
+            "an absent CA file": {
+                "etcd-endpoints": "https://192.0.2.1:2379",
+                "etcd-ca-file": "absent",
+            },
+            "an absent token file": {"peer-token-file": "absent"},
+        }.items():
             with self.subTest(mistake):
                 result = self.check_config(self.VALID | change)
 
                 self.assertEqual(result.returncode, VarvedExit.BAD_SETTINGS, result.stderr)
 
     def test_insecure_allows_plain_http_to_other_machines(self):
-        result = run_varved("--check-config", "--cluster=c", "--node-name=a", "--insecure",
-                            "--peer-url=http://192.0.2.1:7070",
-                            "--etcd-endpoints=http://192.0.2.1:2379")
+        result = run_varved(
+            "--check-config",
+            "--cluster=c",
+            "--node-name=a",
+            "--insecure",
+            "--peer-url=http://192.0.2.1:7070",
+            "--etcd-endpoints=http://192.0.2.1:2379",
+        )
 
         self.assertEqual(result.returncode, VarvedExit.OK, result.stderr)
 
@@ -735,9 +811,10 @@ class Settings(unittest.TestCase):
 class PeerToken(ClusterCase):
     def test_no_token_is_sent_to_a_group_that_the_map_lists_with_plain_http(self):
         node = self.add_node("a").start()
-        slot_map = {"slots": [[0, 8191, "test"], [8192, 16383, "far"]],
-                    "groups": {"test": [{"url": node.url}],
-                               "far": [{"url": "http://192.0.2.1:7070"}]}}
+        slot_map = {
+            "slots": [[0, 8191, "test"], [8192, 16383, "far"]],
+            "groups": {"test": [{"url": node.url}], "far": [{"url": "http://192.0.2.1:7070"}]},
+        }
 
         answer = node.request("PUT", "/admin/cluster/slots", slot_map, [("If-None-Match", "*")])
 
@@ -748,13 +825,16 @@ class PeerToken(ClusterCase):
         # groups. It refuses whether it has begun with TLS, or with plain HTTP on this machine.
         def errors_of_import(url):
             items = b"".join(b'{"key":"k%d","value":"dg=="}\n' % i for i in range(20))
-            return run_varve(url, "import", given=items + b'{"count":20}\n',
-                             launcher=self.site.client_launcher).stderr.decode()
+            return run_varve(
+                url, "import", given=items + b'{"count":20}\n', launcher=self.site.client_launcher
+            ).stderr.decode()
 
         self.assertIn("does not continue unencrypted", errors_of_import(node.url))
         with LossyProxy(node.port, node.tls) as plain_http:
-            self.assertIn("group far: the token would go to another machine unencrypted",
-                          errors_of_import(plain_http.url))
+            self.assertIn(
+                "group far: the token would go to another machine unencrypted",
+                errors_of_import(plain_http.url),
+            )
         node.stop()
 
 
@@ -762,6 +842,7 @@ class EntrySize(ClusterCase):
     def test_the_machine_with_the_least_memory_decides_the_size_of_log_entries(self):
         """Every member of etcd keeps the entries in memory. They have 256 KiB if all machines have
         the memory for that, and otherwise 64 KiB. A large value takes 7/8 of each."""
+
         def entries_for_2_mib():
             before = large.cluster_stats()["entries_proposed"]
             self.put(large, "large", random.randbytes(2 * MIB))

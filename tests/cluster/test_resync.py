@@ -136,6 +136,7 @@ class Space(ClusterCase):
 
     def test_puts_need_room_on_this_node_and_on_a_majority(self):
         """A node cannot refuse an entry of the log, so puts are checked before they enter it."""
+
         def put_status(node):
             return node.request("PUT", "/kv/k", b"", RAW).status
 
@@ -162,8 +163,9 @@ class Space(ClusterCase):
     def test_space_that_etcd_may_still_need_on_a_shared_disk_is_not_available_for_puts(self):
         """etcd's log may grow to four times etcd_keep_bytes, which is 2048 MiB here. Without that
         reservation, 2000 MiB would be enough: a node's own margin is at most 1024 MiB."""
-        node, = self.site.group("shares", nodes=1, etcd_shares_disk="true",
-                                etcd_keep_bytes="512MiB", **LONG_TIMEOUTS).nodes
+        (node,) = self.site.group(
+            "shares", nodes=1, etcd_shares_disk="true", etcd_keep_bytes="512MiB", **LONG_TIMEOUTS
+        ).nodes
         node.switches.set("free_mib", 2000)
 
         answer = node.start().request("PUT", "/kv/k", b"", RAW)
@@ -183,6 +185,7 @@ class Space(ClusterCase):
     def test_one_node_at_a_time_heals_itself(self):
         """A node with a damaged table discards its store, and fetches a peer's. It must hold the
         key varve/healing for that, or several nodes could discard the last copies together."""
+
         def healing_key_is_released():
             member = self.b.machine.member  # that of a restarts with its node
             answer = member.try_request("kv/range", key=b64(b"varve/healing"))
@@ -204,6 +207,7 @@ class Space(ClusterCase):
     def test_a_damaged_node_keeps_its_store_until_two_others_have_synced_its_last_write(self):
         """It continues to apply the log after the damage. So it is not enough that two other nodes
         have all that was written before."""
+
         def logged(text):
             return self.b.log().count(text)
 
@@ -228,8 +232,9 @@ class Space(ClusterCase):
         # Once c has synced, b heals.
         self.c.switches.clear()
         self.b.wait_for_log_lines("discards its store")
-        self.b.until(lambda: self.b.state() == "ready" and
-                     not self.b.cluster_stats()["needs_healing"])
+        self.b.until(
+            lambda: self.b.state() == "ready" and not self.b.cluster_stats()["needs_healing"]
+        )
 
 
 @unittest.skipIf(BUDGET == "small", "it needs large values")

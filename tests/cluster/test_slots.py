@@ -44,8 +44,9 @@ def two_keys_in_slots(first, last):
     return sorted(itertools.islice((key for key in keys if first <= slot_of(key) <= last), 2))
 
 
-MOVING_KEYS, KEYS_OF_A, KEYS_OF_B = (two_keys_in_slots(first, last)
-                                     for first, last, _ in AFTER_MOVE)
+MOVING_KEYS, KEYS_OF_A, KEYS_OF_B = (
+    two_keys_in_slots(first, last) for first, last, _ in AFTER_MOVE
+)
 
 
 def token_with(scopes):
@@ -68,8 +69,16 @@ def put(node, key, query="", **options):
 
 def batch(node, ops, query=""):
     """Each operation is (kind, key)."""
-    return request(node, "POST", "/kv/batch" + query, {"ops": [
-        {"op": op, "key": key} | ({"value": ""} if op == "put" else {}) for op, key in ops]})
+    return request(
+        node,
+        "POST",
+        "/kv/batch" + query,
+        {
+            "ops": [
+                {"op": op, "key": key} | ({"value": ""} if op == "put" else {}) for op, key in ops
+            ]
+        },
+    )
 
 
 def tag_of(key):
@@ -83,11 +92,11 @@ MovePage = collections.namedtuple("MovePage", "puts deletes last_key revision")
 def read_move_page(body):
     """See src/shards/move_page.h. It takes keys and values of less than 128 bytes."""
     footer, count_bytes, kind_put = struct.Struct("<IQQ"), 4, 1
-    key_size, _, revision = footer.unpack(body[-footer.size:])
-    page, at = MovePage([], [], body[-footer.size - key_size:-footer.size], revision), count_bytes
+    key_size, _, revision = footer.unpack(body[-footer.size :])
+    page, at = MovePage([], [], body[-footer.size - key_size : -footer.size], revision), count_bytes
     for _ in range(int.from_bytes(body[:count_bytes], "little")):
         # Its kind, the key's length and the key. A put also has the value's length and the value.
-        is_put, key = body[at] == kind_put, body[at + 2:at + 2 + body[at + 1]]
+        is_put, key = body[at] == kind_put, body[at + 2 : at + 2 + body[at + 1]]
         (page.puts if is_put else page.deletes).append(key.decode())
         at += 2 + len(key)
         at += 1 + body[at] if is_put else 0
@@ -107,29 +116,41 @@ class Groups(unittest.TestCase):
     def setUpClass(cls):
         cls.site = open_site(cls)
         files = {name: cls.site.dir + "/" + name for name in ("token_file", "peer_token_file")}
-        write_private(files["token_file"], token_lines(
-            {token_with(scopes): (scopes, token_with(scopes)) for scopes in SCOPES}))
+        write_private(
+            files["token_file"],
+            token_lines({token_with(scopes): (scopes, token_with(scopes)) for scopes in SCOPES}),
+        )
         write_private(files["peer_token_file"], token_with("read,admin"))
 
         # The group b has to survive the loss of a node.
-        groups = [cls.site.group(name, nodes, **LONG_TIMEOUTS, **files)
-                  for name, nodes in (("a", 2), ("b", 3))]
+        groups = [
+            cls.site.group(name, nodes, **LONG_TIMEOUTS, **files)
+            for name, nodes in (("a", 2), ("b", 3))
+        ]
         cls.a, cls.b = (group.nodes for group in groups)
         for group in groups:
             group.nodes[1].settings["cluster_timeout"] = "2s"
         start_groups(groups)
 
-        cls.groups = {group.name: [{"url": node.url,
-                                    "resp": "%s:%d" % (node.machine.host_name, node.resp_port)}
-                                   for node in group.nodes] for group in groups}
+        cls.groups = {
+            group.name: [
+                {"url": node.url, "resp": "%s:%d" % (node.machine.host_name, node.resp_port)}
+                for node in group.nodes
+            ]
+            for group in groups
+        }
         cls.pool = concurrent.futures.ThreadPoolExecutor(4)
         cls.addClassCleanup(cls.pool.shutdown)
 
         # A map cannot be removed, so these are asked before the first test.
         cls.statuses_before_first_map = {
             target: request(cls.a[0], "GET", target, scopes=scopes).status
-            for target, scopes in (("/cluster/slots", ALL_SCOPES), ("/kv/range", ALL_SCOPES),
-                                   ("/kv/range?group=a", ALL_SCOPES), ("/kv/range?move=m1", "peer"))
+            for target, scopes in (
+                ("/cluster/slots", ALL_SCOPES),
+                ("/kv/range", ALL_SCOPES),
+                ("/kv/range?group=a", ALL_SCOPES),
+                ("/kv/range?move=m1", "peer"),
+            )
         }
 
     @classmethod
@@ -155,8 +176,9 @@ class Groups(unittest.TestCase):
         body |= {"move": MOVE | {"phase": phase} | move} if phase else {}
         for _ in range(5):
             etag = self.etag_of_map(node)
-            answer = self.put_map(node, body,
-                                  [("If-Match", etag) if etag else ("If-None-Match", "*")])
+            answer = self.put_map(
+                node, body, [("If-Match", etag) if etag else ("If-None-Match", "*")]
+            )
             if answer.status != 412:
                 break
         return self.expect(answer, 200).json()["revision"]
@@ -184,8 +206,9 @@ class Groups(unittest.TestCase):
         return [item["key"] for item in answer.json()["items"]], answer.header("X-Varve-Slots")
 
     def assert_moved(self, reply, key, to):
-        self.assertIn(str(reply), ["MOVED %d %s" % (slot_of(key), node["resp"])
-                                   for node in self.groups[to]])
+        self.assertIn(
+            str(reply), ["MOVED %d %s" % (slot_of(key), node["resp"]) for node in self.groups[to]]
+        )
 
     def assert_wrong_group(self, answer, key, owner):
         problem = self.expect(answer, 421, "wrong_group").json()
@@ -200,16 +223,24 @@ class Groups(unittest.TestCase):
         self.assertEqual(counted.json()["count"], len(keys))
         stream = request(node, "GET", "/kv/range?group=" + group, headers=ACCEPT_NDJSON)
         self.assertEqual([json.loads(line)["key"] for line in stream.body.splitlines()[:-1]], keys)
-        self.assertEqual(conn.pipeline([("keys", "*"), ("scan", 0), ("dbsize",)]),
-                         [wanted, [b"0", wanted], len(keys)])
+        self.assertEqual(
+            conn.pipeline([("keys", "*"), ("scan", 0), ("dbsize",)]),
+            [wanted, [b"0", wanted], len(keys)],
+        )
         self.assertLessEqual(set(conn.pipeline([("randomkey",)] * 20)), set(wanted))
 
     # The map
 
     def test_without_a_map_a_cluster_serves_all_keys_and_knows_no_group_or_move(self):
-        self.assertEqual(self.statuses_before_first_map,
-                         {"/cluster/slots": 404, "/kv/range": 200, "/kv/range?group=a": 400,
-                          "/kv/range?move=m1": 409})
+        self.assertEqual(
+            self.statuses_before_first_map,
+            {
+                "/cluster/slots": 404,
+                "/kv/range": 200,
+                "/kv/range?group=a": 400,
+                "/kv/range?move=m1": 409,
+            },
+        )
 
     def test_the_map_is_read_with_an_etag_and_without_the_scope_read(self):
         answer = self.expect(request(self.a[0], "GET", "/cluster/slots", scopes="admin"), 200)
@@ -223,15 +254,24 @@ class Groups(unittest.TestCase):
         current = [("If-Match", self.etag_of_map(node))]
 
         for name, body, headers, status in [
-                ("no condition", valid, [], 428),
-                ("a condition that any map meets", valid, [("If-Match", "*")], 428),
-                ("as the first map", valid, [("If-None-Match", "*")], 412),
-                ("another ETag", valid, [("If-Match", '"0"')], 412),
-                ("slots without an owner", valid | {"slots": HALVES[:1]}, current, 400),
-                ("without the own group", {"groups": {"b": self.groups["b"]}, "slots": ALL_IN_B},
-                 current, 400),
-                ("a target's phase at the source", valid | {"move": MOVE | {"phase": "importing"}},
-                 current, 400)]:
+            ("no condition", valid, [], 428),
+            ("a condition that any map meets", valid, [("If-Match", "*")], 428),
+            ("as the first map", valid, [("If-None-Match", "*")], 412),
+            ("another ETag", valid, [("If-Match", '"0"')], 412),
+            ("slots without an owner", valid | {"slots": HALVES[:1]}, current, 400),
+            (
+                "without the own group",
+                {"groups": {"b": self.groups["b"]}, "slots": ALL_IN_B},
+                current,
+                400,
+            ),
+            (
+                "a target's phase at the source",
+                valid | {"move": MOVE | {"phase": "importing"}},
+                current,
+                400,
+            ),
+        ]:
             with self.subTest(name):
                 self.expect(self.put_map(node, body, headers), status)
 
@@ -258,8 +298,10 @@ class Groups(unittest.TestCase):
         addresses = [node["resp"] for node in self.groups["a"]]
 
         self.assertEqual(view()["resp"], addresses[0])
-        until(lambda: [node.get("resp") for node in view()["nodes"]] == addresses,
-              "all ports are listed")
+        until(
+            lambda: [node.get("resp") for node in view()["nodes"]] == addresses,
+            "all ports are listed",
+        )
 
     def test_the_map_survives_a_restart_and_comes_along_with_a_fetched_store(self):
         """A stale read passes no barrier, so it shows which map the node has."""
@@ -281,8 +323,10 @@ class Groups(unittest.TestCase):
         """A group's map is only a hint about the others. Here that of a gives the slots of b to a
         group c, which does not run. Its nodes learn the truth from the map of b."""
         node = self.a[0]
-        wrong = {"groups": self.groups | {"c": [{"url": node.machine.free_url()}]},
-                 "slots": [HALVES[0], [8192, SLOTS - 1, "c"]]}
+        wrong = {
+            "groups": self.groups | {"c": [{"url": node.machine.free_url()}]},
+            "slots": [HALVES[0], [8192, SLOTS - 1, "c"]],
+        }
 
         self.expect(self.put_map(node, wrong, [("If-Match", self.etag_of_map(node))]), 200)
 
@@ -303,18 +347,28 @@ class Groups(unittest.TestCase):
         a, key = self.a[0], KEYS_OF_B[0]
 
         with self.assert_commits_nothing(a):
-            answers = {"put": put(a, key),
-                       "put that names a": put(a, key, "?group=a"),
-                       "raw put": request(a, "PUT", "/raw/" + key, b""),
-                       "batch": batch(a, [("put", key)]),
-                       "batch with both groups' keys":
-                           batch(a, [("put", KEYS_OF_A[0]), ("get", key)], "?group=a"),
-                       "delete": request(a, "DELETE", "/kv/" + key),
-                       "range deletion": request(a, "DELETE", "/kv?prefix=" + tag_of(key)),
-                       "range": request(a, "GET", "/kv/range?prefix=x" + tag_of(key))}
-            answers |= {target: request(a, "GET", target % key) for target in (
-                "/kv/%s", "/kv/%s?consistency=stale", "/kv/%s?wait=5", "/raw/%s",
-                "/changes?key=%s")}
+            answers = {
+                "put": put(a, key),
+                "put that names a": put(a, key, "?group=a"),
+                "raw put": request(a, "PUT", "/raw/" + key, b""),
+                "batch": batch(a, [("put", key)]),
+                "batch with both groups' keys": batch(
+                    a, [("put", KEYS_OF_A[0]), ("get", key)], "?group=a"
+                ),
+                "delete": request(a, "DELETE", "/kv/" + key),
+                "range deletion": request(a, "DELETE", "/kv?prefix=" + tag_of(key)),
+                "range": request(a, "GET", "/kv/range?prefix=x" + tag_of(key)),
+            }
+            answers |= {
+                target: request(a, "GET", target % key)
+                for target in (
+                    "/kv/%s",
+                    "/kv/%s?consistency=stale",
+                    "/kv/%s?wait=5",
+                    "/raw/%s",
+                    "/changes?key=%s",
+                )
+            }
 
         for name, answer in answers.items():
             with self.subTest(name):
@@ -322,9 +376,11 @@ class Groups(unittest.TestCase):
 
     def test_http_refuses_a_batch_with_several_slots_that_names_no_group(self):
         a = self.a[0]
-        for name, keys in (("both are its own", KEYS_OF_A),
-                           ("the first is foreign", [KEYS_OF_B[0], KEYS_OF_A[0]]),
-                           ("the last is foreign", [KEYS_OF_A[0], KEYS_OF_B[0]])):
+        for name, keys in (
+            ("both are its own", KEYS_OF_A),
+            ("the first is foreign", [KEYS_OF_B[0], KEYS_OF_A[0]]),
+            ("the last is foreign", [KEYS_OF_A[0], KEYS_OF_B[0]]),
+        ):
             with self.subTest(name), self.assert_commits_nothing(a):
                 self.expect(batch(a, [("put", key) for key in keys]), 400, "cross_slot")
 
@@ -332,13 +388,14 @@ class Groups(unittest.TestCase):
         """The requests forbid forwarding. Only a prefix with a whole {tag} lies in one slot."""
         a = self.a[0]
         for name, method, target in [
-                ("all keys", "GET", "/kv/range"),
-                ("a tag without its end", "GET", "/kv/range?prefix=" + quote("{k")),
-                ("an empty tag", "GET", "/kv/range?prefix=" + quote("{}k}")),
-                ("two tags", "GET", "/kv/range?start=%s&end=%s" % (tag_of("a"), tag_of("b"))),
-                ("a count", "GET", "/kv/range?count_only=true"),
-                ("all changes", "GET", "/changes"),
-                ("a deletion", "DELETE", "/kv?prefix=k")]:
+            ("all keys", "GET", "/kv/range"),
+            ("a tag without its end", "GET", "/kv/range?prefix=" + quote("{k")),
+            ("an empty tag", "GET", "/kv/range?prefix=" + quote("{}k}")),
+            ("two tags", "GET", "/kv/range?start=%s&end=%s" % (tag_of("a"), tag_of("b"))),
+            ("a count", "GET", "/kv/range?count_only=true"),
+            ("all changes", "GET", "/changes"),
+            ("a deletion", "DELETE", "/kv?prefix=k"),
+        ]:
             with self.subTest(name), self.assert_commits_nothing(a):
                 problem = self.expect(request(a, method, target), 400, "needs_group").json()
                 self.assertEqual(problem["group"], "a")
@@ -357,8 +414,9 @@ class Groups(unittest.TestCase):
 
         for scopes, status in ("read,write", 200), ("read,admin", 403):
             with self.subTest(scopes):
-                answer = self.a[0].request("POST", "/kv/batch", delete,
-                                           bearer_token(token_with(scopes)))
+                answer = self.a[0].request(
+                    "POST", "/kv/batch", delete, bearer_token(token_with(scopes))
+                )
 
                 self.expect(answer, status)
 
@@ -376,8 +434,10 @@ class Groups(unittest.TestCase):
 
         self.expect(batch(a, [("put", one) for one in tagged]), 200)
 
-        self.assertEqual(self.keys_and_slots(a, two_with_tag),
-                         (tagged[:2], "%d-%d" % (slot_of(key), slot_of(key))))
+        self.assertEqual(
+            self.keys_and_slots(a, two_with_tag),
+            (tagged[:2], "%d-%d" % (slot_of(key), slot_of(key))),
+        )
         cursor = request(a, "GET", "/kv/range?" + two_with_tag).json()["next_cursor"]
         self.assertEqual(self.keys_and_slots(a, two_with_tag + "&cursor=" + cursor)[0], tagged[2:])
         self.assertEqual(self.keys_and_slots(a, two_with_tag + "&after=~")[0], [])  # "~" > "{"
@@ -400,8 +460,11 @@ class Groups(unittest.TestCase):
         self.expect(put(a, key), 200)
 
         with a.connect() as conn:
-            conn.send(make_request("GET", "/changes?initial=true&key=" + key,
-                                   headers=without_forwarding()))
+            conn.send(
+                make_request(
+                    "GET", "/changes?initial=true&key=" + key, headers=without_forwarding()
+                )
+            )
 
             self.assertIn(b'"key":"%s"' % key.encode(), conn.read_until(b'"synced"'))
 
@@ -412,9 +475,18 @@ class Groups(unittest.TestCase):
         conn = self.resp(self.a[0])
 
         set_own, set_foreign, get_foreign, incr_own, two_groups, two_slots, one_slot = (
-            conn.pipeline([("set", own, 1), ("set", foreign, 1), ("get", foreign), ("incr", own),
-                           ("msetnx", own, 1, foreign, 1), ("mget", *KEYS_OF_A),
-                           ("mset", "{%s}x" % own, 1, own, 3)]))
+            conn.pipeline(
+                [
+                    ("set", own, 1),
+                    ("set", foreign, 1),
+                    ("get", foreign),
+                    ("incr", own),
+                    ("msetnx", own, 1, foreign, 1),
+                    ("mget", *KEYS_OF_A),
+                    ("mset", "{%s}x" % own, 1, own, 3),
+                ]
+            )
+        )
 
         self.assertEqual((set_own, incr_own, one_slot), ("OK", 2, "OK"))
         self.assertEqual(conn.call("get", own), b"3")
@@ -435,8 +507,9 @@ class Groups(unittest.TestCase):
         conn, (first, second) = self.resp(self.a[0]), KEYS_OF_A
         conn.call("set", first, "old")
 
-        *_, executed, value = conn.pipeline([("multi",), ("set", first, "new"),
-                                             ("set", second, "new"), ("exec",), ("get", first)])
+        *_, executed, value = conn.pipeline(
+            [("multi",), ("set", first, "new"), ("set", second, "new"), ("exec",), ("get", first)]
+        )
 
         self.assertRegex(str(executed), "^CROSSSLOT ")
         self.assertEqual(value, b"old")
@@ -447,11 +520,12 @@ class Groups(unittest.TestCase):
 
         self.set_map(self.a[0], ALL_IN_B)
 
-        executed, = conn.pipeline([("exec",)])
+        (executed,) = conn.pipeline([("exec",)])
         self.assert_moved(executed, KEYS_OF_A[0], to="b")
 
     def redis_nodes(self, group):
         """The group's nodes as CLUSTER SLOTS lists them: host, port, id, and no further data."""
+
         def describe(node):
             host, port = node["resp"].split(":")
             node_id = hashlib.sha1(("%s/%s" % (group, node["url"])).encode()).hexdigest()
@@ -460,9 +534,13 @@ class Groups(unittest.TestCase):
         return [describe(node) for node in self.groups[group]]
 
     def wait_until_cluster_slots_lists_all_nodes(self, conn):
-        until(lambda: conn.call("cluster", "slots") == [
-            [first, last, *self.redis_nodes(name)] for first, last, name in HALVES],
-            "all are healthy")
+        until(
+            lambda: (
+                conn.call("cluster", "slots")
+                == [[first, last, *self.redis_nodes(name)] for first, last, name in HALVES]
+            ),
+            "all are healthy",
+        )
 
     def test_the_cluster_commands_describe_the_groups_as_shards_of_a_redis_cluster(self):
         conn = self.resp(self.a[0])
@@ -472,10 +550,13 @@ class Groups(unittest.TestCase):
 
         self.assertEqual(conn.call("cluster", "myid"), own_id)
         # This is the test value of CRC16 in the specification of Redis Cluster.
-        self.assertEqual(conn.call("cluster", "keyslot", "x{123456789}"), 0x31c3)
+        self.assertEqual(conn.call("cluster", "keyslot", "x{123456789}"), 0x31C3)
         self.assertIn(b"cluster_enabled:1\r\n", conn.call("info"))
-        self.assertIn(b"cluster_known_nodes:%d\r\ncluster_size:%d\r\n"
-                      % (len(self.a + self.b), len(self.groups)), conn.call("cluster", "info"))
+        self.assertIn(
+            b"cluster_known_nodes:%d\r\ncluster_size:%d\r\n"
+            % (len(self.a + self.b), len(self.groups)),
+            conn.call("cluster", "info"),
+        )
         # The fields are: id, address, flags, master, ping, pong, epoch, link state and slots.
         own_line = b"%s %s:%d@0 myself,master - 0 0 1 connected 0-8191\n" % (own_id, host, port)
         until(lambda: own_line in conn.call("cluster", "nodes"), "this node is a master")
@@ -484,11 +565,14 @@ class Groups(unittest.TestCase):
 
     def test_the_cluster_commands_and_moved_name_the_next_node_when_a_master_dies(self):
         """Clients of Redis Cluster use the first node of a group, and call it the master."""
+
         def names_only_the_other_nodes_of_b():
-            moved, = conn.pipeline([("get", KEYS_OF_B[0])])
+            (moved,) = conn.pipeline([("get", KEYS_OF_B[0])])
             _, (_, _, *nodes_of_b) = conn.call("cluster", "slots")
-            return (str(moved).endswith(self.groups["b"][1]["resp"]) and
-                    nodes_of_b == self.redis_nodes("b")[1:])
+            return (
+                str(moved).endswith(self.groups["b"][1]["resp"])
+                and nodes_of_b == self.redis_nodes("b")[1:]
+            )
 
         conn = self.resp(self.a[0])
         self.wait_until_cluster_slots_lists_all_nodes(conn)
@@ -545,8 +629,10 @@ class Groups(unittest.TestCase):
         self.expect(put(a, KEYS_OF_A[0], scopes="peer"), 403)
         self.expect(put(b, MOVING_KEYS[0], "?move=m1"), 400)
 
-        until(lambda: "scope" in self.map_of(b)["move"].get("progress", {}).get("problem", ""),
-              "the map says that the nodes' own token cannot drive the move")
+        until(
+            lambda: "scope" in self.map_of(b)["move"].get("progress", {}).get("problem", ""),
+            "the map says that the nodes' own token cannot drive the move",
+        )
 
     def check_that_the_target_hides_its_copies(self, b):
         key = MOVING_KEYS[0]
@@ -558,8 +644,9 @@ class Groups(unittest.TestCase):
         for name, node in ("a", a), ("b", b):
             self.expect(request(node, "DELETE", "/kv?prefix=k&group=" + name), 503, "slot_moving")
             self.assertRaisesRegex(ReplyError, "^TRYAGAIN ", self.resp(node).call, "flushdb")
-        self.expect(request(a, "DELETE", "/kv?prefix=" + tag_of(MOVING_KEYS[0])),
-                    503, "slot_moving")
+        self.expect(
+            request(a, "DELETE", "/kv?prefix=" + tag_of(MOVING_KEYS[0])), 503, "slot_moving"
+        )
 
     def check_that_a_freeze_ends_the_changes_of_the_moving_slots(self, a, since):
         self.expect(batch(a, [("delete", MOVING_KEYS[1]), ("put", KEYS_OF_A[1])], "?group=a"), 200)
@@ -567,18 +654,23 @@ class Groups(unittest.TestCase):
         frozen_at = self.set_map(a, HALVES, phase="frozen")
 
         changes = request(a, "GET", "/changes?move=m1&since=%d" % since, scopes="peer")
-        self.assertEqual(read_move_page(changes.body), MovePage(
-            puts=[], deletes=[MOVING_KEYS[1]], last_key=b"", revision=frozen_at))
+        self.assertEqual(
+            read_move_page(changes.body),
+            MovePage(puts=[], deletes=[MOVING_KEYS[1]], last_key=b"", revision=frozen_at),
+        )
 
     def check_that_frozen_slots_serve_reads_and_hold_writes(self, a):
         """Returns the futures of a put, a pipeline and a waiting read."""
         self.expect(request(a, "GET", "/kv/" + MOVING_KEYS[0]), 200)
         holds, writer = a.cluster_stats()["holds"], self.resp(a)
 
-        held = [self.pool.submit(put, a, MOVING_KEYS[0]),
-                self.pool.submit(writer.pipeline,
-                                 [("set", KEYS_OF_A[0], 1), ("set", MOVING_KEYS[0], 1)]),
-                self.pool.submit(request, a, "GET", "/kv/%s?wait=50" % MOVING_KEYS[1])]
+        held = [
+            self.pool.submit(put, a, MOVING_KEYS[0]),
+            self.pool.submit(
+                writer.pipeline, [("set", KEYS_OF_A[0], 1), ("set", MOVING_KEYS[0], 1)]
+            ),
+            self.pool.submit(request, a, "GET", "/kv/%s?wait=50" % MOVING_KEYS[1]),
+        ]
 
         until(lambda: a.cluster_stats()["holds"] >= holds + 2, "both writes wait")
         self.assertEqual(self.resp(a).call("set", KEYS_OF_A[1], 1), "OK")  # other slots continue
@@ -631,9 +723,25 @@ class Groups(unittest.TestCase):
         # sort before and behind the two KEYS_OF_A, which have higher slots.
         a, tag = self.a[0], MOVING_KEYS[0]
         for part in range(3):
-            self.expect(request(a, "POST", "/kv/batch", {"ops": [
-                {"op": "put", "key": "%s{%s}%d/%d" % (first, tag, part, i), "value": "x" * 3000}
-                for first in "az" for i in range(400)]}), 200)
+            self.expect(
+                request(
+                    a,
+                    "POST",
+                    "/kv/batch",
+                    {
+                        "ops": [
+                            {
+                                "op": "put",
+                                "key": "%s{%s}%d/%d" % (first, tag, part, i),
+                                "value": "x" * 3000,
+                            }
+                            for first in "az"
+                            for i in range(400)
+                        ]
+                    },
+                ),
+                200,
+            )
         self.expect(batch(a, [("put", key) for key in KEYS_OF_A], "?group=a"), 200)
 
         # If a page skipped any number of keys, it could take longer than any client waits.
@@ -667,10 +775,14 @@ class Groups(unittest.TestCase):
         """The map changes while writes are under way. None may be committed after its slot has
         gone, and none twice when it begins again with a new map."""
         a, counter_key = self.a[0], "{%s}n" % MOVING_KEYS[0]
-        writers = [self.pool.submit(self.write_until_slot_is_gone, write) for write in (
-            lambda: request(a, "PUT", "/kv/" + MOVING_KEYS[0], {"value": ""}),
-            lambda: batch(a, [("put", MOVING_KEYS[0])]),
-            lambda: batch(a, [("put", MOVING_KEYS[1])]))]
+        writers = [
+            self.pool.submit(self.write_until_slot_is_gone, write)
+            for write in (
+                lambda: request(a, "PUT", "/kv/" + MOVING_KEYS[0], {"value": ""}),
+                lambda: batch(a, [("put", MOVING_KEYS[0])]),
+                lambda: batch(a, [("put", MOVING_KEYS[1])]),
+            )
+        ]
         counter = self.pool.submit(self.increment_until_slot_is_gone, self.resp(a), counter_key)
 
         for _ in range(3):
@@ -688,10 +800,16 @@ class Groups(unittest.TestCase):
         a, behind, key = self.a[0], self.a[1], MOVING_KEYS[0]
         self.expect(put(a, key), 200)
         until(lambda: request(behind, "GET", "/kv/" + key).status == 200, "it has the key")
-        requests = {self.enterContext(behind.connect()): one for one in [
-            ("GET", "/kv/" + key, None), ("GET", "/kv/range?prefix=" + tag_of(key), None),
-            ("POST", "/kv/batch", {"ops": [{"op": "get", "key": key}]}),
-            ("GET", "/changes?wait=0&key=" + key, None), ("PUT", "/kv/" + key, {"value": ""})]}
+        requests = {
+            self.enterContext(behind.connect()): one
+            for one in [
+                ("GET", "/kv/" + key, None),
+                ("GET", "/kv/range?prefix=" + tag_of(key), None),
+                ("POST", "/kv/batch", {"ops": [{"op": "get", "key": key}]}),
+                ("GET", "/changes?wait=0&key=" + key, None),
+                ("PUT", "/kv/" + key, {"value": ""}),
+            ]
+        }
         redis = self.resp(behind)
 
         behind.signal(signal.SIGSTOP)
@@ -733,8 +851,11 @@ class Groups(unittest.TestCase):
         """Whether it tells a client on each port to try a write to a moving slot again later."""
         command = self.pool.submit(self.resp(node).pipeline, [("set", MOVING_KEYS[0], 1)])
         answer = put(node, MOVING_KEYS[0])
-        return (str(command.result()[0]).startswith("TRYAGAIN slot") and
-                answer.json().get("code") == "slot_moving" and answer.header("Retry-After") == "1")
+        return (
+            str(command.result()[0]).startswith("TRYAGAIN slot")
+            and answer.json().get("code") == "slot_moving"
+            and answer.header("Retry-After") == "1"
+        )
 
     @unittest.skipIf(budget_choose(True, False, False), "waits for timeouts")
     def test_waits_for_a_frozen_slot_end_with_the_timeout_or_when_it_thaws(self):
@@ -762,8 +883,10 @@ class Groups(unittest.TestCase):
         for node in self.a:
             node.signal(signal.SIGSTOP)
         try:
-            until(lambda: self.refuses_writes_as_moving(impatient),
-                  "b does not guess whose the slot is")
+            until(
+                lambda: self.refuses_writes_as_moving(impatient),
+                "b does not guess whose the slot is",
+            )
         finally:
             for node in self.a:
                 node.signal(signal.SIGCONT)

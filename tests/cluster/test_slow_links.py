@@ -51,8 +51,10 @@ class SlowLeader(ThreeMachines):
 
         with leader.slow_link(bits_per_s=2_000_000, queue_ms=100):
             with concurrent.futures.ThreadPoolExecutor() as clients:
-                uploads = [clients.submit(put, machine.node, "large", random.randbytes(MEGABYTE))
-                           for machine in followers]
+                uploads = [
+                    clients.submit(put, machine.node, "large", random.randbytes(MEGABYTE))
+                    for machine in followers
+                ]
                 while not all(upload.done() for upload in uploads):
                     put(followers[0].node, "small")
 
@@ -166,8 +168,9 @@ class Shards(unittest.TestCase):
     def start_east_and_west(self, east_nodes, **settings):
         site = open_site(self, isolates=True)
         require(site.has_links, "no network namespace can be set up")
-        self.east, self.west = start_groups([site.group("east", east_nodes, **settings),
-                                             site.group("west", nodes=1, **settings)])
+        self.east, self.west = start_groups(
+            [site.group("east", east_nodes, **settings), site.group("west", nodes=1, **settings)]
+        )
         shard(east=self.east.nodes[0], west=self.west.nodes[0])
         self.assertGreaterEqual(slot_of(self.KEY), SLOTS // 2)
 

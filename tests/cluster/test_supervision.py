@@ -14,8 +14,18 @@ import pytest
 from cluster import DAMAGES, QUIET_DAMAGES
 from constants import MIB
 from harness import pause, until
-from membership import (SHORT_TIMEOUT, MembersCase, Writer, cluster_view, health_reason,
-                        host_and_port, member_id, put, replace_etcd, voters)
+from membership import (
+    SHORT_TIMEOUT,
+    MembersCase,
+    Writer,
+    cluster_view,
+    health_reason,
+    host_and_port,
+    member_id,
+    put,
+    replace_etcd,
+    voters,
+)
 from workload import try_request
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
@@ -169,7 +179,8 @@ class QuietDamage(DamageCase):
         damaged.start()
 
         damaged.node.until(
-            lambda: "no majority says which is damaged" in health_reason(damaged.node))
+            lambda: "no majority says which is damaged" in health_reason(damaged.node)
+        )
         writer.write(intact.node)  # the damaged member still gives its vote
         self.assert_no_data_is_put_aside([intact, damaged])
 
@@ -193,8 +204,9 @@ class QuietDamage(DamageCase):
         for node in (intact, damaged):
             node.wait_for_log_lines("no majority says which is damaged")
         # If the leader's node is first, and restarts its member, the other node may continue.
-        waiting = until(lambda: [node for node in (intact, damaged)
-                                 if "no majority" in health_reason(node)])
+        waiting = until(
+            lambda: [node for node in (intact, damaged) if "no majority" in health_reason(node)]
+        )
         self.assertIsNone(try_request(waiting[0], "PUT", "/raw/k", b""), "it takes a write")
 
     def test_a_damaged_member_that_its_node_cannot_stop_misleads_no_other_node(self):
@@ -245,8 +257,9 @@ class Restarts(MembersCase):
         for machine in (a, b):
             machine.member.hang_peer_port()
         for machine in (a, b):
-            self.assertIn("the quorum needs its vote",
-                          machine.node.wait_for_log_lines("peer port")[0])
+            self.assertIn(
+                "the quorum needs its vote", machine.node.wait_for_log_lines("peer port")[0]
+            )
         put(a.node, "k")
 
     def test_deaf_members_are_restarted_one_at_a_time(self):
@@ -274,10 +287,13 @@ class Restarts(MembersCase):
         """A script takes the place of etcd. It prints three warnings in JSON, and then hangs."""
         node = self.make_group(nodes=1, **SHORT_TIMEOUT).start().nodes[0]
         node.stop()
-        harmless = {"level": "warn", "msg": "failed to apply request",
-                    "error": "mvcc: required revision has been compacted"}
+        harmless = {
+            "level": "warn",
+            "msg": "failed to apply request",
+            "error": "mvcc: required revision has been compacted",
+        }
         too_long = {"level": "warn", "msg": "a long one", "error": "why", "request": '"\\' * 9000}
-        hard_to_parse = {"level": "warn", "msg": "a large id", "id": 2 ** 64 - 1, "key": "\0"}
+        hard_to_parse = {"level": "warn", "msg": "a large id", "id": 2**64 - 1, "key": "\0"}
         warnings = "\n".join(map(json.dumps, (harmless, too_long, hard_to_parse)))
         replace_etcd(node, "cat <<'END'\n%s\nEND\nexec sleep 999" % warnings)
 
@@ -297,13 +313,14 @@ class FullDisks(DamageCase):
     def write_until_the_disks_of_all_etcds_are_full(self):
         """Returns when most etcds have run out of space, and /health of each node names the
         disk."""
+
         def have_run_out():
             for machine in self.group.machines:
                 machine.member.disk.fill()  # again each time, since an etcd frees space as it exits
             try_request(nodes[0], "PUT", "/raw/ballast", random.randbytes(MIB))
-            return (sum("no space left" in node.log() for node in nodes) > len(nodes) / 2 and
-                    all("disk of this node's etcd is full" in health_reason(node)
-                        for node in nodes))
+            return sum("no space left" in node.log() for node in nodes) > len(nodes) / 2 and all(
+                "disk of this node's etcd is full" in health_reason(node) for node in nodes
+            )
 
         nodes = self.group.nodes
         until(have_run_out, self.group.log_tails)

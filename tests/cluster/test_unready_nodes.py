@@ -21,18 +21,24 @@ class CutOffNode(unittest.TestCase):
     def setUpClass(cls):
         site = open_site(cls)
         etcd = site.new_etcd().start()  # a node would restart an etcd of its own
-        cls.node = site.group("test", nodes=1, separate_etcd=[etcd],
-                              cluster_timeout="3s").start().nodes[0]
+        cls.node = (
+            site.group("test", nodes=1, separate_etcd=[etcd], cluster_timeout="3s").start().nodes[0]
+        )
         cls.node.until(lambda: cls.node.request("PUT", "/raw/k", b"value").status == 200)
 
-        cls.earlier = {"idle": cls.node.connect(), "idle redis": cls.node.resp(),
-                       "feed": cls.node.connect(), "waiting read": cls.node.connect()}
+        cls.earlier = {
+            "idle": cls.node.connect(),
+            "idle redis": cls.node.resp(),
+            "feed": cls.node.connect(),
+            "waiting read": cls.node.connect(),
+        }
         for conn in cls.earlier.values():
             cls.addClassCleanup(conn.close)
         etag = cls.earlier["idle"].request("GET", "/raw/k").header("ETag")
         cls.earlier["feed"].send(make_request("GET", "/changes"))
         cls.earlier["waiting read"].send(
-            make_request("GET", "/raw/k?wait=50", headers=[("If-None-Match", etag)]))
+            make_request("GET", "/raw/k?wait=50", headers=[("If-None-Match", etag)])
+        )
         cls.node.until(lambda: server_stats(cls.node)["waiting"]["now"] == 2, "both requests wait")
 
         etcd.signal(signal.SIGSTOP)
@@ -40,8 +46,12 @@ class CutOffNode(unittest.TestCase):
 
     def test_a_cut_off_node_refuses_a_request_for_keys_and_closes_its_connection(self):
         """A load balancer sends only new connections to another node."""
-        for method, target, body in (("GET", "/raw/k", None), ("PUT", "/raw/k", b"new"),
-                                     ("GET", "/kv/range", None), ("GET", "/changes", None)):
+        for method, target, body in (
+            ("GET", "/raw/k", None),
+            ("PUT", "/raw/k", b"new"),
+            ("GET", "/kv/range", None),
+            ("GET", "/changes", None),
+        ):
             with self.subTest(method + " " + target), self.node.connect() as conn:
                 answer = conn.request(method, target, body)
 
@@ -64,8 +74,13 @@ class CutOffNode(unittest.TestCase):
     def test_a_cut_off_node_keeps_a_connection_for_stale_reads_health_and_metrics(self):
         """These need no quorum. The health checks report the fault with their 503."""
         conn = self.earlier["idle"]
-        statuses = {"/raw/k?consistency=stale": 200, "/health": 503, "/health/ready": 503,
-                    "/metrics": 200, "/cluster": 200}
+        statuses = {
+            "/raw/k?consistency=stale": 200,
+            "/health": 503,
+            "/health/ready": 503,
+            "/metrics": 200,
+            "/cluster": 200,
+        }
 
         answers = {target: conn.request("GET", target) for target in statuses}
 

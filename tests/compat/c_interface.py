@@ -25,8 +25,13 @@ MACROS = r"""
 
 def compile_text(text, *flags):
     require_program("cc")
-    return subprocess.run(["cc", "-std=gnu11", "-I", INCLUDE, "-x", "c", "-", *flags], input=text,
-                          capture_output=True, text=True, check=False)
+    return subprocess.run(
+        ["cc", "-std=gnu11", "-I", INCLUDE, "-x", "c", "-", *flags],
+        input=text,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 def preprocessed(*flags):
@@ -48,7 +53,8 @@ def types_of(code):
     """The lines for the types of callbacks and functions. C allows a typedef to be repeated."""
     yield from re.findall(r"typedef [^;]*\(\*varve_\w+\)[^;]*;", code)
     for result, name, parameters in re.findall(
-            r"(?:EXPORTED|static inline) ([\w *]+?)(varve_\w+)(\([^;{]*\)) ?[;{]", code):
+        r"(?:EXPORTED|static inline) ([\w *]+?)(varve_\w+)(\([^;{]*\)) ?[;{]", code
+    ):
         yield f"FUNCTION({name}, {result.strip()}, {parameters})"
 
 
@@ -60,9 +66,11 @@ def numbers_of(code):
         lines.append(f'"STRUCT({name}, %zu)\\n", sizeof(struct {name})')
         for member in member_names(body):
             if member != "reserved":  # later members take its place
-                lines.append(f'"MEMBER({name}, {member}, %zu, %zu)\\n", '
-                             f'offsetof(struct {name}, {member}), '
-                             f'sizeof ((struct {name} *)0)->{member}')
+                lines.append(
+                    f'"MEMBER({name}, {member}, %zu, %zu)\\n", '
+                    f"offsetof(struct {name}, {member}), "
+                    f"sizeof ((struct {name} *)0)->{member}"
+                )
 
     # Macros are gone, so these names are those of enums. A count grows with its enum.
     for name in dict.fromkeys(re.findall(r"\bVARVE_\w+", code)):
@@ -71,8 +79,11 @@ def numbers_of(code):
 
     calls = "".join(f"printf({line});\n" for line in lines)
     with tempfile.TemporaryDirectory() as folder:
-        done = compile_text(f"{HEADERS}#include <stdio.h>\nint main(void) {{\n{calls}}}\n",
-                            "-o", folder + "/numbers")
+        done = compile_text(
+            f"{HEADERS}#include <stdio.h>\nint main(void) {{\n{calls}}}\n",
+            "-o",
+            folder + "/numbers",
+        )
         assert done.returncode == 0, done.stderr
         return subprocess.check_output([folder + "/numbers"], text=True).splitlines()
 

@@ -54,18 +54,38 @@ def write_all_kinds(daemon, prefix):
     """Makes each kind of commit, and returns the last revision."""
     tagged = "{t}" + prefix
     first = commit(daemon, *(put(f"{prefix}{number:02}", b"%d" % number) for number in range(20)))
-    commit(daemon, put(prefix + "empty", b""), put(prefix + "large", b"compressible " * 2000),
-           {"op": "put", "key64": url64(tagged.encode() + b"\0\xff"), "value": b64(b"\xff\0")})
-    imported = {"key": tagged + "expires", "value": b64(b"late"), "expires_at": EXPIRES_AT,
-                "modified_at_ms": 1000}
-    ask(daemon, "POST", "/kv/batch", json.dumps(imported) + "\n",
-        [("Content-Type", "application/x-ndjson")])
+    commit(
+        daemon,
+        put(prefix + "empty", b""),
+        put(prefix + "large", b"compressible " * 2000),
+        {"op": "put", "key64": url64(tagged.encode() + b"\0\xff"), "value": b64(b"\xff\0")},
+    )
+    imported = {
+        "key": tagged + "expires",
+        "value": b64(b"late"),
+        "expires_at": EXPIRES_AT,
+        "modified_at_ms": 1000,
+    }
+    ask(
+        daemon,
+        "POST",
+        "/kv/batch",
+        json.dumps(imported) + "\n",
+        [("Content-Type", "application/x-ndjson")],
+    )
     commit(daemon, put(prefix + "expired", b"soon", ttl_ms=1))
 
-    commit(daemon, {"op": "check", "key": tagged + "01", "revision": first},
-           put(prefix + "01", b"checked"))
-    commit(daemon, {"op": "check", "key": tagged + "01", "revision": first},
-           put(prefix + "01", b"refused"), status=412)
+    commit(
+        daemon,
+        {"op": "check", "key": tagged + "01", "revision": first},
+        put(prefix + "01", b"checked"),
+    )
+    commit(
+        daemon,
+        {"op": "check", "key": tagged + "01", "revision": first},
+        put(prefix + "01", b"refused"),
+        status=412,
+    )
     commit(daemon, {"op": "add", "key": tagged + "02", "by": -40})
 
     commit(daemon, {"op": "delete", "key": tagged + "03"})
@@ -91,8 +111,9 @@ def freeze_server(folder, stack):
     stack.callback(daemon.remove)
 
     def is_in_bucket(revision):
-        return any(path.name.split("-")[1] == f"{revision:016}"
-                   for path in work.glob("bucket/*/changes/*"))
+        return any(
+            path.name.split("-")[1] == f"{revision:016}" for path in work.glob("bucket/*/changes/*")
+        )
 
     # The base has a table in the last level, and commits in the WAL.
     commit(daemon, *(put(f"small/{number:04}", b"") for number in range(SMALL_KEYS)))
@@ -129,13 +150,19 @@ def freeze_secured(folder, stack):
     stack.callback(daemon.remove)
     daemon.args += ["--backup-dir", daemon.dir]
     daemon.start()
-    ask(daemon, "POST", "/admin/token-list", "app write %s prefix=app/\n" % digest("app"),
-        bearer_token("admin"))
+    ask(
+        daemon,
+        "POST",
+        "/admin/token-list",
+        "app write %s prefix=app/\n" % digest("app"),
+        bearer_token("admin"),
+    )
     shutil.copytree(daemon.data_dir + "-tokens", folder / "tokens")
 
     bucket = pathlib.Path(daemon.dir, "bucket")
-    sender = BackupProcess(url_of(daemon), bucket, key_options(daemon.dir),
-                           {"VARVE_CLIENT_TOKEN": "admin"}).start()
+    sender = BackupProcess(
+        url_of(daemon), bucket, key_options(daemon.dir), {"VARVE_CLIENT_TOKEN": "admin"}
+    ).start()
     stack.callback(sender.remove)
     sender.until(lambda: list(bucket.glob("*/base/*")))
     ask(daemon, "PUT", "/raw/key", b"secret", bearer_token("admin"))
@@ -150,10 +177,14 @@ class Recorder(threading.Thread):
     def __init__(self, etcd):
         super().__init__(daemon=True)
         self.writes = {}  # by revision, in the form of a transaction's requests
-        connection = http.client.HTTPSConnection(etcd.url.removeprefix("https://"),
-                                                 context=etcd.tls)
-        connection.request("POST", "/v3/watch", json.dumps(
-            {"create_request": {"key": b64(b"varve/"), "range_end": b64(b"varve0")}}))
+        connection = http.client.HTTPSConnection(
+            etcd.url.removeprefix("https://"), context=etcd.tls
+        )
+        connection.request(
+            "POST",
+            "/v3/watch",
+            json.dumps({"create_request": {"key": b64(b"varve/"), "range_end": b64(b"varve0")}}),
+        )
         self.response = connection.getresponse()
         self.response.readline()  # the watch is created
         self.start()
@@ -179,7 +210,7 @@ def freeze_cluster(folder, stack):
     etcd = site.new_etcd().start()
     until(etcd.serves, etcd.log_tail)
     recorder = Recorder(etcd)
-    node, = site.group("test", 1, [etcd], node_name="a", **LONG_TIMEOUTS).start().nodes
+    (node,) = site.group("test", 1, [etcd], node_name="a", **LONG_TIMEOUTS).start().nodes
 
     def set_map(condition, **more):
         slots = {"slots": [[0, 16383, "test"]], "groups": {"test": [{"url": url_of(node), **more}]}}

@@ -28,14 +28,26 @@ NEVER_REFUSED = {"X-Request-Id"}
 MAY_BE_NULL = {"encoding", "ttl", "ttl_ms"}
 
 # Each parameter is tried with those of these texts that its schema forbids.
-ODD_TEXTS = ("", "x", "!", "-1", "0", "1.5", "1001", "99999999999999999999", "yes", "TRUE",
-             "x" * 200, "\u20ac")
+ODD_TEXTS = (
+    "",
+    "x",
+    "!",
+    "-1",
+    "0",
+    "1.5",
+    "1001",
+    "99999999999999999999",
+    "yes",
+    "TRUE",
+    "x" * 200,
+    "\u20ac",
+)
 
 
 class Request(NamedTuple):
     what: str  # description for test output
     path: dict
-    query: list    # (name, value or None)
+    query: list  # (name, value or None)
     headers: list  # (name, value)
     body: bytes = None
     media_type: str = None
@@ -44,8 +56,10 @@ class Request(NamedTuple):
         for name, value in self.path.items():
             text = value if name == "file" else percent(value.encode())
             template = template.replace("{%s}" % name, text)
-        pairs = [quote(name) + ("" if value is None else "=" + quote(value, safe=""))
-                 for name, value in self.query]
+        pairs = [
+            quote(name) + ("" if value is None else "=" + quote(value, safe=""))
+            for name, value in self.query
+        ]
         return template + ("?" + "&".join(pairs) if pairs else "")
 
     def all_headers(self):
@@ -86,13 +100,21 @@ class Generator:
     def plain(self, operation):
         """A request with only the required parts."""
         names = {parameter["name"] for parameter in operation.parameters}
-        query = [(name, value) for name, value in QUERY_KEYS.items()
-                 if name in names and operation.path == "/kv"]
-        query += [(parameter["name"], str(parameter["example"]))
-                  for parameter in operation.parameters
-                  if operation.path == "/offsite" and parameter.get("required")]
-        path = {parameter["name"]: parameter["example"] for parameter in operation.parameters
-                if parameter["in"] == "path"}
+        query = [
+            (name, value)
+            for name, value in QUERY_KEYS.items()
+            if name in names and operation.path == "/kv"
+        ]
+        query += [
+            (parameter["name"], str(parameter["example"]))
+            for parameter in operation.parameters
+            if operation.path == "/offsite" and parameter.get("required")
+        ]
+        path = {
+            parameter["name"]: parameter["example"]
+            for parameter in operation.parameters
+            if parameter["in"] == "path"
+        }
         request = Request("plain", path, query, [])
         return self.with_body(operation, request, next(iter(operation.bodies), None))
 
@@ -117,8 +139,11 @@ class Generator:
             return request._replace(headers=[(parameter["name"], text)])
         if parameter["in"] == "path":
             return request._replace(path={**request.path, parameter["name"]: text})
-        query = [] if parameter["name"] in ("key", "key64") else [
-            pair for pair in request.query if pair[0] != parameter["name"]]
+        query = (
+            []
+            if parameter["name"] in ("key", "key64")
+            else [pair for pair in request.query if pair[0] != parameter["name"]]
+        )
         if operation.path == "/kv":
             query = RANGES.get(parameter["name"].removesuffix("64"), query)
         if operation.path == "/changes" and parameter["name"] == "limit":
@@ -142,13 +167,15 @@ class Generator:
         for media_type, body in operation.bodies.items():
             for name, example in examples_of(body).items():
                 yield self.plain(operation)._replace(
-                    what="%s, example %s" % (media_type, name), body=encode(media_type, example),
-                    media_type=media_type)
+                    what="%s, example %s" % (media_type, name),
+                    body=encode(media_type, example),
+                    media_type=media_type,
+                )
         for response in operation.responses.values():
             for media_type in response.get("content", {}):
                 yield self.plain(operation)._replace(
-                    what="accepts " + media_type,
-                    headers=[("Accept", media_type + ", */*;q=0.1")])
+                    what="accepts " + media_type, headers=[("Accept", media_type + ", */*;q=0.1")]
+                )
 
     def invalid_parameters(self, operation):
         """Yields requests with one invalid, unknown or repeated parameter."""
@@ -163,8 +190,9 @@ class Generator:
             return
         plain = self.plain(operation)
         yield plain._replace(what="unknown parameter", query=plain.query + [("colour", "1")])
-        yield plain._replace(what="repeated parameter",
-                             query=plain.query + [("colour", "1"), ("colour", "1")])
+        yield plain._replace(
+            what="repeated parameter", query=plain.query + [("colour", "1"), ("colour", "1")]
+        )
 
     def invalid_bodies(self, operation):
         """Yields requests whose body of JSON is an example with one error."""
@@ -175,15 +203,23 @@ class Generator:
         for name, example in examples_of(media_type).items():
             for what, invalid in with_one_error(example):
                 if self.is_valid(schema, invalid):
-                    raise AssertionError("%s: %s of example %s is still valid"
-                                         % (operation.id, what, name))
-                yield self.plain(operation)._replace(what=what, media_type=JSON,
-                                                     body=encode(JSON, invalid))
+                    raise AssertionError(
+                        "%s: %s of example %s is still valid" % (operation.id, what, name)
+                    )
+                yield self.plain(operation)._replace(
+                    what=what, media_type=JSON, body=encode(JSON, invalid)
+                )
             text = encode(JSON, example)
-            for what, body in (("empty", b""), ("cut", text[:-1]), ("trailing data", text + b"{}"),
-                               ("bad UTF-8", text.replace(b'":"', b'":"\xff', 1)),
-                               ("repeated member", b'{"ops":[],' + text[1:].replace(
-                                   b'"value"', b'"value":"","value"', 1))):
+            for what, body in (
+                ("empty", b""),
+                ("cut", text[:-1]),
+                ("trailing data", text + b"{}"),
+                ("bad UTF-8", text.replace(b'":"', b'":"\xff', 1)),
+                (
+                    "repeated member",
+                    b'{"ops":[],' + text[1:].replace(b'"value"', b'"value":"","value"', 1),
+                ),
+            ):
                 yield self.plain(operation)._replace(what=what, media_type=JSON, body=body)
 
 
@@ -213,15 +249,23 @@ def with_one_error(document):
 
 
 def may_be_null(document, where):
-    return (bool(where) and where[-1] in MAY_BE_NULL and
-            node_at(document, where[:-1]).get("op") != "touch")
+    return (
+        bool(where)
+        and where[-1] in MAY_BE_NULL
+        and node_at(document, where[:-1]).get("op") != "touch"
+    )
 
 
 def places(node, where=()):
     """Yields the path to each node of a JSON document, as a tuple of names and indexes."""
     yield where
-    pairs = (node.items() if isinstance(node, dict)
-             else enumerate(node) if isinstance(node, list) else ())
+    pairs = (
+        node.items()
+        if isinstance(node, dict)
+        else enumerate(node)
+        if isinstance(node, list)
+        else ()
+    )
     for name, child in pairs:
         yield from places(child, where + (name,))
 

@@ -11,8 +11,16 @@ PROSE = {"description", "summary", "example", "examples"}
 LOWER_LIMITS = {"minimum", "minLength", "minItems", "minProperties"}
 UPPER_LIMITS = {"maximum", "maxLength", "maxItems", "maxProperties"}
 LISTS_OF_SCHEMAS = {"allOf", "anyOf", "oneOf"}
-SUBSCHEMAS = {"items", "if", "then", "else", "not", "additionalProperties", "unevaluatedProperties",
-              "contentSchema"}
+SUBSCHEMAS = {
+    "items",
+    "if",
+    "then",
+    "else",
+    "not",
+    "additionalProperties",
+    "unevaluatedProperties",
+    "contentSchema",
+}
 # Keywords that restrict no value.
 ANNOTATIONS = {"default", "format", "deprecated"}
 
@@ -23,8 +31,11 @@ def without_prose(node, has_names=False):
         return [without_prose(one) for one in node]
     if not isinstance(node, dict):
         return node
-    return {key: without_prose(value, not has_names and key == "properties")
-            for key, value in node.items() if has_names or key not in PROSE}
+    return {
+        key: without_prose(value, not has_names and key == "properties")
+        for key, value in node.items()
+        if has_names or key not in PROSE
+    }
 
 
 def without_references(node, document):
@@ -39,8 +50,9 @@ def without_references(node, document):
         for name in node["$ref"].removeprefix("#/").split("/"):
             target = target[name.replace("~1", "/").replace("~0", "~")]
         result = without_references(target, document)
-    return result | {key: without_references(value, document)
-                     for key, value in node.items() if key != "$ref"}
+    return result | {
+        key: without_references(value, document) for key, value in node.items() if key != "$ref"
+    }
 
 
 def pairs(old, new, where, changes):
@@ -125,8 +137,13 @@ def compare_operations(old, new, where, changes):
     for name, one in new_inputs.items():
         if one.get("required") and not old_inputs.get(name, {}).get("required"):
             changes.append(f"{where} {name}: now required")
-    compare_fields(old_inputs.get("body", {}).get("content", {}),
-                   new_inputs.get("body", {}).get("content", {}), True, f"{where} body", changes)
+    compare_fields(
+        old_inputs.get("body", {}).get("content", {}),
+        new_inputs.get("body", {}).get("content", {}),
+        True,
+        f"{where} body",
+        changes,
+    )
 
     # Generated clients name their functions after this.
     if old["operationId"] != new["operationId"]:

@@ -40,8 +40,9 @@ def without_console():
 def give_tokens(daemon):
     """Gives it the tokens READER and OPERATOR. OPERATOR has no read access."""
     path = os.path.join(daemon.dir, "tokens")
-    write_private(path, token_lines({"reader": ("read", READER_TOKEN),
-                                     "operator": ("admin", OPERATOR_TOKEN)}))
+    write_private(
+        path, token_lines({"reader": ("read", READER_TOKEN), "operator": ("admin", OPERATOR_TOKEN)})
+    )
     daemon.args += ["--token-file", path]
     return daemon
 
@@ -116,8 +117,10 @@ class Full(Daemon):
         self.mounted = False
 
     def start(self, wait=True):
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=%d" % FULL_BYTES, "tmpfs",
-                        self.data_dir], check=True)
+        subprocess.run(
+            ["mount", "-t", "tmpfs", "-o", "size=%d" % FULL_BYTES, "tmpfs", self.data_dir],
+            check=True,
+        )
         self.mounted = True
         super().start(wait)
         self.fill_up()

@@ -6,20 +6,29 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from documents import (CONTRACT_COLLECTION, OpenApi, path_of, read_json, requests_of, run_tool,
-                       script_of)
+from documents import (
+    CONTRACT_COLLECTION,
+    OpenApi,
+    path_of,
+    read_json,
+    requests_of,
+    run_tool,
+    script_of,
+)
 from harness import ProcessCase
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 ENVIRONMENT = "tests/compat/postman/contract.postman_environment.json"
 # The patterns that turn a request's path into that of its operation in OpenAPI, in this order.
-PATH_TEMPLATES = [(r"^/raw/.+", "/raw/{key}"),
-                  (r"^/ui/.+", "/ui/{file}"),
-                  (r"/backups/[^/]+", "/backups/{name}"),
-                  (r"\{name\}/CURRENT", "{name}/{file}"),
-                  (r"/(nodes|tokens)/.+", r"/\1/{name}"),
-                  (r"/checkpoint/.+", "/checkpoint/{id}/{file}")]
+PATH_TEMPLATES = [
+    (r"^/raw/.+", "/raw/{key}"),
+    (r"^/ui/.+", "/ui/{file}"),
+    (r"/backups/[^/]+", "/backups/{name}"),
+    (r"\{name\}/CURRENT", "{name}/{file}"),
+    (r"/(nodes|tokens)/.+", r"/\1/{name}"),
+    (r"/checkpoint/.+", "/checkpoint/{id}/{file}"),
+]
 
 
 def operation_of(item, documented):
@@ -43,8 +52,9 @@ class Collection(unittest.TestCase):
         cls.collection = read_json(CONTRACT_COLLECTION)
         cls.requests = list(requests_of(cls.collection))
         cls.defaults = values_of(cls.collection["variable"])
-        cls.all_text = "\n".join([*(str(item) for _, item in cls.requests),
-                                  str(cls.collection["auth"])])
+        cls.all_text = "\n".join(
+            [*(str(item) for _, item in cls.requests), str(cls.collection["auth"])]
+        )
 
     def test_the_collection_has_format_2_1_and_a_unique_name_for_each_request(self):
         names = [name for name, _ in self.requests]
@@ -76,8 +86,10 @@ class Collection(unittest.TestCase):
 
         environment = values_of(read_json(ENVIRONMENT)["values"])
 
-        self.assertEqual(environment, {name: value for name, value in self.defaults.items()
-                                       if name not in set_by_scripts})
+        self.assertEqual(
+            environment,
+            {name: value for name, value in self.defaults.items() if name not in set_by_scripts},
+        )
 
     def test_the_collection_has_a_request_for_each_operation_of_openapi(self):
         documented = {(operation.method, operation.path) for operation in OpenApi().operations()}
@@ -85,15 +97,26 @@ class Collection(unittest.TestCase):
         requested = {operation_of(item, documented) for _, item in self.requests}
 
         # The collection also runs against clusters, and these two cannot be undone.
-        self.assertEqual(documented - requested,
-                         {("POST", "/admin/cluster/init"), ("POST", "/admin/cluster/format")})
+        self.assertEqual(
+            documented - requested,
+            {("POST", "/admin/cluster/init"), ("POST", "/admin/cluster/format")},
+        )
 
 
 class Newman(ProcessCase):
     def assert_collection_passes(self, *options):
-        status, output = run_tool("newman", "run", path_of(CONTRACT_COLLECTION), *options,
-                                  "--env-var", "baseUrl=http://127.0.0.1:%d" % self.daemon.port,
-                                  "--color", "off", "--timeout-request", "30000")
+        status, output = run_tool(
+            "newman",
+            "run",
+            path_of(CONTRACT_COLLECTION),
+            *options,
+            "--env-var",
+            "baseUrl=http://127.0.0.1:%d" % self.daemon.port,
+            "--color",
+            "off",
+            "--timeout-request",
+            "30000",
+        )
         self.assertEqual(status, 0, output)
 
     def test_the_collection_passes_on_a_new_store_and_again_with_its_environment(self):

@@ -15,22 +15,41 @@ jsonschema = require_module("jsonschema")
 
 PROBLEM = "application/problem+json"
 # These codes are documented in the introduction, because they belong to no operation.
-CODES_OF_NO_OPERATION = {"no_such_path", "method_not_allowed", "foreign_origin", "unknown_host",
-                         "expectation_failed"}
+CODES_OF_NO_OPERATION = {
+    "no_such_path",
+    "method_not_allowed",
+    "foreign_origin",
+    "unknown_host",
+    "expectation_failed",
+}
 
 
 class Linters(unittest.TestCase):
     def test_spectral_finds_nothing_in_openapi(self):
-        status, output = run_tool("spectral", "lint", "--fail-severity", "hint", "--ruleset",
-                                  path_of("tests/compat/spectral.yaml"), "api/openapi.yaml")
+        status, output = run_tool(
+            "spectral",
+            "lint",
+            "--fail-severity",
+            "hint",
+            "--ruleset",
+            path_of("tests/compat/spectral.yaml"),
+            "api/openapi.yaml",
+        )
 
         self.assertEqual(status, 0, output)
 
     def test_redocly_has_no_error_and_no_warning_for_openapi(self):
-        _, output = run_tool("redocly", "lint", "--config", path_of("tests/compat/redocly.yaml"),
-                             "--format", "json", "api/openapi.yaml")
+        _, output = run_tool(
+            "redocly",
+            "lint",
+            "--config",
+            path_of("tests/compat/redocly.yaml"),
+            "--format",
+            "json",
+            "api/openapi.yaml",
+        )
 
-        report = json.loads(output[output.index("{"):output.rindex("}") + 1])
+        report = json.loads(output[output.index("{") : output.rindex("}") + 1])
         self.assertEqual((report["totals"]["errors"], report["totals"]["warnings"]), (0, 0), output)
 
 
@@ -76,9 +95,16 @@ class Document(unittest.TestCase):
             kind, where = self.kinds[code], (operation.id, status, code)
 
             self.assertEqual(status, kind.status, where)
-            self.assertEqual({name: example[name] for name in ("code", "status", "title", "type")},
-                             {"code": code, "status": kind.status, "title": kind.title,
-                              "type": "/errors/" + code.replace("_", "-")}, where)
+            self.assertEqual(
+                {name: example[name] for name in ("code", "status", "title", "type")},
+                {
+                    "code": code,
+                    "status": kind.status,
+                    "title": kind.title,
+                    "type": "/errors/" + code.replace("_", "-"),
+                },
+                where,
+            )
             if kind.retry_after_s > 0:
                 self.assertIn("Retry-After", response["headers"], where)
 
@@ -86,8 +112,10 @@ class Document(unittest.TestCase):
         """Yields (description, media type object) for each request and response with a body."""
         for operation in self.operations:
             contents = {"request": operation.bodies}
-            contents |= {status: response.get("content", {})
-                         for status, response in operation.responses.items()}
+            contents |= {
+                status: response.get("content", {})
+                for status, response in operation.responses.items()
+            }
             for place, content in contents.items():
                 for name, media_type in content.items():
                     yield (operation.id, place, name), media_type
@@ -98,8 +126,9 @@ class Document(unittest.TestCase):
 
             self.assertTrue(examples, where)
             for example in examples.values():
-                jsonschema.validate(example, self.api.schema(media_type["schema"]),
-                                    jsonschema.Draft202012Validator)
+                jsonschema.validate(
+                    example, self.api.schema(media_type["schema"]), jsonschema.Draft202012Validator
+                )
 
     def test_each_response_documents_its_request_id(self):
         for operation in self.operations:
@@ -109,8 +138,11 @@ class Document(unittest.TestCase):
     def test_no_schema_has_named_members_beside_typed_additional_ones(self):
         """Generators of TypeScript turn typed additionalProperties into an index signature, which
         every named member must satisfy. Their output would not compile."""
-        mixed = [where for where, node in objects_in(self.api.document)
-                 if "properties" in node and isinstance(node.get("additionalProperties"), dict)]
+        mixed = [
+            where
+            for where, node in objects_in(self.api.document)
+            if "properties" in node and isinstance(node.get("additionalProperties"), dict)
+        ]
 
         self.assertEqual(mixed, [])
 
@@ -126,7 +158,10 @@ class Document(unittest.TestCase):
         routed |= set(re.findall(r'_PATH "(/.*)"', read_text("src/service/routes/routes.h")))
         self.assertTrue(routed, "the patterns no longer find the router's table")
 
-        documented = {path.partition("{")[0] for path in self.api.document["paths"]
-                      if not path.startswith(("/kv", "/raw/"))}
+        documented = {
+            path.partition("{")[0]
+            for path in self.api.document["paths"]
+            if not path.startswith(("/kv", "/raw/"))
+        }
 
         self.assertEqual(documented | {"/"}, routed)  # "/" only redirects, and /ui describes that

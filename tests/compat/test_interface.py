@@ -24,8 +24,11 @@ FROZEN = pathlib.Path(__file__).resolve().parent / "data/interface"
 ADVICE = """The last release has promised what is listed below (compatibility.md). Keep it,
 and add the new form beside it. If the break is intended, see "Make a release" in
 .github/CONTRIBUTING.md."""
-C_ADVICE = ADVICE + """ A new member of a struct can take the place of a part of `reserved`.
+C_ADVICE = (
+    ADVICE
+    + """ A new member of a struct can take the place of a part of `reserved`.
 Any break of the C interface needs a new soname."""
+)
 
 
 def output_of(*command):
@@ -49,13 +52,17 @@ def symbols():
 def settings():
     """The names in /stats. varved has to accept each of them."""
     config = json.loads(get_from(Daemon(), "/stats"))["config"]
-    output_of(program("varved"), "--print-config",
-              *(f"--{name}={value}" for name, value in config.items()))
+    output_of(
+        program("varved"),
+        "--print-config",
+        *(f"--{name}={value}" for name, value in config.items()),
+    )
     return list(config)
 
 
 def commands():
     """Those of varve and varve-tool, with their subcommands and options, from the help texts."""
+
     def listed(name, *command):
         """A line may begin with a short option, or repeat the command, as in `backup get`."""
         text = output_of(program(name), *command, "--help")
@@ -111,7 +118,8 @@ def freeze():
         (FROZEN / f"{find.__name__}.txt").write_text("\n".join(lines) + "\n")
     (FROZEN / "headers.txt").write_text(c_interface.describe())
     (FROZEN / "openapi.json").write_text(
-        json.dumps(openapi_changes.without_prose(openapi()), indent=1) + "\n")
+        json.dumps(openapi_changes.without_prose(openapi()), indent=1) + "\n"
+    )
 
 
 class Release(unittest.TestCase):
@@ -157,11 +165,16 @@ class Comparison(unittest.TestCase):
     @staticmethod
     def document(request=True, response=True, parameters=(), method="put", status="200"):
         """A document with one operation. `request` and `response` are the schemas of its bodies."""
-        operation = {"operationId": "put", "parameters": list(parameters),
-                     "requestBody": {"content": {"text/json": {"schema": request}}},
-                     "responses": {status: {"$ref": "#/components/done"}}}
-        return {"paths": {"/": {method: operation}},
-                "components": {"done": {"content": {"text/json": {"schema": response}}}}}
+        operation = {
+            "operationId": "put",
+            "parameters": list(parameters),
+            "requestBody": {"content": {"text/json": {"schema": request}}},
+            "responses": {status: {"$ref": "#/components/done"}},
+        }
+        return {
+            "paths": {"/": {method: operation}},
+            "components": {"done": {"content": {"text/json": {"schema": response}}}},
+        }
 
     def is_breaking(self, old, new):
         """`old` and `new` are arguments for `document`."""
@@ -169,33 +182,42 @@ class Comparison(unittest.TestCase):
 
     def assert_breaks_in(self, places, old, new):
         """The change of the schema must be a break in just these of "request" and "response"."""
-        found = [place for place in ("request", "response")
-                 if self.is_breaking({place: old}, {place: new})]
+        found = [
+            place
+            for place in ("request", "response")
+            if self.is_breaking({place: old}, {place: new})
+        ]
         self.assertEqual(found, places, (old, new))
 
     def test_a_schema_may_gain_prose_members_values_and_looser_limits(self):
-        for old, new in ((TEXT, TEXT | {"description": "new"}),
-                         ({"properties": {"a": TEXT}}, {"properties": {"a": TEXT, "b": TEXT}}),
-                         ({"enum": [1]}, {"enum": [1, 2]}),
-                         ({"minimum": 1, "maximum": 5}, {"maximum": 6}),
-                         ({"oneOf": [TEXT]}, {"oneOf": [NUMBER, TEXT]})):
+        for old, new in (
+            (TEXT, TEXT | {"description": "new"}),
+            ({"properties": {"a": TEXT}}, {"properties": {"a": TEXT, "b": TEXT}}),
+            ({"enum": [1]}, {"enum": [1, 2]}),
+            ({"minimum": 1, "maximum": 5}, {"maximum": 6}),
+            ({"oneOf": [TEXT]}, {"oneOf": [NUMBER, TEXT]}),
+        ):
             self.assert_breaks_in([], old, new)
 
     def test_another_type_or_default_and_any_loss_break_requests_and_responses(self):
-        for old, new in ((TEXT, NUMBER),
-                         ({"items": TEXT}, {"items": NUMBER}),
-                         ({"default": 1}, {"default": 2}),
-                         # Here "description" is the name of a member, and not prose.
-                         ({"properties": {"description": TEXT}}, {"properties": {}}),
-                         ({"enum": [1, 2]}, {"enum": [1]}),
-                         ({"maximum": 5}, {"maximum": 4}),
-                         ({"oneOf": [NUMBER, TEXT]}, {"oneOf": [TEXT]})):
+        for old, new in (
+            (TEXT, NUMBER),
+            ({"items": TEXT}, {"items": NUMBER}),
+            ({"default": 1}, {"default": 2}),
+            # Here "description" is the name of a member, and not prose.
+            ({"properties": {"description": TEXT}}, {"properties": {}}),
+            ({"enum": [1, 2]}, {"enum": [1]}),
+            ({"maximum": 5}, {"maximum": 4}),
+            ({"oneOf": [NUMBER, TEXT]}, {"oneOf": [TEXT]}),
+        ):
             self.assert_breaks_in(["request", "response"], old, new)
 
     def test_a_new_restriction_breaks_only_requests(self):
-        for old, new in (({}, {"required": ["a"]}),
-                         ({}, {"additionalProperties": False}),
-                         ({"allOf": [TEXT]}, {"allOf": [TEXT, {"minLength": 1}]})):
+        for old, new in (
+            ({}, {"required": ["a"]}),
+            ({}, {"additionalProperties": False}),
+            ({"allOf": [TEXT]}, {"allOf": [TEXT, {"minLength": 1}]}),
+        ):
             self.assert_breaks_in(["request"], old, new)
 
     def test_a_member_that_becomes_optional_breaks_only_responses(self):

@@ -32,8 +32,11 @@ PROMETHEUS_TIMEOUT_S = 120
 
 METRIC = re.compile(r"\b(?:varve|process)_\w+")
 # Metrics that only some servers have.
-ON_SOME_SERVERS = {"varve_tls_certificate_expiry_timestamp_seconds",
-                   "varve_token_expiry_timestamp_seconds", "varve_last_backup_timestamp_seconds"}
+ON_SOME_SERVERS = {
+    "varve_tls_certificate_expiry_timestamp_seconds",
+    "varve_token_expiry_timestamp_seconds",
+    "varve_last_backup_timestamp_seconds",
+}
 
 # Metrics that must exist, by subject.
 PROMISED = """
@@ -56,14 +59,21 @@ process_open_fds process_max_fds process_start_time_seconds
 
 def dashboard_panels():
     """Returns all rows and panels, also those that a collapsed row contains."""
-    return [panel for outer in read_json(DASHBOARD)["panels"]
-            for panel in (outer, *outer.get("panels", []))]
+    return [
+        panel
+        for outer in read_json(DASHBOARD)["panels"]
+        for panel in (outer, *outer.get("panels", []))
+    ]
 
 
 def buckets_of(text, name, labels):
     """Returns (upper bound, cumulative count) for each bucket of a histogram."""
-    return [(float(bound), int(count)) for bound, count in re.findall(
-        r'^%s_bucket\{%s,le="([^"]+)"\} (\d+)$' % (name, re.escape(labels)), text, re.M)]
+    return [
+        (float(bound), int(count))
+        for bound, count in re.findall(
+            r'^%s_bucket\{%s,le="([^"]+)"\} (\d+)$' % (name, re.escape(labels)), text, re.M
+        )
+    ]
 
 
 def possible_sums(buckets):
@@ -101,8 +111,12 @@ class MetricsCase(Case):
             for request in [*generator.valid(operation), *generator.invalid_parameters(operation)]:
                 if ("wait", "300") in request.query:  # nothing would end the wait
                     continue
-                cls.daemon.request(operation.method, request.target(operation.path), request.body,
-                                   request.all_headers())
+                cls.daemon.request(
+                    operation.method,
+                    request.target(operation.path),
+                    request.body,
+                    request.all_headers(),
+                )
         for target in ("/admin/flush?wait=true", "/admin/compact?wait=true"):
             cls.daemon.request("POST", target)
 
@@ -138,8 +152,9 @@ class Metrics(MetricsCase):
         text = self.metrics()
 
         counted = set(re.findall(r"^varve_http_requests_total(\{.*\}) \d+$", text, re.M))
-        timed = set(re.findall(r"^varve_http_request_duration_seconds_count(\{.*\}) \d+$", text,
-                               re.M))
+        timed = set(
+            re.findall(r"^varve_http_request_duration_seconds_count(\{.*\}) \d+$", text, re.M)
+        )
 
         self.assertTrue(counted)
         self.assertEqual(counted, timed)
@@ -213,9 +228,13 @@ class Config(unittest.TestCase):
 
         # The file lists silent alerts under alert_rule_test, and firing ones as samples of ALERTS.
         silent = {entry["alertname"] for case in cases for entry in case.get("alert_rule_test", [])}
-        firing = {name for case in cases for check in case.get("promql_expr_test", [])
-                  for sample in check["exp_samples"]
-                  for name in re.findall(r'alertname="(\w+)"', sample["labels"])}
+        firing = {
+            name
+            for case in cases
+            for check in case.get("promql_expr_test", [])
+            for sample in check["exp_samples"]
+            for name in re.findall(r'alertname="(\w+)"', sample["labels"])
+        }
 
         self.assertEqual(silent, alerts)
         self.assertEqual(firing, alerts)
@@ -226,10 +245,12 @@ class Config(unittest.TestCase):
         sections = re.findall(r"^### (Varve\w+)\n\n\*\*(\w+)\.\*\*", read_text(GUIDE), re.M)
 
         self.assertCountEqual(
-            sections, [(rule["alert"], rule["labels"]["severity"].title()) for rule in rules])
+            sections, [(rule["alert"], rule["labels"]["severity"].title()) for rule in rules]
+        )
         for rule in rules:
-            self.assertEqual(rule["annotations"].get("runbook"),
-                             "monitoring.md#" + rule["alert"].lower())
+            self.assertEqual(
+                rule["annotations"].get("runbook"), "monitoring.md#" + rule["alert"].lower()
+            )
 
     def test_each_panel_of_the_dashboard_has_a_unique_id_a_query_and_a_unit(self):
         ids = [panel["id"] for panel in dashboard_panels()]
@@ -254,8 +275,14 @@ class Config(unittest.TestCase):
 
         self.assertEqual([row["title"] for row in collapsed], ["Cluster"])
         self.assertIn("varve_cluster_", json.dumps(collapsed[0]["panels"]))
-        self.assertEqual([panel["title"] for panel in visible
-                          if "varve_cluster_" in json.dumps(panel.get("targets"))], [])
+        self.assertEqual(
+            [
+                panel["title"]
+                for panel in visible
+                if "varve_cluster_" in json.dumps(panel.get("targets"))
+            ],
+            [],
+        )
 
 
 class Prometheus(MetricsCase):
@@ -270,16 +297,25 @@ class Prometheus(MetricsCase):
         self.write_config()
         with open(os.path.join(self.dir, "log"), "wb") as log:
             self.process = subprocess.Popen(
-                [program, "--config.file", os.path.join(self.dir, "prometheus.yml"),
-                 "--storage.tsdb.path", os.path.join(self.dir, "data"),
-                 "--web.listen-address", "127.0.0.1:%d" % self.port],
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                [
+                    program,
+                    "--config.file",
+                    os.path.join(self.dir, "prometheus.yml"),
+                    "--storage.tsdb.path",
+                    os.path.join(self.dir, "data"),
+                    "--web.listen-address",
+                    "127.0.0.1:%d" % self.port,
+                ],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
         self.addCleanup(self.stop_prometheus)
 
     def write_config(self):
         config = read_yaml(SCRAPE_CONFIG)
         config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
-        job, = config["scrape_configs"]
+        (job,) = config["scrape_configs"]
         job["static_configs"] = [{"targets": ["127.0.0.1:%d" % self.daemon.port]}]
         shutil.copy(path_of(RULES), self.dir)
         with open(os.path.join(self.dir, "prometheus.yml"), "w", encoding="utf-8") as file:
@@ -290,8 +326,9 @@ class Prometheus(MetricsCase):
         self.process.wait()
 
     def get_from_prometheus(self, path):
-        with urllib.request.urlopen("http://127.0.0.1:%d%s" % (self.port, path),
-                                    timeout=30) as response:
+        with urllib.request.urlopen(
+            "http://127.0.0.1:%d%s" % (self.port, path), timeout=30
+        ) as response:
             return json.load(response)["data"]
 
     def query(self, expression):
@@ -316,18 +353,22 @@ class Prometheus(MetricsCase):
             self.fail("nothing for %s\n%s" % (expression, log.read()[-4000:]))
 
     def test_prometheus_scrapes_every_kind_of_metric_and_drops_no_sample(self):
-        up, = self.wait_for('up{job="varve"} == 1')
+        (up,) = self.wait_for('up{job="varve"} == 1')
 
         self.assertEqual(up["metric"]["instance"], "127.0.0.1:%d" % self.daemon.port)
         # The daemon has served all kinds of requests, and a flush and a compaction.
         for expression in (
-                'varve_build_info{version!=""}', 'varve_state{state="ok"} == 1',
-                'varve_puts_total > 0', 'varve_level_bytes{level="6"}',
-                'varve_http_requests_total{method="PUT",route="/kv/:key",code="200"} > 0',
-                'histogram_quantile(0.5, varve_wal_sync_duration_seconds_bucket) > 0',
-                'histogram_quantile(0.5, varve_http_request_duration_seconds_bucket'
-                '{method="GET",code="200"}) > 0',
-                'sum(varve_compactions_total) > 0', 'process_resident_memory_bytes > 0'):
+            'varve_build_info{version!=""}',
+            'varve_state{state="ok"} == 1',
+            "varve_puts_total > 0",
+            'varve_level_bytes{level="6"}',
+            'varve_http_requests_total{method="PUT",route="/kv/:key",code="200"} > 0',
+            "histogram_quantile(0.5, varve_wal_sync_duration_seconds_bucket) > 0",
+            "histogram_quantile(0.5, varve_http_request_duration_seconds_bucket"
+            '{method="GET",code="200"}) > 0',
+            "sum(varve_compactions_total) > 0",
+            "process_resident_memory_bytes > 0",
+        ):
             self.assertTrue(self.query(expression), expression)
         _time, scraped = self.query("scrape_samples_scraped")[0]["value"]
         _time, kept = self.query("scrape_samples_post_metric_relabeling")[0]["value"]

@@ -30,8 +30,11 @@ def query_names(operation):
 def names_taken_early():
     """The server removes some parameters, such as `group`, before it checks the others. No refusal
     lists those, so their names come from the sources, and the test tries each on each route."""
-    return {name for path in pathlib.Path(path_of("src/service")).rglob("*.c")
-            for name in re.findall(r'query_take\([^,]+,\s*"(\w+)"', path.read_text("utf-8"))}
+    return {
+        name
+        for path in pathlib.Path(path_of("src/service")).rglob("*.c")
+        for name in re.findall(r'query_take\([^,]+,\s*"(\w+)"', path.read_text("utf-8"))
+    }
 
 
 class Parameters(unittest.TestCase):
@@ -40,7 +43,7 @@ class Parameters(unittest.TestCase):
         site = open_site(self)
         tokens = site.dir + "/tokens"
         write_private(tokens, token_lines({"all": ("read,write,admin,peer", "all")}))
-        self.node, = site.group("test", 1, token_file=tokens, **LONG_TIMEOUTS).start().nodes
+        (self.node,) = site.group("test", 1, token_file=tokens, **LONG_TIMEOUTS).start().nodes
         self.node.token = "all"
         self.api = OpenApi()
         self.taken_early = names_taken_early()
@@ -50,8 +53,9 @@ class Parameters(unittest.TestCase):
         """Sends the request with these parameters added. Returns why the server refuses it."""
         request = request._replace(query=request.query + [(name, "test") for name in names])
         method = "GET" if operation.method == "HEAD" else operation.method  # a body is needed
-        response = self.node.request(method, request.target(operation.path), request.body,
-                                     request.all_headers())
+        response = self.node.request(
+            method, request.target(operation.path), request.body, request.all_headers()
+        )
         self.assertGreaterEqual(response.status, 400, (operation.id, names, response))
         return response.json()["detail"]
 
@@ -62,8 +66,12 @@ class Parameters(unittest.TestCase):
         names = set(REFUSAL.search(detail)[1].split(", ")) - {"none"}
         if operation.path.startswith("/raw/"):  # it ignores all that it does not list
             return names
-        return names | {name for name in self.taken_early if f'"{name}" is unknown'
-                        not in self.detail_of_refusal(operation, request, name, UNKNOWN)}
+        return names | {
+            name
+            for name in self.taken_early
+            if f'"{name}" is unknown'
+            not in self.detail_of_refusal(operation, request, name, UNKNOWN)
+        }
 
     def documented(self, operation):
         if not operation.path.startswith("/raw/"):
@@ -72,7 +80,8 @@ class Parameters(unittest.TestCase):
         # scheme instead of a parameter.
         schemes = self.api.document["components"]["securitySchemes"].values()
         return {scheme["name"] for scheme in schemes if scheme.get("in") == "query"}.union(
-            *(query_names(one) for one in self.api.operations() if one.path == operation.path))
+            *(query_names(one) for one in self.api.operations() if one.path == operation.path)
+        )
 
     def test_openapi_has_each_query_parameter_that_the_server_accepts(self):
         undocumented = set()

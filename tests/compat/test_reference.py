@@ -33,8 +33,14 @@ ROUTE = re.compile(r"[A-Z]+ /\S*")
 # A reader copies these members from a response into a later command.
 COPIED_MEMBERS = ("next_cursor", "history", "id")
 # The values of these members differ from run to run, or from release to release.
-VARYING_MEMBERS = (*COPIED_MEMBERS, "modified_at_ms", "created_at", "version", "format_version",
-                   "format")
+VARYING_MEMBERS = (
+    *COPIED_MEMBERS,
+    "modified_at_ms",
+    "created_at",
+    "version",
+    "format_version",
+    "format",
+)
 # This function takes the place of curl. It reports each request on the standard error stream.
 REPORTING_CURL = r"""curl() { command curl -q -sS -w '%{stderr}%{method} %{url}\n' "$@"; }"""
 
@@ -54,6 +60,7 @@ ROUTES = [heading for heading in SECTIONS if ROUTE.fullmatch(heading)]
 
 
 # What the page says
+
 
 def quoted_names(text):
     return re.findall(r"`([^`]+)`", text)
@@ -104,19 +111,24 @@ def examples_in(section):
 
 # What OpenAPI says
 
+
 def members_of(api, schema):
     """The names of the members of an object, and of the objects in its lists."""
     schema = api.resolve(schema)
     names = set(schema.get("properties", {}))
     parts = schema.get("allOf", []) + schema.get("oneOf", [])
-    parts += [member["items"] for member in schema.get("properties", {}).values()
-              if "items" in member]
+    parts += [
+        member["items"] for member in schema.get("properties", {}).values() if "items" in member
+    ]
     return names.union(*(members_of(api, part) for part in parts))
 
 
 def parameters_in_openapi(api, operation):
-    parameters = {(parameter["name"], parameter["in"]) for parameter in operation.parameters
-                  if parameter["in"] != "path"}
+    parameters = {
+        (parameter["name"], parameter["in"])
+        for parameter in operation.parameters
+        if parameter["in"] != "path"
+    }
     body = operation.bodies.get("application/json", {}).get("schema", {})
     return parameters | {(name, "body") for name in members_of(api, body)}
 
@@ -125,8 +137,10 @@ class PageAgainstOpenApi(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.api = OpenApi()
-        cls.operations = {"%s %s" % (operation.method, operation.path): operation
-                          for operation in cls.api.operations()}
+        cls.operations = {
+            "%s %s" % (operation.method, operation.path): operation
+            for operation in cls.api.operations()
+        }
         # A route that only one of them has fails the first test, and the others pass over it.
         cls.routes = [route for route in ROUTES if route in cls.operations]
 
@@ -142,14 +156,19 @@ class PageAgainstOpenApi(unittest.TestCase):
 
         links = set(re.findall(r"\[`([^`]+)`\]\(#([^)]*)\)", contents))
 
-        anchors = {(route, re.sub(r"[^\w -]", "", route.lower()).replace(" ", "-"))
-                   for route in self.operations}
+        anchors = {
+            (route, re.sub(r"[^\w -]", "", route.lower()).replace(" ", "-"))
+            for route in self.operations
+        }
         self.assert_same(links, anchors, "table of contents")
 
     def test_each_operation_lists_its_parameters(self):
         for route in self.routes:
-            self.assert_same(parameters_on_page(route),
-                             parameters_in_openapi(self.api, self.operations[route]), route)
+            self.assert_same(
+                parameters_on_page(route),
+                parameters_in_openapi(self.api, self.operations[route]),
+                route,
+            )
 
     def test_each_operation_lists_its_statuses(self):
         for route in self.routes:
@@ -168,16 +187,20 @@ class PageAgainstOpenApi(unittest.TestCase):
 
         rows = re.findall(r"^\| `(\w+)` \| (\d{3}) \|", SECTIONS["Error codes"], re.M)
 
-        self.assert_same({(code, int(status)) for code, status in rows},
-                         {(code, kinds[code].status) for code in codes}, "error codes")
+        self.assert_same(
+            {(code, int(status)) for code, status in rows},
+            {(code, kinds[code].status) for code in codes},
+            "error codes",
+        )
 
     def test_each_operation_names_a_scope(self):
         self.assertEqual([route for route in ROUTES if not list_items(route, "scope")], [])
 
     def test_each_operation_has_a_curl_example_with_its_response(self):
         def has_example(route):
-            return any(command.startswith("curl ") and response
-                       for command, response in examples_in(route))
+            return any(
+                command.startswith("curl ") and response for command, response in examples_in(route)
+            )
 
         self.assertEqual([route for route in ROUTES if not has_example(route)], [])
 
@@ -203,10 +226,17 @@ def is_request_to(route, method, url):
 def run_command(command, folder, variables):
     """Repeats the command after `no_quorum`, as a user would. etcd refuses to remove a member in
     the first seconds after it has joined."""
+
     def attempt():
-        done = subprocess.run(["sh", "-ec", REPORTING_CURL + "\n" + command], cwd=folder,
-                              env=clean_env(variables), text=True, capture_output=True,
-                              timeout=WAIT_TIMEOUT_S, check=False)
+        done = subprocess.run(
+            ["sh", "-ec", REPORTING_CURL + "\n" + command],
+            cwd=folder,
+            env=clean_env(variables),
+            text=True,
+            capture_output=True,
+            timeout=WAIT_TIMEOUT_S,
+            check=False,
+        )
         return None if done.stdout.rstrip().endswith('"code":"no_quorum"}') else done
 
     return until(attempt, "this gets only no_quorum: " + command)
@@ -220,8 +250,11 @@ class Examples(unittest.TestCase):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         replacements = {DEFAULT_URL: url}
 
-        sections = [section for chapter in chapters
-                    for section in (chapter, *split_at("###", CHAPTERS[chapter]))]
+        sections = [
+            section
+            for chapter in chapters
+            for section in (chapter, *split_at("###", CHAPTERS[chapter]))
+        ]
         for section in sections:
             for command, shown in examples_in(section):
                 for on_page, real in replacements.items():
@@ -229,16 +262,21 @@ class Examples(unittest.TestCase):
                 done = run_command(command, folder, {"URL": url, **variables})
 
                 self.assertEqual(done.returncode, 0, "%s: %s" % (section, done.stderr))
-                self.assertTrue(is_shown_by(shown, done.stdout),
-                                "%s shows\n%s\nbut gets\n%s" % (section, shown, done.stdout[:3000]))
+                self.assertTrue(
+                    is_shown_by(shown, done.stdout),
+                    "%s shows\n%s\nbut gets\n%s" % (section, shown, done.stdout[:3000]),
+                )
                 if section in ROUTES:
                     method, last_url = done.stderr.splitlines()[-1].split()
-                    self.assertTrue(is_request_to(section, method, last_url),
-                                    "%s: the example sends %s %s" % (section, method, last_url))
+                    self.assertTrue(
+                        is_request_to(section, method, last_url),
+                        "%s: the example sends %s %s" % (section, method, last_url),
+                    )
 
                 real_values = copied_members(done.stdout)
-                replacements |= {value: real_values[name]
-                                 for name, value in copied_members(shown).items()}
+                replacements |= {
+                    value: real_values[name] for name, value in copied_members(shown).items()
+                }
 
     def test_examples_work_on_an_empty_server(self):
         daemon = ordinary()
@@ -251,12 +289,17 @@ class Examples(unittest.TestCase):
         daemon = secured("root")
         self.addCleanup(daemon.remove)
 
-        self.run_examples(["Tokens"], "https://127.0.0.1:%d" % daemon.port,
-                          TOKEN=TOKENS["root"][1], CURL_CA_BUNDLE=daemon.certificate)
+        self.run_examples(
+            ["Tokens"],
+            "https://127.0.0.1:%d" % daemon.port,
+            TOKEN=TOKENS["root"][1],
+            CURL_CA_BUNDLE=daemon.certificate,
+        )
 
     def test_examples_of_clusters_work_on_three_nodes(self):
         site = open_site(self)
         first_node = site.group("shop", nodes=3, **LONG_TIMEOUTS).start().nodes[0]
 
-        self.run_examples(["Clusters"], first_node.address_url, TOKEN=site.token,
-                          CURL_CA_BUNDLE=site.ca_file)
+        self.run_examples(
+            ["Clusters"], first_node.address_url, TOKEN=site.token, CURL_CA_BUNDLE=site.ca_file
+        )

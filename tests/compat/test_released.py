@@ -26,9 +26,14 @@ DATA = pathlib.Path(__file__).resolve().parent / "data"
 
 
 def run_program(name, *args):
-    done = subprocess.run([os.path.join(os.path.dirname(varved_path()), name), *map(str, args)],
-                          env=clean_env(), stdin=subprocess.DEVNULL, capture_output=True, text=True,
-                          check=False)
+    done = subprocess.run(
+        [os.path.join(os.path.dirname(varved_path()), name), *map(str, args)],
+        env=clean_env(),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, (args, done.stdout, done.stderr)
     return done.stdout
 
@@ -40,8 +45,11 @@ def content_of(lines, has_revisions=True):
         # An expiry shifts if this machine's clock is behind the one that wrote it.
         decade = time.gmtime(item["expires_at"]).tm_year // 10 if "expires_at" in item else None
         content[item.get("key") or item["key64"]] = [
-            item["value"], item["modified_at_ms"], decade,
-            item["revision"] if has_revisions else None]
+            item["value"],
+            item["modified_at_ms"],
+            decade,
+            item["revision"] if has_revisions else None,
+        ]
     return content
 
 
@@ -82,8 +90,9 @@ class Released:
     def assert_equals_export(self, lines, name, has_revisions=True):
         found = content_of(lines, has_revisions)
         expected = content_of(self.expected[name], has_revisions)
-        wrong = [key for key in found.keys() | expected.keys()
-                 if found.get(key) != expected.get(key)]
+        wrong = [
+            key for key in found.keys() | expected.keys() if found.get(key) != expected.get(key)
+        ]
         self.assertEqual(sorted(wrong)[:20], [], "these keys differ, and maybe more")
 
     def restore(self, source, *options):
@@ -121,7 +130,7 @@ class Released:
         # The etcd is separate, because the test fills it before the node starts.
         site = open_site(self)
         etcd = site.new_etcd().start()
-        node, = site.group("test", 1, [etcd], node_name="a", **LONG_TIMEOUTS).nodes
+        (node,) = site.group("test", 1, [etcd], node_name="a", **LONG_TIMEOUTS).nodes
         shutil.copytree(self.folder / "node", node.data_dir)
 
         until(etcd.serves, etcd.log_tail)
@@ -134,14 +143,16 @@ class Released:
     def add_peer_of_the_release(self, etcd, node, name):
         """Gives etcd the record that the release's node has written, under another name. Returns
         that peer as the node lists it."""
+
         def listed():
             try:
                 return {one["name"]: one for one in node.request("GET", "/cluster").json()["nodes"]}
             except OSError:
                 self.fail("the node has exited\n" + node.log_tail())
 
-        etcd.request("kv/put", key=b64(b"varve/nodes/" + name.encode()),
-                     value=self.expected["record"])
+        etcd.request(
+            "kv/put", key=b64(b"varve/nodes/" + name.encode()), value=self.expected["record"]
+        )
         return node.until(lambda: listed().get(name))
 
     @pytest.mark.full_only

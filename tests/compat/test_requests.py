@@ -33,14 +33,23 @@ NOT_PROVOKED = {
     ("followChanges", 500): "takes a log that cannot be read; tests/engine has such logs",
     ("discardDamaged", 500): "takes damage that is found meanwhile; tests/engine has such damage",
     ("listBackups", 500): "takes a folder that is gone; test_backups.py has one",
-    **{(name, 500): "takes a damaged backup; test_backups.py has one"
-       for name in ("getBackup", "deleteBackup", "getBackupFile")},
+    **{
+        (name, 500): "takes a damaged backup; test_backups.py has one"
+        for name in ("getBackup", "deleteBackup", "getBackupFile")
+    },
 }
 
 # On a full disk these operations succeed while the store has space in its reserve or can free some.
 # The tests in tests/engine use disks without any space.
-MAKE_ROOM = {"deleteKey", "deleteKeyByQuery", "deleteRaw", "flush", "compact", "backup",
-             "discardDamaged"}
+MAKE_ROOM = {
+    "deleteKey",
+    "deleteKeyByQuery",
+    "deleteRaw",
+    "flush",
+    "compact",
+    "backup",
+    "discardDamaged",
+}
 
 
 class Checker:
@@ -82,8 +91,11 @@ class Checker:
         media_type = (response.header("Content-Type") or "").split(";")[0]
         self.case.assertIn(media_type, content, response)
         if media_type.endswith("json") and media_type != NDJSON:
-            jsonschema.validate(response.json(), self.api.schema(content[media_type]["schema"]),
-                                jsonschema.Draft202012Validator)
+            jsonschema.validate(
+                response.json(),
+                self.api.schema(content[media_type]["schema"]),
+                jsonschema.Draft202012Validator,
+            )
         if media_type == NDJSON:
             lines = self.api.schema(content[media_type]["schema"]["contentSchema"])
             for line in response.body.decode().splitlines():
@@ -110,8 +122,9 @@ class RequestCase(Case):
         super().setUpClass()
         cls.api = OpenApi()
         cls.generator = Generator(cls.api)
-        cls.operations = [operation for operation in cls.api.operations()
-                          if kind_of(operation) == cls.kind]
+        cls.operations = [
+            operation for operation in cls.api.operations() if kind_of(operation) == cls.kind
+        ]
 
     def assert_documented(self, operation, response, method=None):
         Checker(self, self.api, operation).check(response, method)
@@ -137,19 +150,26 @@ class RequestCase(Case):
             while "wait=300" in target and not select.select([conn.socket], [], [], 0.05)[0]:
                 self.reset_store()
             response = Response(*parse_head(conn.read_until(b"\r\n\r\n")), b"")
-            response.body = conn.read_exactly(int(response.header("Content-Length") or
-                                                int(conn.read_until(b"\r\n"), 16)))
+            response.body = conn.read_exactly(
+                int(response.header("Content-Length") or int(conn.read_until(b"\r\n"), 16))
+            )
             return response
 
     def send(self, operation, request, daemon=None, headers=()):
         if operation.path.startswith("/admin/backups/") and daemon is None:
             self.request("POST", "/admin/backup", {"name": "monday"})
         if operation.id == "followChanges":
-            return self.follow(daemon or self.daemon, request.target(operation.path),
-                               [*request.all_headers(), *headers])
+            return self.follow(
+                daemon or self.daemon,
+                request.target(operation.path),
+                [*request.all_headers(), *headers],
+            )
         return (daemon or self.daemon).request(
-            operation.method, request.target(operation.path), request.body,
-            [*request.all_headers(), *headers])
+            operation.method,
+            request.target(operation.path),
+            request.body,
+            [*request.all_headers(), *headers],
+        )
 
 
 class Generated(RequestCase):
@@ -160,8 +180,11 @@ class Generated(RequestCase):
 
                 response = self.send_and_check(operation, request)
 
-                self.assertIn(response.status, STATUSES_OF_VALID_REQUESTS,
-                              (operation.id, request.what, response))
+                self.assertIn(
+                    response.status,
+                    STATUSES_OF_VALID_REQUESTS,
+                    (operation.id, request.what, response),
+                )
 
     def test_a_real_cursor_gets_a_documented_response(self):
         """The generator cannot make up a valid cursor, so this test takes one from a first page."""
@@ -230,8 +253,15 @@ class Generated(RequestCase):
                     self.assert_problem(response, 405, "method_not_allowed")
 
     def test_a_path_that_only_resembles_a_documented_one_gets_404(self):
-        for path in ("/", "/nowhere", "/kv2", "/health/", "/admin", "/admin/flush/",
-                     "/openapi.yaml"):
+        for path in (
+            "/",
+            "/nowhere",
+            "/kv2",
+            "/health/",
+            "/admin",
+            "/admin/flush/",
+            "/openapi.yaml",
+        ):
             response = self.request("GET", path)
 
             self.assertEqual(response.status, 404, path)
@@ -244,7 +274,7 @@ class HttpLayer(Case):
     REQUESTS_BY_STATUS = {
         400: b"GET /health HTTP/1.1\r\nno colon\r\nHost: localhost\r\n\r\n",
         413: b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n"
-             b"Content-Length: 99999999999999999999999\r\n\r\n",
+        b"Content-Length: 99999999999999999999999\r\n\r\n",
         414: b"GET /" + b"a" * 40000 + b" HTTP/1.1\r\nHost: localhost\r\n\r\n",
         431: b"GET /health HTTP/1.1\r\nHost: localhost\r\nA: " + b"a" * 60000 + b"\r\n\r\n",
         505: b"GET /health HTTP/2.0\r\nHost: localhost\r\n\r\n",
@@ -315,18 +345,24 @@ class Documented(RequestCase):
 
     def bad_request(self, operation):
         plain = self.plain(operation)
-        return self.send(operation, plain._replace(query=plain.query + [("colour", "1")],
-                                                   headers=[("X-Method-Override", "TRACE")]))
+        return self.send(
+            operation,
+            plain._replace(
+                query=plain.query + [("colour", "1")], headers=[("X-Method-Override", "TRACE")]
+            ),
+        )
 
     def unauthorized(self, operation):
-        return self.send(operation, self.plain(operation),
-                         self.daemon_in_state(server_states.guarded))
+        return self.send(
+            operation, self.plain(operation), self.daemon_in_state(server_states.guarded)
+        )
 
     def forbidden(self, operation):
         reads = operation.method in ("GET", "HEAD") and not operation.path.startswith("/admin/")
         who = server_states.OPERATOR if reads else server_states.READER
-        return self.send(operation, self.plain(operation),
-                         self.daemon_in_state(server_states.guarded), who)
+        return self.send(
+            operation, self.plain(operation), self.daemon_in_state(server_states.guarded), who
+        )
 
     def not_found(self, operation):
         plain = self.plain(operation)
@@ -335,16 +371,21 @@ class Documented(RequestCase):
         return self.send(operation, plain._replace(path=path, query=query))
 
     def turned_off(self, operation):
-        return self.send(operation, self.plain(operation),
-                         self.daemon_in_state(server_states.without_console))
+        return self.send(
+            operation, self.plain(operation), self.daemon_in_state(server_states.without_console)
+        )
 
     def not_acceptable(self, operation):
         return self.send(operation, self.plain(operation, headers=[("Accept", "image/png")]))
 
     def conflict(self, operation):
         if operation.path.startswith("/admin/backups"):  # this server has no folder for them
-            return self.send(operation, self.plain(operation),
-                             self.daemon_in_state(server_states.guarded), server_states.OPERATOR)
+            return self.send(
+                operation,
+                self.plain(operation),
+                self.daemon_in_state(server_states.guarded),
+                server_states.OPERATOR,
+            )
         self.success(operation)
         if operation.id == "writeBatch":
             body = {"ops": [{"op": "add", "key": server_states.KEYS[0]}]}
@@ -377,8 +418,14 @@ class Documented(RequestCase):
         """Announces a large body and never sends it."""
         plain = self.plain(operation)
         with self.connect() as conn:
-            conn.send(make_request(operation.method, plain.target(operation.path), None,
-                                   [*plain.all_headers(), ("Content-Length", 1 << 30)]))
+            conn.send(
+                make_request(
+                    operation.method,
+                    plain.target(operation.path),
+                    None,
+                    [*plain.all_headers(), ("Content-Length", 1 << 30)],
+                )
+            )
             return conn.response(operation.method)
 
     def target_too_long(self, operation):
@@ -408,10 +455,15 @@ class Documented(RequestCase):
 
     def unavailable(self, operation):
         if operation.path.startswith("/health"):  # which no limit keeps out
-            return self.send(operation, self.plain(operation),
-                             self.daemon_in_state(server_states.draining))
-        return self.send(operation, self.plain(operation),
-                         self.daemon_in_state(server_states.Crowded), server_states.READER)
+            return self.send(
+                operation, self.plain(operation), self.daemon_in_state(server_states.draining)
+            )
+        return self.send(
+            operation,
+            self.plain(operation),
+            self.daemon_in_state(server_states.Crowded),
+            server_states.READER,
+        )
 
     def no_space(self, operation):
         daemon = self.daemon_in_state(server_states.full)
@@ -421,14 +473,32 @@ class Documented(RequestCase):
         return daemon.ask_when_full(lambda: self.send(operation, request, daemon))
 
     by_status = {
-        304: not_modified, 400: bad_request, 401: unauthorized, 403: forbidden, 404: not_found,
-        406: not_acceptable, 409: conflict, 411: length_required, 412: precondition_failed,
-        413: too_large, 414: target_too_long, 415: unsupported_media_type, 431: header_too_large,
-        410: gone, 500: failed, 503: unavailable, 507: no_space, 206: partial,
+        304: not_modified,
+        400: bad_request,
+        401: unauthorized,
+        403: forbidden,
+        404: not_found,
+        406: not_acceptable,
+        409: conflict,
+        411: length_required,
+        412: precondition_failed,
+        413: too_large,
+        414: target_too_long,
+        415: unsupported_media_type,
+        431: header_too_large,
+        410: gone,
+        500: failed,
+        503: unavailable,
+        507: no_space,
+        206: partial,
         416: range_not_satisfiable,
     }
-    by_operation = {("flush", 200): done, ("compact", 200): done, ("writeBatch", 200): batch,
-                    ("console", 404): turned_off}
+    by_operation = {
+        ("flush", 200): done,
+        ("compact", 200): done,
+        ("writeBatch", 200): batch,
+        ("console", 404): turned_off,
+    }
 
     def provoke(self, operation, status):
         how = self.by_operation.get((operation.id, status))
@@ -455,8 +525,11 @@ class Documented(RequestCase):
                     self.assertEqual(response.status, status, (operation.id, response))
 
     def test_the_list_of_responses_that_are_not_provoked_has_no_outdated_entry(self):
-        documented = {(operation.id, status) for operation in self.operations
-                      for status in operation.responses}
+        documented = {
+            (operation.id, status)
+            for operation in self.operations
+            for status in operation.responses
+        }
 
         self.assertEqual(set(NOT_PROVOKED) - documented, set())
 
@@ -488,16 +561,19 @@ class OfTokens(RequestCase):
             self.assertEqual(response.status, status, (operation.id, request.what, response))
 
         for operation in self.operations:
-            for invalid in (*self.generator.invalid_parameters(operation),
-                            *self.generator.invalid_bodies(operation)):
+            for invalid in (
+                *self.generator.invalid_parameters(operation),
+                *self.generator.invalid_bodies(operation),
+            ):
                 assert_status(400, operation, invalid, administrator)
 
             valid = self.generator.plain(operation)
             assert_status(401, operation, valid, headers=())
             assert_status(403, operation, valid, without_admin_scope)
             assert_status(200, operation, valid, administrator)
-            assert_status(status_when_repeated.get(operation.id, 200), operation, valid,
-                          administrator)
+            assert_status(
+                status_when_repeated.get(operation.id, 200), operation, valid, administrator
+            )
 
 
 class OfCluster(RequestCase):
@@ -511,9 +587,10 @@ class OfCluster(RequestCase):
 
     def assert_responds(self, operation_id, status, body=None, headers=(), node=None, **path):
         """Sends a request to self.node. Returns the response, which must be as documented."""
-        operation, = [one for one in self.operations if one.id == operation_id]
-        response = (node or self.node).request(operation.method, operation.path.format(**path),
-                                               body, headers)
+        (operation,) = [one for one in self.operations if one.id == operation_id]
+        response = (node or self.node).request(
+            operation.method, operation.path.format(**path), body, headers
+        )
         self.assert_documented(operation, response)
         self.assertEqual(response.status, status, response)
         return response
@@ -522,8 +599,9 @@ class OfCluster(RequestCase):
         site = open_site(self)
         tokens = site.dir + "/tokens"
         write_private(tokens, token_lines({"all": ("read,write,admin,peer", "all")}))
-        self.node, = site.group("test", 1, node_name="a", token_file=tokens,
-                                **LONG_TIMEOUTS).start().nodes
+        (self.node,) = (
+            site.group("test", 1, node_name="a", token_file=tokens, **LONG_TIMEOUTS).start().nodes
+        )
         self.node.token = "all"  # the requests of a move need the scope peer
 
         self.check_the_operations_on_members(site)
@@ -549,16 +627,20 @@ class OfCluster(RequestCase):
         checkpoint = self.assert_responds("createCheckpoint", 200).json()
 
         for file in checkpoint["files"]:
-            response = self.assert_responds("getCheckpointFile", 200, id=checkpoint["id"],
-                                          file=file["name"])
+            response = self.assert_responds(
+                "getCheckpointFile", 200, id=checkpoint["id"], file=file["name"]
+            )
             self.assertEqual(len(response.body), file["bytes"])
         self.assert_responds("getCheckpointFile", 404, id=checkpoint["id"], file="../../CURRENT")
-        self.assert_responds("getCheckpointFile", 404, id="absent",
-                             file=checkpoint["files"][0]["name"])
+        self.assert_responds(
+            "getCheckpointFile", 404, id="absent", file=checkpoint["files"][0]["name"]
+        )
 
     def check_that_the_slot_map_is_written_only_under_a_condition(self):
-        slot_map = {"groups": {name: [{"url": self.node.url}] for name in ("test", "other")},
-                    "slots": [[0, 16383, "test"]]}  # all of them
+        slot_map = {
+            "groups": {name: [{"url": self.node.url}] for name in ("test", "other")},
+            "slots": [[0, 16383, "test"]],
+        }  # all of them
         if_absent = [("If-None-Match", "*")]
         self.assert_responds("getSlots", 404)
 
@@ -578,7 +660,9 @@ class OfCluster(RequestCase):
             plain = self.generator.plain(operation)
 
             for status, parameter in parameters_by_status.items():
-                request = plain._replace(query=plain.query + [parameter],
-                                         headers=[*plain.headers, ("X-Varve-Forward", "no")])
+                request = plain._replace(
+                    query=plain.query + [parameter],
+                    headers=[*plain.headers, ("X-Varve-Forward", "no")],
+                )
                 response = self.send_and_check(operation, request, self.node)
                 self.assertEqual(response.status, status, (operation.id, response))

@@ -21,8 +21,16 @@ REQUESTS = dict(requests_of(read_json(COLLECTION)))
 
 
 def run_newman(base_url, *options):
-    status, output = run_tool("newman", "run", path_of(COLLECTION), "--color", "off",
-                              "--env-var", "baseUrl=" + base_url, *options)
+    status, output = run_tool(
+        "newman",
+        "run",
+        path_of(COLLECTION),
+        "--color",
+        "off",
+        "--env-var",
+        "baseUrl=" + base_url,
+        *options,
+    )
     assert status == 0, output
 
 
@@ -40,8 +48,9 @@ def member_paths(value, path=""):
 
 def outline_of(response, body):
     """What two runs have in common: the media type, and the members or the start of each line."""
-    media_type = next((field["value"] for field in response["header"]
-                       if field["key"] == "Content-Type"), "")
+    media_type = next(
+        (field["value"] for field in response["header"] if field["key"] == "Content-Type"), ""
+    )
     if media_type.endswith("json"):
         return {media_type} | member_paths(json.loads(body))
     return {media_type} | {line.split()[0] for line in body.splitlines() if line}
@@ -54,10 +63,14 @@ class Content(unittest.TestCase):
             description = request.pop("description", "")
 
             self.assertTrue(description, name)
-            self.assertEqual([example["originalRequest"] for example in item["response"]],
-                             [request], name)
-            self.assertIn("pm.response.to.have.status(%d)" % item["response"][0]["code"],
-                          script_of(item, "test"), name)
+            self.assertEqual(
+                [example["originalRequest"] for example in item["response"]], [request], name
+            )
+            self.assertIn(
+                "pm.response.to.have.status(%d)" % item["response"][0]["code"],
+                script_of(item, "test"),
+                name,
+            )
 
     def test_collection_has_the_values_of_the_environment_as_defaults(self):
         defaults = {value["key"]: value["value"] for value in read_json(COLLECTION)["variable"]}
@@ -93,7 +106,7 @@ class Runs(ProcessCase):
 
         self.run_collection()
 
-        self.assertEqual({key[:len(PREFIX)] for key in keys_left}, {PREFIX})
+        self.assertEqual({key[: len(PREFIX)] for key in keys_left}, {PREFIX})
         self.assertEqual(self.stored_items(), [])
 
     def test_saved_examples_have_the_status_and_members_of_real_responses(self):
@@ -105,7 +118,7 @@ class Runs(ProcessCase):
         responses = [execution["response"] for execution in read_json(report)["run"]["executions"]]
         self.assertEqual(len(responses), len(REQUESTS))
         for (name, item), response in zip(REQUESTS.items(), responses):
-            example, = item["response"]
+            (example,) = item["response"]
             saved = outline_of(example, example["body"])
             real = outline_of(response, bytes(response["stream"]["data"]).decode())
             self.assertEqual(example["code"], response["code"], name)
@@ -120,5 +133,10 @@ class SecuredRun(unittest.TestCase):
         self.addCleanup(daemon.remove)
         _, token = TOKENS["both"]
 
-        run_newman("https://127.0.0.1:%d" % daemon.port, "--env-var", "token=" + token,
-                   "--ssl-extra-ca-certs", daemon.certificate)
+        run_newman(
+            "https://127.0.0.1:%d" % daemon.port,
+            "--env-var",
+            "token=" + token,
+            "--ssl-extra-ca-certs",
+            daemon.certificate,
+        )

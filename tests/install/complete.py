@@ -9,9 +9,15 @@ import sys
 import tempfile
 
 # The text before the | is typed, and the Tab must add the rest.
-LINES = ["varve expo|rt", "varved --level0-tr|igger", "varved --data-dir=/pro|c",
-         "varve-tool rest|ore", "varve-tool repair --dr|y-run",
-         "varve-tool verify /pro|c", "varve backup cre|ate"]
+LINES = [
+    "varve expo|rt",
+    "varved --level0-tr|igger",
+    "varved --data-dir=/pro|c",
+    "varve-tool rest|ore",
+    "varve-tool repair --dr|y-run",
+    "varve-tool verify /pro|c",
+    "varve backup cre|ate",
+]
 # How to start a shell, and the command that enables completion in it.
 SHELLS = {
     "bash": (["bash", "--norc"], ". /usr/share/bash-completion/bash_completion"),
@@ -22,8 +28,11 @@ SHELLS = {
 def complete(shell, typed):
     """Returns the last word of the completed line."""
     if shell == "fish":
-        return subprocess.check_output(["fish", "-c", "complete -C '%s'" % typed],
-                                       text=True).split("\t")[0].strip()
+        return (
+            subprocess.check_output(["fish", "-c", "complete -C '%s'" % typed], text=True)
+            .split("\t")[0]
+            .strip()
+        )
     command, setup = SHELLS[shell]
     pid, terminal = pty.fork()
     if pid == 0:

@@ -24,21 +24,36 @@ class Packages(Case):
     def setUp(self):
         super().setUp()
         self.dir = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.env = clean_env({"VARVE_URL": self.daemon.url,
-                              "npm_config_cache": str(self.dir / "cache"),
-                              "PYTHONPATH": str(self.dir / "installed")})
+        self.env = clean_env(
+            {
+                "VARVE_URL": self.daemon.url,
+                "npm_config_cache": str(self.dir / "cache"),
+                "PYTHONPATH": str(self.dir / "installed"),
+            }
+        )
         self.version = self.request("GET", "/version").json()["version"]
 
     def shell(self, command, succeeds=True):
-        done = subprocess.run(command, shell=True, cwd=self.dir, env=self.env, text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+        done = subprocess.run(
+            command,
+            shell=True,
+            cwd=self.dir,
+            env=self.env,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            check=False,
+        )
         self.assertEqual(done.returncode == 0, succeeds, command + "\n" + done.stdout)
         return done.stdout
 
     def copy_client(self, folder):
         """Copies a client to "source", without what an earlier build has left in it."""
-        shutil.copytree(CLIENTS / folder, self.dir / "source", ignore=shutil.ignore_patterns(
-            "node_modules", "types", "build", "dist", "*.egg-info"))
+        shutil.copytree(
+            CLIENTS / folder,
+            self.dir / "source",
+            ignore=shutil.ignore_patterns("node_modules", "types", "build", "dist", "*.egg-info"),
+        )
 
     def save_readme_examples(self, language, ending):
         """Saves each example of the copied client's README as example0.ENDING and so on."""
@@ -52,9 +67,14 @@ class Packages(Case):
         """The other tests import the client from its sources, and so would not notice a module or
         the marker py.typed that the wheel lacks."""
         require_program("mypy")
-        require(succeeds(lambda: subprocess.check_call(
-            [PYTHON, "-c", "import setuptools, build.env, pip, wheel, urllib3, aiohttp"])),
-            "Python lacks one of build, pip, setuptools, wheel, urllib3 and aiohttp")
+        require(
+            succeeds(
+                lambda: subprocess.check_call(
+                    [PYTHON, "-c", "import setuptools, build.env, pip, wheel, urllib3, aiohttp"]
+                )
+            ),
+            "Python lacks one of build, pip, setuptools, wheel, urllib3 and aiohttp",
+        )
         self.copy_client("python")
         self.save_readme_examples("python", ending="py")
         # get may return None, which a type checker only knows from the package's types.
@@ -62,8 +82,10 @@ class Packages(Case):
 
         python = shlex.quote(PYTHON)
         self.shell(python + " -m build --no-isolation source")
-        self.shell(python + " -m pip install --no-index --no-deps --target installed "
-                   "source/dist/varve_client-%s-py3-none-any.whl" % self.version)
+        self.shell(
+            python + " -m pip install --no-index --no-deps --target installed "
+            "source/dist/varve_client-%s-py3-none-any.whl" % self.version
+        )
 
         raise_new_counter = 'import varve.aio; print(varve.connect().add("p"))'
         self.assertEqual(self.shell("%s -c '%s'" % (python, raise_new_counter)), "1\n")
@@ -83,17 +105,20 @@ class Packages(Case):
         (self.dir / "older.ts").write_text('import { connect } from "varve";\nconnect();\n')
         # get may return null, which a type checker only knows from the package's types.
         (self.dir / "wrong.mts").write_text(
-            'import { connect } from "varve";\n(await connect().get("k")).value;\n')
+            'import { connect } from "varve";\n(await connect().get("k")).value;\n'
+        )
 
         self.shell("npm pack --offline ./source")  # runs tsc in its strict mode
         self.shell("npm install --offline --no-audit ./varve-%s.tgz" % self.version)
 
         raise_new_counter = 'import { connect } from "varve"; console.log(await connect().add("j"))'
         self.assertEqual(
-            self.shell("node --no-warnings --input-type=module -e '%s'" % raise_new_counter), "1\n")
+            self.shell("node --no-warnings --input-type=module -e '%s'" % raise_new_counter), "1\n"
+        )
         # The older resolution, which many projects still have, does not read "exports".
         self.shell("tsc --strict --noEmit --target es2022 --moduleResolution node10 older.ts")
         # The mistake in line 2 is the only error, so the README's examples are right.
-        errors = self.shell("tsc --strict --noEmit --target es2022 --module nodenext *.mts",
-                            succeeds=False)
+        errors = self.shell(
+            "tsc --strict --noEmit --target es2022 --module nodenext *.mts", succeeds=False
+        )
         self.assertRegex(errors, r"\Awrong.mts\(2,.*null.*\n\Z")

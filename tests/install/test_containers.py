@@ -33,14 +33,18 @@ class Containers(unittest.TestCase):
         self.addCleanup(undo.close)
         try:
             import containers  # needs Python 3.10, which the default suite does not
+
             become_router(undo)
         except (SyntaxError, OSError) as error:
             require(False, "no container can be set up: %s" % error)
 
         undo.callback(os.umask, os.umask(0o022))
         work = pathlib.Path(undo.enter_context(tempfile.TemporaryDirectory(prefix="varve-image-")))
-        self.dir = shutil.copytree(TOP / "config/containers" / example, work / example,
-                                   ignore=shutil.ignore_patterns("secrets"))
+        self.dir = shutil.copytree(
+            TOP / "config/containers" / example,
+            work / example,
+            ignore=shutil.ignore_patterns("secrets"),
+        )
         self.engine = containers.Engine(work, undo)
         self.bare = containers.Spec({}, [], None)
         kind = containers.Kubernetes if example == "kubernetes" else containers.Compose
@@ -111,8 +115,11 @@ class Containers(unittest.TestCase):
     def test_three_nodes_with_compose_keep_all_keys_through_each_recovery_of_the_guide(self):
         """The nodes are a, b and c. Each recovery continues with the same cluster."""
         self.set_up_example("cluster")
-        for heading in ("Run three nodes with Compose",
-                        "Replace a store, or add a removed node again", "Restore a backup"):
+        for heading in (
+            "Run three nodes with Compose",
+            "Replace a store, or add a removed node again",
+            "Restore a backup",
+        ):
             self.follow_guide(heading)
             self.write_at_each_node_and_assert_all_keys()
 
@@ -134,8 +141,11 @@ class Containers(unittest.TestCase):
     def test_three_nodes_in_kubernetes_keep_all_keys_through_a_restart_and_a_recovery(self):
         self.set_up_example("kubernetes")
 
-        for heading in ("Run three nodes in Kubernetes", "Restart or upgrade the pods",
-                        "Recover in Kubernetes"):
+        for heading in (
+            "Run three nodes in Kubernetes",
+            "Restart or upgrade the pods",
+            "Recover in Kubernetes",
+        ):
             self.follow_guide(heading)
             self.write_at_each_node_and_assert_all_keys()
 
@@ -148,8 +158,11 @@ class KubernetesObjects(unittest.TestCase):
 
     def setUp(self):
         text = (TOP / "config/containers/kubernetes/statefulset.yaml").read_text()
-        self.specs = {(one["kind"], one["metadata"]["name"]): one["spec"]
-                      for one in require_module("yaml").safe_load_all(text) if "spec" in one}
+        self.specs = {
+            (one["kind"], one["metadata"]["name"]): one["spec"]
+            for one in require_module("yaml").safe_load_all(text)
+            if "spec" in one
+        }
 
     def test_each_selector_selects_the_pods_of_the_nodes(self):
         labels = self.specs["StatefulSet", "varve"]["template"]["metadata"]["labels"]

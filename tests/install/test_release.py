@@ -18,10 +18,19 @@ from harness import require_program
 
 pytestmark = pytest.mark.integration
 
-FILES = (".gitattributes", ".gitignore", "meson.build", "config/packaging/commit.sh",
-         "config/packaging/release.sh")
-GIT_ENV = {"GIT_CONFIG_GLOBAL": "/dev/null", "GIT_AUTHOR_NAME": "Ada", "GIT_COMMITTER_NAME": "Ada",
-           "EMAIL": "ada@example.org"}
+FILES = (
+    ".gitattributes",
+    ".gitignore",
+    "meson.build",
+    "config/packaging/commit.sh",
+    "config/packaging/release.sh",
+)
+GIT_ENV = {
+    "GIT_CONFIG_GLOBAL": "/dev/null",
+    "GIT_AUTHOR_NAME": "Ada",
+    "GIT_COMMITTER_NAME": "Ada",
+    "EMAIL": "ada@example.org",
+}
 
 
 class Release(unittest.TestCase):
@@ -33,15 +42,25 @@ class Release(unittest.TestCase):
             shutil.copy(path_of(name), self.dir / name)
 
         # If these sources come from an archive, git has replaced this placeholder by their commit.
-        self.shell("""sed -i "s/^archived=.*/archived='\\$Format:%H\\$'/" """
-                   "config/packaging/commit.sh")
+        self.shell(
+            """sed -i "s/^archived=.*/archived='\\$Format:%H\\$'/" """
+            "config/packaging/commit.sh"
+        )
         self.shell("git init -q && git add . && git commit -qm first")
         self.commit = self.shell("git rev-parse HEAD")[:12]  # as many digits as --version has
 
     def shell(self, command, succeeds=True):
         env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
-        done = subprocess.run(command, shell=True, cwd=self.dir, env=env | GIT_ENV, text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+        done = subprocess.run(
+            command,
+            shell=True,
+            cwd=self.dir,
+            env=env | GIT_ENV,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            check=False,
+        )
         self.assertEqual(done.returncode == 0, succeeds, command + "\n" + done.stdout)
         return done.stdout.strip()
 
@@ -72,7 +91,8 @@ class Release(unittest.TestCase):
 
         checksums_of_clone = self.shell(
             "cd build && touch -d 2001-01-01 meson.build && umask 077 && "
-            "TZ=Asia/Tokyo sh config/packaging/release.sh --source")
+            "TZ=Asia/Tokyo sh config/packaging/release.sh --source"
+        )
 
         self.assertEqual(checksums_of_clone, checksums)
         # Both runs may fall within one second, which would hide a time in gzip's header.

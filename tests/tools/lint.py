@@ -19,144 +19,236 @@ import sys
 import yaml
 
 # Lowest first: a layer may use itself and the layers before it.
-LAYERS = ['base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'secret', 'cluster',
-          'shards', 'service', 'programs']
+LAYERS = [
+    "base",
+    "json",
+    "os",
+    "client",
+    "format",
+    "engine",
+    "offsite",
+    "secret",
+    "cluster",
+    "shards",
+    "service",
+    "programs",
+]
 # Layers that only the listed layers or folders may use. All other layers are open to all above.
-USERS = {'json': {'client', 'offsite', 'secret', 'cluster', 'shards', 'service', 'programs'},
-         'client': {'offsite', 'cluster', 'shards', 'service/proxy', 'programs'},
-         'offsite': {'programs'}}
+USERS = {
+    "json": {"client", "offsite", "secret", "cluster", "shards", "service", "programs"},
+    "client": {"offsite", "cluster", "shards", "service/proxy", "programs"},
+    "offsite": {"programs"},
+}
 
 # The folders of a layer, lowest first: a folder may use itself and the folders before it. The files
 # directly in the layer stand above all of its folders.
 FOLDERS = {
-    'engine': ['core', 'range', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
-               'changes', 'compaction', 'replica', 'jobs', 'recovery', 'backup', 'repair'],
-    'cluster': ['core', 'etcd', 'supervision', 'replication'],
-    'shards': [],
-    'service': ['config', 'log', 'core', 'tokens', 'net', 'metrics', 'resp', 'message', 'body',
-                'scan', 'feed', 'http', 'proxy', 'routes'],
-    'programs': ['common', 'cli', 'tool'],
+    "engine": [
+        "core",
+        "range",
+        "memtable",
+        "table",
+        "plan",
+        "manifest",
+        "wal",
+        "read",
+        "write",
+        "changes",
+        "compaction",
+        "replica",
+        "jobs",
+        "recovery",
+        "backup",
+        "repair",
+    ],
+    "cluster": ["core", "etcd", "supervision", "replication"],
+    "shards": [],
+    "service": [
+        "config",
+        "log",
+        "core",
+        "tokens",
+        "net",
+        "metrics",
+        "resp",
+        "message",
+        "body",
+        "scan",
+        "feed",
+        "http",
+        "proxy",
+        "routes",
+    ],
+    "programs": ["common", "cli", "tool"],
 }
 # Folders that a folder may not use, although they stand before it.
 APART = {
-    'engine/plan': {'memtable'},
-    'engine/read': {'plan', 'wal'},
-    'engine/recovery': {'write', 'jobs'},
-    'engine/repair': {'read', 'write', 'compaction', 'jobs', 'backup'},
-    'service/message': {'resp', 'net', 'metrics'},
-    'service/body': {'resp', 'net', 'metrics'},
-    'service/scan': {'resp', 'net', 'metrics'},
-    'service/feed': {'resp', 'net', 'metrics'},
-    'service/http': {'resp'},
-    'service/proxy': {'resp'},
-    'service/routes': {'resp', 'proxy'},
-    'programs/tool': {'cli'},
+    "engine/plan": {"memtable"},
+    "engine/read": {"plan", "wal"},
+    "engine/recovery": {"write", "jobs"},
+    "engine/repair": {"read", "write", "compaction", "jobs", "backup"},
+    "service/message": {"resp", "net", "metrics"},
+    "service/body": {"resp", "net", "metrics"},
+    "service/scan": {"resp", "net", "metrics"},
+    "service/feed": {"resp", "net", "metrics"},
+    "service/http": {"resp"},
+    "service/proxy": {"resp"},
+    "service/routes": {"resp", "proxy"},
+    "programs/tool": {"cli"},
 }
 # Layers whose meson.build lists the files lowest first: a file may only use files listed before it.
-ORDERED_LAYERS = ['engine', 'cluster', 'shards', 'service', 'programs']
+ORDERED_LAYERS = ["engine", "cluster", "shards", "service", "programs"]
 
 # Structs that contain all parts of a layer: header, layer, the pattern of an access, and the
 # files that may access it: those that create it, and the public functions, whose callers pass it.
 WHOLE_STRUCTS = [
-    ('src/engine/store.h', 'engine', r'\bdb->', {'api', 'api_read',  'db', 'stats'}),
-    ('src/engine/write/room.h', 'engine', r'\broom->', {'write/room'}),
+    ("src/engine/store.h", "engine", r"\bdb->", {"api", "api_read", "db", "stats"}),
+    ("src/engine/write/room.h", "engine", r"\broom->", {"write/room"}),
 ]
 
 # Which layers or folders may include a system header. The first matching pattern applies; a header
 # without one is open to all.
 SYSTEM_HEADERS = [
-    (r'pthread\.h', {'os', 'engine', 'cluster', 'shards', 'service'}),
-    (r'threads\.h|semaphore\.h', set()),
-    (r'microhttpd\.h|systemd/.*', {'service'}),
-    (r'gnutls/.*', {'offsite', 'secret', 'cluster', 'service'}),
-    (r'nghttp2/.*|protobuf-c/.*', {'cluster/etcd'}),
-    (r'b64/.*', {'json'}),
-    (r'jansson\.h', {'json', 'client', 'cluster', 'shards', 'service', 'programs'}),
-    (r'expat\.h', {'offsite'}),
-    (r'curl/.*', {'client', 'service/proxy'}),
-    (r'histedit\.h', {'programs'}),
-    (r'xxhash\.h', {'base'}),
-    (r'sys/auxv\.h', {'base', 'os'}),
-    (r'sys/.*|linux/.*|netinet/.*|arpa/.*|net.*\.h|dirent\.h|fcntl\.h|unistd\.h|poll\.h|signal\.h|'
-     r'sched\.h|time\.h|syslog\.h', {'os', 'offsite', 'secret', 'cluster', 'service', 'programs'}),
+    (r"pthread\.h", {"os", "engine", "cluster", "shards", "service"}),
+    (r"threads\.h|semaphore\.h", set()),
+    (r"microhttpd\.h|systemd/.*", {"service"}),
+    (r"gnutls/.*", {"offsite", "secret", "cluster", "service"}),
+    (r"nghttp2/.*|protobuf-c/.*", {"cluster/etcd"}),
+    (r"b64/.*", {"json"}),
+    (r"jansson\.h", {"json", "client", "cluster", "shards", "service", "programs"}),
+    (r"expat\.h", {"offsite"}),
+    (r"curl/.*", {"client", "service/proxy"}),
+    (r"histedit\.h", {"programs"}),
+    (r"xxhash\.h", {"base"}),
+    (r"sys/auxv\.h", {"base", "os"}),
+    (
+        r"sys/.*|linux/.*|netinet/.*|arpa/.*|net.*\.h|dirent\.h|fcntl\.h|unistd\.h|poll\.h|signal\.h|"
+        r"sched\.h|time\.h|syslog\.h",
+        {"os", "offsite", "secret", "cluster", "service", "programs"},
+    ),
 ]
 # What a public header may include.
-PUBLIC_HEADERS = r'varve/.*|stdbool\.h|stddef\.h|stdint\.h|string\.h'
+PUBLIC_HEADERS = r"varve/.*|stdbool\.h|stddef\.h|stdint\.h|string\.h"
 
 FOLDER_FILES_MAX = 30
-FOLDERS_OF_ANY_SIZE = {'src/format'}
+FOLDERS_OF_ANY_SIZE = {"src/format"}
 # Recommended and largest sizes. Lines that hold only a comment of C do not count.
 FILE_LINES, FILE_LINES_MAX = 900, 950
 FUNCTION_LINES, FUNCTION_LINES_MAX = 70, 90
 COLUMNS_MAX = 100
 
-LIBRARY_LAYERS = {'base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'secret',
-                  'cluster', 'shards'}
-PRINTING = r'printf|vprintf|fprintf|vfprintf|dprintf|vdprintf|puts|fputs|putchar|putc|fputc|perror'
-UNSAFE = (r'gets|strcpy|stpcpy|strcat|sprintf|vsprintf|strtok|atoi|atol|atoll|atof|alloca|tmpnam|'
-          r'mktemp|system|popen')
-LOCKING = r'pthread_(?:mutex|cond|rwlock|spin|barrier|key|once)\w*'
+LIBRARY_LAYERS = {
+    "base",
+    "json",
+    "os",
+    "client",
+    "format",
+    "engine",
+    "offsite",
+    "secret",
+    "cluster",
+    "shards",
+}
+PRINTING = r"printf|vprintf|fprintf|vfprintf|dprintf|vdprintf|puts|fputs|putchar|putc|fputc|perror"
+UNSAFE = (
+    r"gets|strcpy|stpcpy|strcat|sprintf|vsprintf|strtok|atoi|atol|atoll|atof|alloca|tmpnam|"
+    r"mktemp|system|popen"
+)
+LOCKING = r"pthread_(?:mutex|cond|rwlock|spin|barrier|key|once)\w*"
 
 # Calls that only one file of a layer may make: layer, call, file (or files), purpose.
 OWNED_CALLS = [
-    ('service', r'\b(?:epoll_\w+|accept4?|p?select|ppoll|MHD_run_wait)\s*\(',
-     'src/service/net/loop.c src/service/proxy/peer_call.c',
-     'only the event loop waits for sockets; peer_call.c keeps a set of them for it'),
-    ('service', r'\bpoll\s*\((?![^;]*, 0\))',
-     'src/service/net/loop.c src/service/server.c src/service/log/writer.c',
-     'only the event loop waits for sockets; the server waits for signals, the log for its file'),
-    ('engine', r'->\s*deliver\s*\(', 'src/engine/write/request.c',
-     'write requests go back by request_list_return()'),
-    ('service', r'\bvarve_(?:write|put|delete)\w*\s*\(', 'src/service/core/transaction.c',
-     'writes reach the store by transaction_submit()'),
-    ('service', r'\b(?:cluster|transaction)_submit\w*\s*\(',
-     'src/service/core/service.c src/service/core/transaction.c src/service/core/transaction.h',
-     'writes and barriers leave by service_submit()'),
-    ('service', r'\bvarve_(?:get\w*|snapshot_acquire|iterator_new)\s*\(',
-     'src/service/core/transaction.c', 'keys are read through a transaction'),
-    ('service', r'\bvarve_(?:changes_(?:open|next\w*|snapshot)|watch_(?:open|arm))\s*\(',
-     'src/service/core/transaction.c', 'keys are followed through a transaction'),
+    (
+        "service",
+        r"\b(?:epoll_\w+|accept4?|p?select|ppoll|MHD_run_wait)\s*\(",
+        "src/service/net/loop.c src/service/proxy/peer_call.c",
+        "only the event loop waits for sockets; peer_call.c keeps a set of them for it",
+    ),
+    (
+        "service",
+        r"\bpoll\s*\((?![^;]*, 0\))",
+        "src/service/net/loop.c src/service/server.c src/service/log/writer.c",
+        "only the event loop waits for sockets; the server waits for signals, the log for its file",
+    ),
+    (
+        "engine",
+        r"->\s*deliver\s*\(",
+        "src/engine/write/request.c",
+        "write requests go back by request_list_return()",
+    ),
+    (
+        "service",
+        r"\bvarve_(?:write|put|delete)\w*\s*\(",
+        "src/service/core/transaction.c",
+        "writes reach the store by transaction_submit()",
+    ),
+    (
+        "service",
+        r"\b(?:cluster|transaction)_submit\w*\s*\(",
+        "src/service/core/service.c src/service/core/transaction.c src/service/core/transaction.h",
+        "writes and barriers leave by service_submit()",
+    ),
+    (
+        "service",
+        r"\bvarve_(?:get\w*|snapshot_acquire|iterator_new)\s*\(",
+        "src/service/core/transaction.c",
+        "keys are read through a transaction",
+    ),
+    (
+        "service",
+        r"\bvarve_(?:changes_(?:open|next\w*|snapshot)|watch_(?:open|arm))\s*\(",
+        "src/service/core/transaction.c",
+        "keys are followed through a transaction",
+    ),
 ]
 
 # The folders of the service's protocols, and what they leave to src/service/core/scheduler.c.
-PROTOCOL_FOLDERS = {'resp', 'message', 'body', 'scan', 'feed', 'http', 'proxy', 'routes'}
+PROTOCOL_FOLDERS = {"resp", "message", "body", "scan", "feed", "http", "proxy", "routes"}
 SCHEDULER_NAMES = [
-    (r'service_submit|service_wait_for_barrier|mailbox_gather|has_barrier|barrier_status|'
-     r'SCHEDULER_TO_BARRIER', 'submits commits and barriers'),
-    (r'shards_hold|routing_forget_waits|SCHEDULER_TO_SLOT', 'holds a request for a slot'),
-    (r'quota_wait', 'enqueues a request'),
-    (r'thread_pool_submit', 'hands a request to another thread'),
+    (
+        r"service_submit|service_wait_for_barrier|mailbox_gather|has_barrier|barrier_status|"
+        r"SCHEDULER_TO_BARRIER",
+        "submits commits and barriers",
+    ),
+    (r"shards_hold|routing_forget_waits|SCHEDULER_TO_SLOT", "holds a request for a slot"),
+    (r"quota_wait", "enqueues a request"),
+    (r"thread_pool_submit", "hands a request to another thread"),
 ]
 
 # The patterns are written so that none matches its own source text.
 WORDS = [
-    (r'\bTO[D]O\b|\bFIX[M]E\b|\bX{3}\b', 'work left open'),
-    (r'(?i)\bst[u]bs?\b|\bnot imple[m]ented\b', 'work left out'),
-    (r'\bSTART_[T]EST\b', 'a test that never runs; use TEST of tests/support/c/suite.h'),
-    (r'(?m)^(?:<{7}|>{7})(?: |$)', 'an unresolved merge conflict'),
-    (r'(?<![\w./])/(?:home|root|work|Users)/\w', 'a path of one machine'),
-    (r'\b(?:pypi\.org|pythonhosted\.org|npmjs\.(?:org|com)|crates\.io|docker\.io|ghcr\.io|quay\.io|'
-     r'gcr\.io|proxy\.golang\.org|rubygems\.org|maven\.org|repo\.maven\.apache\.org|'
-     r'deb\.debian\.org|archive\.ubuntu\.com)\b', 'a package registry'),
+    (r"\bTO[D]O\b|\bFIX[M]E\b|\bX{3}\b", "work left open"),
+    (r"(?i)\bst[u]bs?\b|\bnot imple[m]ented\b", "work left out"),
+    (r"\bSTART_[T]EST\b", "a test that never runs; use TEST of tests/support/c/suite.h"),
+    (r"(?m)^(?:<{7}|>{7})(?: |$)", "an unresolved merge conflict"),
+    (r"(?<![\w./])/(?:home|root|work|Users)/\w", "a path of one machine"),
+    (
+        r"\b(?:pypi\.org|pythonhosted\.org|npmjs\.(?:org|com)|crates\.io|docker\.io|ghcr\.io|quay\.io|"
+        r"gcr\.io|proxy\.golang\.org|rubygems\.org|maven\.org|repo\.maven\.apache\.org|"
+        r"deb\.debian\.org|archive\.ubuntu\.com)\b",
+        "a package registry",
+    ),
 ]
 
-SOURCE_FOLDERS = ['include', 'src', 'tests']
-WORD_FOLDERS = SOURCE_FOLDERS + ['api', 'config', 'systemd', '.github']
-TEXT_ENDINGS = ('.c', '.h', '.py', '.sh', '.build', '.lua', '.js', '.css', '.html')
+SOURCE_FOLDERS = ["include", "src", "tests"]
+WORD_FOLDERS = SOURCE_FOLDERS + ["api", "config", "systemd", ".github"]
+TEXT_ENDINGS = (".c", ".h", ".py", ".sh", ".build", ".lua", ".js", ".css", ".html")
 
 C_TOKEN = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n])*\'', re.S)
-SOURCE_NAME = re.compile(r'(?<![\w./<*$-])\w[\w/-]*\.(?:c|h|py|sh)\b(?!\.\w)')
+SOURCE_NAME = re.compile(r"(?<![\w./<*$-])\w[\w/-]*\.(?:c|h|py|sh)\b(?!\.\w)")
 # Files that pages name although they are not ours.
-FOREIGN_NAMES = {'example.c', 'shop.py', 'flags.py', 'export_redis.py'}
+FOREIGN_NAMES = {"example.c", "shop.py", "flags.py", "export_redis.py"}
 # A guide that a text names, perhaps with a section: See "Add a token" in access.md.
-GUIDE_MENTION = re.compile(r'(?:(?:\\?"|“)([A-Z][^"“”\\\n]+)(?:\\?"|”) in (?:config/guides/)?)?'
-                           r'(?<![A-Za-z])([A-Za-z]+\.md)(?![A-Za-z])')
+GUIDE_MENTION = re.compile(
+    r'(?:(?:\\?"|“)([A-Z][^"“”\\\n]+)(?:\\?"|”) in (?:config/guides/)?)?'
+    r"(?<![A-Za-z])([A-Za-z]+\.md)(?![A-Za-z])"
+)
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*([<"])([^>"\n]+)[>"]', re.M)
 
 
 def blank(text):
     """Replaces text by spaces and keeps newlines, so that line numbers stay correct."""
-    return re.sub(r'[^\n]', ' ', text)
+    return re.sub(r"[^\n]", " ", text)
 
 
 class Source:
@@ -164,35 +256,36 @@ class Source:
 
     def __init__(self, root, path):
         self.path = path
-        with open(os.path.join(root, path), encoding='utf-8', newline='') as file:
+        with open(os.path.join(root, path), encoding="utf-8", newline="") as file:
             self.text = file.read()
-        self.lines = self.text.split('\n')
-        parts = path.split('/')
+        self.lines = self.text.split("\n")
+        parts = path.split("/")
         self.folder = os.path.dirname(path)
         self.name = parts[-1]
-        self.is_c = path.endswith(('.c', '.h'))
+        self.is_c = path.endswith((".c", ".h"))
         self.layer = None  # set for files in src
-        self.part = None   # the path within that layer
-        self.rank = None   # the layers before this index are allowed; None: all layers
-        if parts[0] == 'src' and len(parts) > 2:
-            self.layer, self.part = parts[1], '/'.join(parts[2:])
-        layer = parts[2] if parts[:2] == ['tests', 'unit'] and len(parts) > 3 else self.layer
+        self.part = None  # the path within that layer
+        self.rank = None  # the layers before this index are allowed; None: all layers
+        if parts[0] == "src" and len(parts) > 2:
+            self.layer, self.part = parts[1], "/".join(parts[2:])
+        layer = parts[2] if parts[:2] == ["tests", "unit"] and len(parts) > 3 else self.layer
         if layer in LAYERS:
             self.rank = LAYERS.index(layer)
         if self.is_c:
             self.without_comments = C_TOKEN.sub(
-                lambda m: blank(m[0]) if m[0][0] == '/' else m[0], self.text)
+                lambda m: blank(m[0]) if m[0][0] == "/" else m[0], self.text
+            )
             self.code = C_TOKEN.sub(lambda m: blank(m[0]), self.text)
 
     def line_of(self, offset):
-        return self.text.count('\n', 0, offset) + 1
+        return self.text.count("\n", 0, offset) + 1
 
     def count_lines(self, first, last):
         """The number of lines from `first` to `last`, without those that hold only a comment."""
-        lines = self.lines[first - 1:last]
+        lines = self.lines[first - 1 : last]
         if not self.is_c:
             return len(lines)
-        stripped = self.without_comments.split('\n')[first - 1:last]
+        stripped = self.without_comments.split("\n")[first - 1 : last]
         return sum(not line or bool(code.strip()) for line, code in zip(lines, stripped))
 
     def includes(self):
@@ -201,72 +294,82 @@ class Source:
 
     def exports(self):
         """Names of the functions and tables that this file defines for others."""
-        lines = self.code.split('\n')
+        lines = self.code.split("\n")
         for begin, _ in self.functions():
             first = begin - 1
-            while first > 0 and lines[first - 1].strip() and lines[first - 1][0] not in '#}':
+            while first > 0 and lines[first - 1].strip() and lines[first - 1][0] not in "#}":
                 first -= 1
-            head = ' '.join(lines[first:begin - 1])
-            name = re.search(r'(\w+)\s*\(', head)
-            if name and not re.match(r'static (?!inline\b)', head):
+            head = " ".join(lines[first : begin - 1])
+            name = re.search(r"(\w+)\s*\(", head)
+            if name and not re.match(r"static (?!inline\b)", head):
                 yield name[1]
-        for match in re.finditer(r'^(?!static|extern|typedef)\w[\w *]*\b(\w+)(?:\[.*?\])* = ',
-                                 self.code, re.M):
+        for match in re.finditer(
+            r"^(?!static|extern|typedef)\w[\w *]*\b(\w+)(?:\[.*?\])* = ", self.code, re.M
+        ):
             yield match[1]
 
     def words(self):
         """Offset and text of each identifier that is neither a member nor being declared."""
-        before = ''
-        code = re.sub(r'(?m)^extern [^;{]*;', lambda m: blank(m[0]), self.code)
-        for match in re.finditer(r'\w+|->|[^\w\s]', code):
-            if before not in ('.', '->') and (before in ('return', 'else', 'case')
-                                              or not re.match(r'\w', before)):
+        before = ""
+        code = re.sub(r"(?m)^extern [^;{]*;", lambda m: blank(m[0]), self.code)
+        for match in re.finditer(r"\w+|->|[^\w\s]", code):
+            if before not in (".", "->") and (
+                before in ("return", "else", "case") or not re.match(r"\w", before)
+            ):
                 yield match.start(), match[0]
             before = match[0]
 
     def functions(self):
         """Lines of the opening and closing brace: only functions have them in the first column."""
         begin = None
-        for number, line in enumerate(self.code.split('\n'), 1):
-            if line.rstrip() == '{':
+        for number, line in enumerate(self.code.split("\n"), 1):
+            if line.rstrip() == "{":
                 begin = number
-            elif line.rstrip() == '}' and begin is not None:
+            elif line.rstrip() == "}" and begin is not None:
                 yield begin, number
                 begin = None
 
 
 # Each check takes the sources, and yields (path, line, text, is_warning) for each finding.
 
+
 def check_layers(sources):
     """No include of a higher layer, nor of a system header that another layer wraps."""
     for source in sources:
-        places = {source.layer, source.folder.removeprefix('src/')}
+        places = {source.layer, source.folder.removeprefix("src/")}
         for line, kind, name in source.includes() if source.is_c else ():
             if kind == '"':
-                layer = name.split('/')[0]
+                layer = name.split("/")[0]
                 if source.layer and layer not in LAYERS:
                     yield source.path, line, f'include "{name}" by its layer and file', False
-                elif source.rank is not None and layer in LAYERS \
-                        and LAYERS.index(layer) > source.rank:
+                elif (
+                    source.rank is not None
+                    and layer in LAYERS
+                    and LAYERS.index(layer) > source.rank
+                ):
                     yield source.path, line, f'"{name}" is of a higher layer', False
-                elif layer in USERS and source.layer and source.layer != layer \
-                        and not places & USERS[layer]:
-                    users = ', '.join(sorted(USERS[layer]))
+                elif (
+                    layer in USERS
+                    and source.layer
+                    and source.layer != layer
+                    and not places & USERS[layer]
+                ):
+                    users = ", ".join(sorted(USERS[layer]))
                     yield source.path, line, f'"{name}" is for {users}', False
                 continue
-            if source.path.startswith('include/') and not re.fullmatch(PUBLIC_HEADERS, name):
-                yield source.path, line, f'<{name}> does not belong in a public header', False
+            if source.path.startswith("include/") and not re.fullmatch(PUBLIC_HEADERS, name):
+                yield source.path, line, f"<{name}> does not belong in a public header", False
             for pattern, layers in SYSTEM_HEADERS if source.layer else ():
                 if re.fullmatch(pattern, name):
                     if not places & layers:
-                        owners = ', '.join(sorted(layers)) or 'nobody'
-                        yield source.path, line, f'<{name}> is for {owners}', False
+                        owners = ", ".join(sorted(layers)) or "nobody"
+                        yield source.path, line, f"<{name}> is for {owners}", False
                     break
 
 
 def folder_of(part):
     """The folder of a path within a layer, or '' if it lies directly in the layer."""
-    return part.split('/')[0] if '/' in part else ''
+    return part.split("/")[0] if "/" in part else ""
 
 
 def check_folders(sources):
@@ -274,32 +377,35 @@ def check_folders(sources):
     for source in sources:
         if source.layer not in FOLDERS or not source.is_c:
             continue
-        order, own = FOLDERS[source.layer] + [''], folder_of(source.part)
+        order, own = FOLDERS[source.layer] + [""], folder_of(source.part)
         if own not in order:
-            yield source.path, 1, f'the folder {own} has no place in the order', False
+            yield source.path, 1, f"the folder {own} has no place in the order", False
             continue
-        allowed = set(order[:order.index(own) + 1]) - APART.get(f'{source.layer}/{own}', set())
+        allowed = set(order[: order.index(own) + 1]) - APART.get(f"{source.layer}/{own}", set())
         for line, kind, name in source.includes():
-            layer, _, part = name.partition('/')
+            layer, _, part = name.partition("/")
             if kind == '"' and layer == source.layer and folder_of(part) not in allowed:
                 yield source.path, line, f'{own} may not use "{name}"', False
 
 
 def find_implementations(header, files, seen=()):
     """The .c file of a header in `files`, or if it has none, the .c files of its includes."""
-    own = header[:-2] + '.c'
+    own = header[:-2] + ".c"
     if own in files:
         return {own}
     if header not in files or header in seen or header in [whole[0] for whole in WHOLE_STRUCTS]:
         return set()
-    return {path for _, _, include in files[header].includes()
-            for path in find_implementations('src/' + include, files, (*seen, header))}
+    return {
+        path
+        for _, _, include in files[header].includes()
+        for path in find_implementations("src/" + include, files, (*seen, header))
+    }
 
 
 def find_uses(source, files, owners):
     """Line, text and .c file of everything in its own layer that `source` includes or calls."""
     for line, _, include in source.includes():
-        for path in find_implementations('src/' + include, files):
+        for path in find_implementations("src/" + include, files):
             yield line, f'"{include}"', path
     own = set(source.exports())
     for offset, word in source.words():
@@ -312,23 +418,25 @@ def check_order(sources):
     The list follows the order of the folders."""
     for layer in ORDERED_LAYERS:
         files = {s.path: s for s in sources if s.layer == layer}
-        build = f'src/{layer}/meson.build'
-        text = re.sub(r'#.*', '', files[build].text) if build in files else ''
-        parts = [part for part in re.findall(r"'([\w/]+\.c)'", text)
-                 if f'src/{layer}/{part}' in files]
-        ranks = {folder: rank for rank, folder in enumerate(FOLDERS[layer] + [''])}
+        build = f"src/{layer}/meson.build"
+        text = re.sub(r"#.*", "", files[build].text) if build in files else ""
+        parts = [
+            part for part in re.findall(r"'([\w/]+\.c)'", text) if f"src/{layer}/{part}" in files
+        ]
+        ranks = {folder: rank for rank, folder in enumerate(FOLDERS[layer] + [""])}
         for first, second in itertools.pairwise(parts):
             if ranks.get(folder_of(first), 0) > ranks.get(folder_of(second), len(ranks)):
-                yield build, 1, f'{second} is listed after {first}', False
-        order = [f'src/{layer}/{part}' for part in parts]
-        owners = {word: s.path[:-2] + '.c'
-                  for s in files.values() if s.is_c for word in s.exports()}
+                yield build, 1, f"{second} is listed after {first}", False
+        order = [f"src/{layer}/{part}" for part in parts]
+        owners = {
+            word: s.path[:-2] + ".c" for s in files.values() if s.is_c for word in s.exports()
+        }
         for source in files.values():
-            own = source.path[:-2] + '.c'
-            above = set(order[order.index(own) + 1:]) if own in order else ()
+            own = source.path[:-2] + ".c"
+            above = set(order[order.index(own) + 1 :]) if own in order else ()
             for line, text, path in find_uses(source, files, owners) if above else ():
                 if path in above:
-                    yield source.path, line, f'{text} is of {path}, which stands above it', False
+                    yield source.path, line, f"{text} is of {path}, which stands above it", False
 
 
 def check_whole_structs(sources):
@@ -338,39 +446,45 @@ def check_whole_structs(sources):
             is_part = source.is_c and source.layer == layer and source.part[:-2] not in owners
             match = re.search(pattern, source.code) if is_part and source.path != header else None
             if match:
-                yield (source.path, source.line_of(match.start()),
-                       f'a part takes what it needs, not all of {header}', False)
+                yield (
+                    source.path,
+                    source.line_of(match.start()),
+                    f"a part takes what it needs, not all of {header}",
+                    False,
+                )
 
 
 def check_own_header_first(sources):
     """A .c file includes its own header first, which proves that the header is self-contained."""
-    headers = {s.path for s in sources if s.path.endswith('.h')}
+    headers = {s.path for s in sources if s.path.endswith(".h")}
     for source in sources:
-        own = source.path[:-2] + '.h'
-        if not source.layer or not source.path.endswith('.c') or own not in headers:
+        own = source.path[:-2] + ".h"
+        if not source.layer or not source.path.endswith(".c") or own not in headers:
             continue
-        first = next(source.includes(), (1, '', ''))
-        if first[1:] != ('"', own[len('src/'):]):
-            yield source.path, first[0], f'"{own[len("src/"):]}" is not its first include', False
+        first = next(source.includes(), (1, "", ""))
+        if first[1:] != ('"', own[len("src/") :]):
+            yield source.path, first[0], f'"{own[len("src/") :]}" is not its first include', False
 
 
 def check_guards(sources):
     """A header has an include guard named after the path by which it is included."""
     for source in sources:
-        if not source.path.endswith('.h'):
+        if not source.path.endswith(".h"):
             continue
-        name = re.sub(r'^(?:src|include)/', '', source.path)
-        guard = re.sub(r'\W', '_', name).upper()
-        if not re.match(r'\s*#ifndef %s\n#define %s\n(.*\n)*#endif\s*\Z' % (guard, guard),
-                        source.without_comments):
-            yield source.path, 1, f'no include guard {guard} around all of it', False
+        name = re.sub(r"^(?:src|include)/", "", source.path)
+        guard = re.sub(r"\W", "_", name).upper()
+        if not re.match(
+            r"\s*#ifndef %s\n#define %s\n(.*\n)*#endif\s*\Z" % (guard, guard),
+            source.without_comments,
+        ):
+            yield source.path, 1, f"no include guard {guard} around all of it", False
 
 
 def check_opening_comments(sources):
     """A C file starts with a comment that describes it."""
     for source in sources:
-        if source.is_c and not re.match(r'/\*\s*\S', source.text):
-            yield source.path, 1, 'no opening comment', False
+        if source.is_c and not re.match(r"/\*\s*\S", source.text):
+            yield source.path, 1, "no opening comment", False
 
 
 def check_folder_sizes(sources):
@@ -378,14 +492,14 @@ def check_folder_sizes(sources):
     counts = collections.Counter(s.folder for s in sources if s.layer)
     for folder, count in sorted(counts.items()):
         if count > FOLDER_FILES_MAX and folder not in FOLDERS_OF_ANY_SIZE:
-            yield folder, 1, f'{count} files: is it one concept?', False
+            yield folder, 1, f"{count} files: is it one concept?", False
 
 
 def check_file_sizes(sources):
     for source in sources:
-        count = source.count_lines(1, source.text.count('\n'))
+        count = source.count_lines(1, source.text.count("\n"))
         if count > FILE_LINES:
-            yield source.path, count, f'{count} lines: is it one concept?', count <= FILE_LINES_MAX
+            yield source.path, count, f"{count} lines: is it one concept?", count <= FILE_LINES_MAX
 
 
 def check_function_sizes(sources):
@@ -393,24 +507,24 @@ def check_function_sizes(sources):
         for begin, end in source.functions() if source.is_c else ():
             count = source.count_lines(begin, end)
             if count > FUNCTION_LINES:
-                yield source.path, begin, f'function of {count} lines', count <= FUNCTION_LINES_MAX
+                yield source.path, begin, f"function of {count} lines", count <= FUNCTION_LINES_MAX
 
 
 def check_lines(sources):
     """Checks line length, tabs, trailing white space and the end of the file. Ruff does that for
     Python. The other formatters let some of it pass, such as a long comment or string."""
     for source in sources:
-        if source.name.endswith('.py'):
+        if source.name.endswith(".py"):
             continue
         for number, line in enumerate(source.lines, 1):
             if len(line) > COLUMNS_MAX:
-                yield source.path, number, f'{len(line)} columns', False
-            if '\t' in line or '\r' in line:
-                yield source.path, number, 'a tab or carriage return', False
+                yield source.path, number, f"{len(line)} columns", False
+            if "\t" in line or "\r" in line:
+                yield source.path, number, "a tab or carriage return", False
             if line != line.rstrip():
-                yield source.path, number, 'white space at the end', False
-        if not source.text.endswith('\n') or source.text.endswith('\n\n'):
-            yield source.path, len(source.lines), 'must end with one line break', False
+                yield source.path, number, "white space at the end", False
+        if not source.text.endswith("\n") or source.text.endswith("\n\n"):
+            yield source.path, len(source.lines), "must end with one line break", False
 
 
 def check_calls(sources):
@@ -420,12 +534,12 @@ def check_calls(sources):
             continue
         names = UNSAFE
         if source.layer in LIBRARY_LAYERS:
-            names += '|' + PRINTING
-        if source.layer != 'os':
-            names += '|' + LOCKING
-        for match in re.finditer(r'(?<![\w.>])(%s)\s*\(' % names, source.code):
+            names += "|" + PRINTING
+        if source.layer != "os":
+            names += "|" + LOCKING
+        for match in re.finditer(r"(?<![\w.>])(%s)\s*\(" % names, source.code):
             line = source.line_of(match.start())
-            yield source.path, line, f'{match[1]}() is not used here', False
+            yield source.path, line, f"{match[1]}() is not used here", False
         for layer, call, owner, what in OWNED_CALLS:
             if source.layer == layer and source.path not in owner.split():
                 for match in re.finditer(call, source.code):
@@ -435,35 +549,50 @@ def check_calls(sources):
 def check_scheduler(sources):
     """No file of a protocol waits for a barrier, a slot or another thread by itself."""
     for source in sources:
-        if source.layer != 'service' or not source.is_c \
-                or folder_of(source.part) not in PROTOCOL_FOLDERS:
+        if (
+            source.layer != "service"
+            or not source.is_c
+            or folder_of(source.part) not in PROTOCOL_FOLDERS
+        ):
             continue
         for names, what in SCHEDULER_NAMES:
-            for match in re.finditer(r'\b(?:%s)\b' % names, source.code):
-                yield (source.path, source.line_of(match.start()),
-                       f'{match[0]}: only the scheduler {what}', False)
+            for match in re.finditer(r"\b(?:%s)\b" % names, source.code):
+                yield (
+                    source.path,
+                    source.line_of(match.start()),
+                    f"{match[0]}: only the scheduler {what}",
+                    False,
+                )
 
 
 def check_prefixes(sources):
     """No function or macro of ours looks like one of jansson's."""
-    definition = re.compile(r'^(?:#define +|\w[\w *]*[ *])?(json_\w+)\(', re.M)
+    definition = re.compile(r"^(?:#define +|\w[\w *]*[ *])?(json_\w+)\(", re.M)
     for source in sources:
         for match in definition.finditer(source.code) if source.is_c else ():
-            yield (source.path, source.line_of(match.start()),
-                   f'{match[1]}: the prefix json_ is for jansson', False)
+            yield (
+                source.path,
+                source.line_of(match.start()),
+                f"{match[1]}: the prefix json_ is for jansson",
+                False,
+            )
 
 
 def check_gotos(sources):
     """goto jumps forward only."""
     for source in sources:
         for begin, end in source.functions() if source.is_c else ():
-            body = source.code.split('\n')[begin - 1:end]
-            labels = {m[1]: n for n, line in enumerate(body)
-                      for m in [re.match(r'\s*(\w+):(?!:)', line)] if m}
+            body = source.code.split("\n")[begin - 1 : end]
+            labels = {
+                m[1]: n
+                for n, line in enumerate(body)
+                for m in [re.match(r"\s*(\w+):(?!:)", line)]
+                if m
+            }
             for number, line in enumerate(body):
-                for match in re.finditer(r'\bgoto\s+(\w+)', line):
+                for match in re.finditer(r"\bgoto\s+(\w+)", line):
                     if labels.get(match[1], number) < number:
-                        yield source.path, begin + number, f'goto {match[1]} jumps back', False
+                        yield source.path, begin + number, f"goto {match[1]} jumps back", False
 
 
 def check_ternaries(sources):
@@ -472,33 +601,38 @@ def check_ternaries(sources):
         if not source.is_c or not source.layer:
             continue
         is_open = [False]  # for each level of brackets: whether a conditional has begun there
-        for match in re.finditer(r'[?,;(){}[\]]', source.code):
-            if match[0] == '?' and any(is_open):
-                yield source.path, source.line_of(match.start()), 'a nested ternary', False
-            if match[0] in '({[':
+        for match in re.finditer(r"[?,;(){}[\]]", source.code):
+            if match[0] == "?" and any(is_open):
+                yield source.path, source.line_of(match.start()), "a nested ternary", False
+            if match[0] in "({[":
                 is_open.append(False)
-            elif match[0] in ')}]':
+            elif match[0] in ")}]":
                 is_open = is_open[:-1] or [False]
             else:
-                is_open[-1] = match[0] == '?'
+                is_open[-1] = match[0] == "?"
 
 
 def check_built(sources):
     """Each .c file is listed in a meson.build, so that no test is forgotten."""
-    builds = {s.folder: set(re.findall(r"'([^'\n]+)'", re.sub(r'#.*', '', s.text)))
-              for s in sources if s.name == 'meson.build'}
+    builds = {
+        s.folder: set(re.findall(r"'([^'\n]+)'", re.sub(r"#.*", "", s.text)))
+        for s in sources
+        if s.name == "meson.build"
+    }
     for source in sources:
-        if not source.path.endswith('.c'):
+        if not source.path.endswith(".c"):
             continue
         folder, named = source.folder, False
         while folder and not named:
             relative = os.path.relpath(source.path, folder)
             stem = relative[:-2]
-            named = any(relative == name or stem == name or stem.endswith('_' + name)
-                        for name in builds.get(folder, ()))
+            named = any(
+                relative == name or stem == name or stem.endswith("_" + name)
+                for name in builds.get(folder, ())
+            )
             folder = os.path.dirname(folder)
         if not named:
-            yield source.path, 1, 'no meson.build builds it', False
+            yield source.path, 1, "no meson.build builds it", False
 
 
 def check_words(sources):
@@ -510,49 +644,50 @@ def check_words(sources):
 
 
 def anchor_of(heading):
-    return re.sub(r'[^\w -]', '', heading.lower()).replace(' ', '-')
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
 
 
 def read_anchors(root, page):
-    with open(os.path.join(root, page), encoding='utf-8') as file:
-        return {anchor_of(heading) for heading in re.findall(r'^#+ (.*)', file.read(), re.M)}
+    with open(os.path.join(root, page), encoding="utf-8") as file:
+        return {anchor_of(heading) for heading in re.findall(r"^#+ (.*)", file.read(), re.M)}
 
 
 def check_pages(root):
     """Pages only link to and name files and sections that exist. A name is a file's path or the
     end of it, such as `core/options.c` or `options.c`."""
     paths = os.listdir(root) + list(find_files(root, WORD_FOLDERS))
-    endings = {'/'.join(path.split('/')[at:])
-               for path in paths for at in range(path.count('/') + 1)}
-    for page in sorted(path for path in paths if path.endswith('.md')):
-        with open(os.path.join(root, page), encoding='utf-8') as file:
+    endings = {
+        "/".join(path.split("/")[at:]) for path in paths for at in range(path.count("/") + 1)
+    }
+    for page in sorted(path for path in paths if path.endswith(".md")):
+        with open(os.path.join(root, page), encoding="utf-8") as file:
             text = file.read()
-        for match in re.finditer(r'\]\((?!\w+:)([^)#]*)#?([^)]*)\)', text):
+        for match in re.finditer(r"\]\((?!\w+:)([^)#]*)#?([^)]*)\)", text):
             path = os.path.join(os.path.dirname(page), match[1]) if match[1] else page
-            line, anchor = text.count('\n', 0, match.start()) + 1, match[2]
+            line, anchor = text.count("\n", 0, match.start()) + 1, match[2]
             if not os.path.exists(os.path.join(root, path)):
-                yield page, line, f'{path} is not there', False
-            elif anchor and path.endswith('.md') and anchor not in read_anchors(root, path):
-                yield page, line, f'{path} has no section #{anchor}', False
+                yield page, line, f"{path} is not there", False
+            elif anchor and path.endswith(".md") and anchor not in read_anchors(root, path):
+                yield page, line, f"{path} has no section #{anchor}", False
         for match in SOURCE_NAME.finditer(text):
             if match[0] not in endings and match[0] not in FOREIGN_NAMES:
-                line = text.count('\n', 0, match.start()) + 1
-                yield page, line, f'{match[0]} is not there', False
+                line = text.count("\n", 0, match.start()) + 1
+                yield page, line, f"{match[0]} is not there", False
 
 
 def check_mentions(root, sources):
     """Messages, comments, units and manual pages only name pages and sections that exist."""
-    pages = [*os.listdir(root), *find_files(root, WORD_FOLDERS + ['.github'])]
+    pages = [*os.listdir(root), *find_files(root, WORD_FOLDERS + [".github"])]
     names = {os.path.basename(page) for page in pages}
     for source in sources:
-        if source.path.startswith('tests/'):
+        if source.path.startswith("tests/"):
             continue
         for match in GUIDE_MENTION.finditer(source.text):
             line, heading = source.line_of(match.start()), match[1]
-            guide = f'config/guides/{match[2]}'
+            guide = f"config/guides/{match[2]}"
             if match[2] not in names:
-                yield source.path, line, f'{match[2]} is not there', False
-            elif match[2] == 'README.md':
+                yield source.path, line, f"{match[2]} is not there", False
+            elif match[2] == "README.md":
                 continue  # that of the file's own folder
             elif heading and guide in pages and anchor_of(heading) not in read_anchors(root, guide):
                 yield source.path, line, f'{guide} has no section "{heading}"', False
@@ -571,48 +706,54 @@ def find_mappings(node):
 
 def allowed_formats(schema):
     """Returns the formats of which a schema needs one. None: it describes no number."""
-    given = schema.get('type')
-    types = [getattr(one, 'value', None) for one in given] if isinstance(given, list) else [given]
-    if 'integer' in types:
-        return ['int64', 'int32'] if int(schema.get('maximum', 2**31)) < 2**31 else ['int64']
-    return ['double'] if 'number' in types else None
+    given = schema.get("type")
+    types = [getattr(one, "value", None) for one in given] if isinstance(given, list) else [given]
+    if "integer" in types:
+        return ["int64", "int32"] if int(schema.get("maximum", 2**31)) < 2**31 else ["int64"]
+    return ["double"] if "number" in types else None
 
 
 def check_number_widths(sources):
     """Without a format, generators of typed languages take 32 bits, which a revision exceeds after
     the first crash. So an integer is int64, unless its maximum shows that int32 is enough."""
     for source in sources:
-        if source.path != 'api/openapi.yaml':
+        if source.path != "api/openapi.yaml":
             continue
         for line, schema in find_mappings(yaml.compose(source.text)):
             formats = allowed_formats(schema)
-            if formats and schema.get('format') not in formats:
-                yield source.path, line, 'needs the format ' + ' or '.join(formats), False
+            if formats and schema.get("format") not in formats:
+                yield source.path, line, "needs the format " + " or ".join(formats), False
 
 
 def check_clang_format(root, sources):
-    program = next((p for p in ('clang-format-14', 'clang-format') if shutil.which(p)), None)
+    program = next((p for p in ("clang-format-14", "clang-format") if shutil.which(p)), None)
     if program is None:
-        yield '.clang-format', 1, 'clang-format 14 is not installed', False
+        yield ".clang-format", 1, "clang-format 14 is not installed", False
         return
     files = [s.path for s in sources if s.is_c]
     if not files:
         return
-    done = subprocess.run([program, '--dry-run', '-Werror', '--style=file'] + files, cwd=root,
-                          capture_output=True, text=True, check=False)
-    found = re.findall(r'^(.+?):(\d+):\d+: error: ', done.stderr, re.M)
+    done = subprocess.run(
+        [program, "--dry-run", "-Werror", "--style=file"] + files,
+        cwd=root,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    found = re.findall(r"^(.+?):(\d+):\d+: error: ", done.stderr, re.M)
     for path in sorted({path for path, _ in found}):
         lines = [int(line) for name, line in found if name == path]
-        yield path, lines[0], f'{program} would change {len(lines)} places', False
+        yield path, lines[0], f"{program} would change {len(lines)} places", False
     if done.returncode != 0 and not found:
-        yield '.clang-format', 1, done.stderr.strip(), False
+        yield ".clang-format", 1, done.stderr.strip(), False
 
 
 def find_files(root, folders):
     for folder in folders:
         for path, names, files in os.walk(os.path.join(root, folder)):
-            names[:] = sorted(n for n in names
-                              if n not in ('__pycache__', 'node_modules', 'data', 'corpus'))
+            names[:] = sorted(
+                n for n in names if n not in ("__pycache__", "node_modules", "data", "corpus")
+            )
             for name in sorted(files):
                 yield os.path.relpath(os.path.join(path, name), root)
 
@@ -628,30 +769,31 @@ def read_sources(root, folders):
 def run_checks(root):
     """Runs all checks on the tree. Returns a list of (name of the check, its findings)."""
     texts = list(read_sources(root, WORD_FOLDERS))
-    sources = [s for s in texts
-               if s.path.split('/')[0] in SOURCE_FOLDERS and s.name.endswith(TEXT_ENDINGS)]
+    sources = [
+        s for s in texts if s.path.split("/")[0] in SOURCE_FOLDERS and s.name.endswith(TEXT_ENDINGS)
+    ]
     return [
-        ('layers', list(check_layers(sources))),
-        ('folders', list(check_folders(sources))),
-        ('order', list(check_order(sources))),
-        ('whole-struct', list(check_whole_structs(sources))),
-        ('own-header', list(check_own_header_first(sources))),
-        ('guards', list(check_guards(sources))),
-        ('opening', list(check_opening_comments(sources))),
-        ('folder-size', list(check_folder_sizes(texts))),
-        ('file-size', list(check_file_sizes(sources))),
-        ('function-size', list(check_function_sizes(sources))),
-        ('lines', list(check_lines(sources))),
-        ('calls', list(check_calls(sources))),
-        ('scheduler', list(check_scheduler(sources))),
-        ('prefix', list(check_prefixes(sources))),
-        ('goto', list(check_gotos(sources))),
-        ('ternary', list(check_ternaries(sources))),
-        ('built', list(check_built(sources))),
-        ('words', list(check_words(texts))),
-        ('widths', list(check_number_widths(texts))),
-        ('pages', [*check_pages(root), *check_mentions(root, texts)]),
-        ('format', list(check_clang_format(root, sources))),
+        ("layers", list(check_layers(sources))),
+        ("folders", list(check_folders(sources))),
+        ("order", list(check_order(sources))),
+        ("whole-struct", list(check_whole_structs(sources))),
+        ("own-header", list(check_own_header_first(sources))),
+        ("guards", list(check_guards(sources))),
+        ("opening", list(check_opening_comments(sources))),
+        ("folder-size", list(check_folder_sizes(texts))),
+        ("file-size", list(check_file_sizes(sources))),
+        ("function-size", list(check_function_sizes(sources))),
+        ("lines", list(check_lines(sources))),
+        ("calls", list(check_calls(sources))),
+        ("scheduler", list(check_scheduler(sources))),
+        ("prefix", list(check_prefixes(sources))),
+        ("goto", list(check_gotos(sources))),
+        ("ternary", list(check_ternaries(sources))),
+        ("built", list(check_built(sources))),
+        ("words", list(check_words(texts))),
+        ("widths", list(check_number_widths(texts))),
+        ("pages", [*check_pages(root), *check_mentions(root, texts)]),
+        ("format", list(check_clang_format(root, sources))),
     ]
 
 
@@ -662,11 +804,11 @@ def main(arguments):
     results = run_checks(root)
     for name, findings in results:
         for path, line, text, is_warning in findings:
-            print(f'{path}:{line}: {"warning: " if is_warning else ""}{name}: {text}')
+            print(f"{path}:{line}: {'warning: ' if is_warning else ''}{name}: {text}")
         failed += any(not is_warning for *_, is_warning in findings)
-    print(f'lint: {len(results) - failed} passed, {failed} failed, 0 skipped')
+    print(f"lint: {len(results) - failed} passed, {failed} failed, 0 skipped")
     return 1 if failed else 0
 
 
-if __name__ == '__main__':
+if __name__ == "__main__":
     sys.exit(main(sys.argv[1:]))

@@ -11,8 +11,9 @@ import subprocess
 
 
 def introspect(directory, what):
-    done = subprocess.run(["meson", "introspect", what, directory], stdout=subprocess.PIPE,
-                          check=True)
+    done = subprocess.run(
+        ["meson", "introspect", what, directory], stdout=subprocess.PIPE, check=True
+    )
     return json.loads(done.stdout)
 
 
@@ -29,9 +30,12 @@ def main():
     parser.add_argument("--no-suite", action="append", default=[])
     arguments = parser.parse_args()
     root = os.path.realpath(arguments.directory)
-    depends = {target for test in introspect(root, "--tests")
-               if is_chosen(test["suite"], set(arguments.suite), set(arguments.no_suite))
-               for target in test["depends"]}
+    depends = {
+        target
+        for test in introspect(root, "--tests")
+        if is_chosen(test["suite"], set(arguments.suite), set(arguments.no_suite))
+        for target in test["depends"]
+    }
     for target in introspect(root, "--targets"):
         if target["id"] in depends:
             for name in target["filename"]:

@@ -42,9 +42,17 @@ PYTEST_TESTS_FAILED = 1  # its other statuses mean that no test has run
 
 
 def run(command, cwd, check=False, **extra):
-    return subprocess.run(command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, text=True, errors="replace", check=check,
-                          **extra)
+    return subprocess.run(
+        command,
+        cwd=cwd,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+        check=check,
+        **extra,
+    )
 
 
 def compile_entry(build, source):
@@ -90,8 +98,9 @@ def check_up_to_date():
     for bug in BUGS:
         count = (TOP / "src" / bug.file).read_text().count(bug.original)
         if count != 1:
-            raise SystemExit(f"{bug.name}: {bug.file} has the line {count} times; "
-                             "bring the bug up to date")
+            raise SystemExit(
+                f"{bug.name}: {bug.file} has the line {count} times; bring the bug up to date"
+            )
 
 
 def mutant_program(build, bug, program, folder):
@@ -116,8 +125,12 @@ def mutant_program(build, bug, program, folder):
 
 def mutant_clients(bug, folder):
     """Copies the clients with the bug, and returns their path in `folder`."""
-    copy = shutil.copytree(TOP / "src" / CLIENTS, folder / "clients", copy_function=shutil.copyfile,
-                           ignore=shutil.ignore_patterns("node_modules", "__pycache__"))
+    copy = shutil.copytree(
+        TOP / "src" / CLIENTS,
+        folder / "clients",
+        copy_function=shutil.copyfile,
+        ignore=shutil.ignore_patterns("node_modules", "__pycache__"),
+    )
     mutant = copy / pathlib.Path(bug.file).relative_to(CLIENTS)
     mutant.write_text(mutant.read_text().replace(bug.original, bug.replacement))
     return copy
@@ -130,6 +143,7 @@ def is_in_python(test):
 def run_test(build, test, programs, timeout=None):
     """Runs a test with the programs of the build, and returns the completed process. `programs`
     maps the paths of some of them in the build, or CLIENTS, to replacements."""
+
     def program(path):
         return str(programs.get(path, build / path))
 
@@ -141,13 +155,18 @@ def run_test(build, test, programs, timeout=None):
         if not is_in_python(test):
             return run([program("tests/" + test)], folder, env=environment, timeout=timeout)
 
-        environment |= {"VARVED": program("src/programs/varved"),
-                        "VARVE": program("src/programs/varve"),
-                        "VARVE_TOOL": program("src/programs/varve-tool"),
-                        "FAULTS": program("tests/support/c/faults.so"),
-                        "CLIENTS": str(programs.get(CLIENTS, TOP / "api/clients"))}
-        return run(["sh", TOP / "tests/tools/pytest.sh", "--exitfirst", TOP / "tests" / test],
-                   folder, env=environment)
+        environment |= {
+            "VARVED": program("src/programs/varved"),
+            "VARVE": program("src/programs/varve"),
+            "VARVE_TOOL": program("src/programs/varve-tool"),
+            "FAULTS": program("tests/support/c/faults.so"),
+            "CLIENTS": str(programs.get(CLIENTS, TOP / "api/clients")),
+        }
+        return run(
+            ["sh", TOP / "tests/tools/pytest.sh", "--exitfirst", TOP / "tests" / test],
+            folder,
+            env=environment,
+        )
 
 
 @functools.cache
@@ -185,8 +204,9 @@ def why_not_caught(build, bug, test):
             program = program_with(bug, test)
             mutants = {program: mutant_program(build, bug, program, pathlib.Path(folder))}
         try:
-            done = run_test(build, test, mutants,
-                            timeout=max(HANG_FACTOR * seconds, HANG_SECONDS_MIN))
+            done = run_test(
+                build, test, mutants, timeout=max(HANG_FACTOR * seconds, HANG_SECONDS_MIN)
+            )
         except subprocess.TimeoutExpired:
             return None  # the bug makes it hang
 

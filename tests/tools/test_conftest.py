@@ -27,13 +27,25 @@ def test_a_failure_names_the_failing_subtest_and_the_one_around_it(tmp_path):
     """Without a plugin, pytest before version 9 shows only the assertion, which all cases share."""
     shutil.copy(TOP / "tests/conftest.py", tmp_path)
     (tmp_path / "test_fruit.py").write_text(TEST_WITH_NESTED_CASES)
-    env = {"PATH": os.environ["PATH"], "PYTHONDONTWRITEBYTECODE": "1",
-           "PYTHONPATH": str(TOP / "tests/support/python")}
+    env = {
+        "PATH": os.environ["PATH"],
+        "PYTHONDONTWRITEBYTECODE": "1",
+        "PYTHONPATH": str(TOP / "tests/support/python"),
+    }
 
-    done = subprocess.run([sys.executable, "-m", "pytest", "--tb=short", "-rN"], cwd=tmp_path,
-                          env=env, stdout=subprocess.PIPE, text=True, check=False)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "--tb=short", "-rN"],
+        cwd=tmp_path,
+        env=env,
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
+    )
 
     assert done.returncode == pytest.ExitCode.TESTS_FAILED, done.stdout
-    named = [line.partition("in the case ")[2] for line in done.stdout.splitlines()
-             if "in the case " in line]
+    named = [
+        line.partition("in the case ")[2]
+        for line in done.stdout.splitlines()
+        if "in the case " in line
+    ]
     assert named == ["size=1", "'pear'"], done.stdout  # from the inside out

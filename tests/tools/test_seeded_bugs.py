@@ -14,8 +14,14 @@ FAILURE = 1  # the script's exit status
 
 def run_script(top, *args):
     environment = {name: value for name, value in os.environ.items() if name != "VARVE_BUDGET"}
-    return subprocess.run([sys.executable, top / SCRIPT, *args], env=environment, text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+    return subprocess.run(
+        [sys.executable, top / SCRIPT, *args],
+        env=environment,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        check=False,
+    )
 
 
 def bugs_chosen_at(commit, top, *args):

@@ -10,7 +10,7 @@ same CA and token throughout.
 from cluster import Guide, run_apart
 
 # PRELUDE in cluster.py defines `on` and `refused`.
-GROW_AND_SHRINK = r'''
+GROW_AND_SHRINK = r"""
 shop() { varve --token-file shop.token "$@" get shop/greeting; }
 [ "$(on a varve get before-the-cluster)" = kept ]
 varve get shop/greeting 2>&1 | grep -q Authorization
@@ -54,15 +54,15 @@ shop
 on b varve-tool cluster leave
 shop --url https://b.example:7070 2>&1 | grep -q certificate
 on b varve get shop/greeting
-'''
+"""
 # The guide expects that the operator has a certificate.
-CERTIFICATE = r'''
+CERTIFICATE = r"""
 on a 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:*.db.test \
     -keyout server.key -out server.pem 2>/dev/null
     # Without systemd, groupadd is only a stand-in.
     grep -q ^varve-tokens: /etc/group || echo varve-tokens:x:0: >>/etc/group'
-'''
-BEFORE = {'Manage tokens': (GROW_AND_SHRINK, ''), 'Use your own certificate': (CERTIFICATE, '')}
+"""
+BEFORE = {"Manage tokens": (GROW_AND_SHRINK, ""), "Use your own certificate": (CERTIFICATE, "")}
 
-if __name__ == '__main__':
-    run_apart(Guide('access-guide', 'config/guides/access.md', BEFORE))
+if __name__ == "__main__":
+    run_apart(Guide("access-guide", "config/guides/access.md", BEFORE))

@@ -28,14 +28,14 @@ import time
 from run import APART, TOP
 
 # `before` has, for a section: commands to run before it, and the machines that are then lost.
-Guide = collections.namedtuple('Guide', 'name page before')
-MACHINES = 'abcdef'
-NETWORK = '10.70.0'  # exists only in this program's own namespace
+Guide = collections.namedtuple("Guide", "name page before")
+MACHINES = "abcdef"
+NETWORK = "10.70.0"  # exists only in this program's own namespace
 BLOCK_S = 240  # a hung command fails after this time
 
 # The functions that the commands of BEFORE use. A writer puts keys until it is stopped, and
 # check_keys fails if one of those that were acknowledged is missing.
-PRELUDE = r'''
+PRELUDE = r"""
 set -e
 on() { machine=$1; shift; ssh "root@$machine.example" "$@"; }
 start_writer() {
@@ -63,9 +63,9 @@ refused() {
         until varve --url http://127.0.0.1:7070 health >/dev/null 2>&1; do sleep 0.2; done'
 }
 on a varve put before-the-cluster kept
-'''
+"""
 # a, b and c are a cluster. The operator's mistakes are refused, and each message names the cause.
-MISTAKES = r'''
+MISTAKES = r"""
 [ "$(varve get before-the-cluster)" = kept ]
 on d varve-tool cluster secret >wrong
 is_new=1
@@ -103,21 +103,21 @@ on b 'cd /etc/varve && cp -p varved.conf before && echo "server_names = db.examp
 on b varve-tool cluster join a.example 2>&1 | grep 'server_names differs on the node a'
 on b mv /etc/varve/before /etc/varve/varved.conf
 on b varve-tool cluster join a.example
-'''
+"""
 # b loses its data and its settings for the cluster, as when its system is installed again.
-WIPE = r'''
+WIPE = r"""
 on b 'systemctl stop varved && rm -r /var/lib/private/varve/* /var/lib/private/varve-etcd/*'
 refused b 'systemctl stop varved' 'init --again'
 on b 'rm -r /etc/varve/cluster.secret /etc/systemd/system/varved.service.d &&
     systemctl daemon-reload && systemctl start varved'
-'''
+"""
 # d gets a truncated manifest.
-DAMAGE = r'''
+DAMAGE = r"""
 on d 'systemctl stop varved && truncate -s 3 /var/lib/varve/manifest-* && systemctl start varved'
 varve --url https://d.example:7070 health 2>&1 | grep -q 'has closed its store'
-'''
+"""
 # The machines are shut down one after the other, and return under other names.
-MOVE = r'''
+MOVE = r"""
 start_writer moving
 on a systemctl stop varved
 stop_writer
@@ -135,39 +135,39 @@ for name in a b d; do
 done
 refused a 'may be lost' 'init --again'
 refused a 'b.new.example has a newer store' 'init --again --hosts b.new.example,d.new.example'
-'''
+"""
 # The rest of the page knows a under its first name.
-MOVE_BACK = r'''
+MOVE_BACK = r"""
 check_keys
 for name in a b d; do on $name 'cat >/etc/hosts' <hosts; done
 on a varve-tool cluster join --address a.example b.new.example
 export VARVE_URL=https://a.example:7070
 start_writer second
 stop_writer
-'''
+"""
 # The others have no quorum without f, so it must keep its vote while it replaces its store.
-NEEDED_VOTE = r'''
+NEEDED_VOTE = r"""
 on e systemctl stop varved
 on f varve-tool cluster join --again a.example | grep -q "etcd's data stays"
 on e systemctl start varved
 until varve cluster status >/dev/null; do sleep 0.2; done
 check_keys
-'''
+"""
 # Heading: (commands to run before that section, machines that are then lost for ever).
 BEFORE = {
-    'Add or revoke a token': (MISTAKES, ''),
-    'Upgrade without downtime': ('start_writer first', ''),
-    'Replace a machine': ('', 'c'),
-    'Reinstall a machine': (WIPE, ''),
-    'Replace a damaged store': (DAMAGE, ''),
-    'Back up, and restore': ('stop_writer; check_keys', ''),
-    'Move all machines to new addresses': (MOVE, ''),
-    'Recover from the loss of two machines': (MOVE_BACK, 'bd'),
-    'Go back to one node': (NEEDED_VOTE, ''),
+    "Add or revoke a token": (MISTAKES, ""),
+    "Upgrade without downtime": ("start_writer first", ""),
+    "Replace a machine": ("", "c"),
+    "Reinstall a machine": (WIPE, ""),
+    "Replace a damaged store": (DAMAGE, ""),
+    "Back up, and restore": ("stop_writer; check_keys", ""),
+    "Move all machines to new addresses": (MOVE, ""),
+    "Recover from the loss of two machines": (MOVE_BACK, "bd"),
+    "Go back to one node": (NEEDED_VOTE, ""),
 }
 
 # The first process of a machine without systemd. $0 is the folder with the machine's own files.
-INIT = '''
+INIT = """
 for folder in etc/varve etc/systemd/system var/lib run; do
     mkdir -p "$0/$folder"
     mount -n --bind "$0/$folder" "/$folder"
@@ -177,18 +177,18 @@ echo "${0##*/}" >/proc/sys/kernel/hostname
 systemctl start varved
 touch /run/booted
 while :; do sleep 1000 & wait; done
-'''
+"""
 # Stands in for ssh. The file $MACHINES/HOST has the number of that machine's first process.
-SSH = '''#!/bin/sh
+SSH = """#!/bin/sh
 leader=$(cat "$MACHINES/${1#root@}")
 shift
 exec nsenter --target "$leader" --mount --net --pid --uts env -i PATH="$PATH" UNITS="$UNITS" \
     sh -c "cd /run; $*"
-'''
+"""
 
 
 def sh(command):
-    subprocess.run(['sh', '-ec', command], check=True)
+    subprocess.run(["sh", "-ec", command], check=True)
 
 
 class Machine:
@@ -197,53 +197,81 @@ class Machine:
     def __init__(self, work, name, system):
         self.name, self.dir, self.system, self.process = name, work / name, system, None
         self.dir.mkdir()
-        address = f'{NETWORK}.{MACHINES.index(name) + 2}'
-        sh(f'''echo {address} {name}.example {name} {name}.new.example >>/etc/hosts
+        address = f"{NETWORK}.{MACHINES.index(name) + 2}"
+        sh(f"""echo {address} {name}.example {name} {name}.new.example >>/etc/hosts
             ip netns add {name}
             ip link add {name}0 master hub up type veth peer name eth0 netns {name}
             ip -n {name} address add {address}/24 dev eth0
             ip -n {name} link set eth0 up
-            ip -n {name} link set lo up''')
+            ip -n {name} link set lo up""")
 
     def boot(self):
-        network = f'/run/netns/{self.name}'
+        network = f"/run/netns/{self.name}"
         if self.system:
-            sh(f'''cd {self.dir}; mkdir changes work root
+            sh(f"""cd {self.dir}; mkdir changes work root
                 mount -t overlay -o lowerdir={self.system},upperdir=changes,workdir=work none root
                 cp /etc/hosts root/etc
-                echo {self.name} >root/etc/hostname''')
-            command = ['systemd-nspawn', '--boot', '--register=no', '--keep-unit', '--console=pipe',
-                       f'--directory={self.dir}/root', f'--machine={self.name}',
-                       f'--network-namespace-path={network}']
+                echo {self.name} >root/etc/hostname""")
+            command = [
+                "systemd-nspawn",
+                "--boot",
+                "--register=no",
+                "--keep-unit",
+                "--console=pipe",
+                f"--directory={self.dir}/root",
+                f"--machine={self.name}",
+                f"--network-namespace-path={network}",
+            ]
         else:
-            command = ['nsenter', f'--net={network}', 'unshare', '--pid', '--uts', '--kill-child',
-                       '--mount-proc', 'sh', '-ec', INIT, self.dir]
-        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL,
-                                        stdout=subprocess.DEVNULL)
+            command = [
+                "nsenter",
+                f"--net={network}",
+                "unshare",
+                "--pid",
+                "--uts",
+                "--kill-child",
+                "--mount-proc",
+                "sh",
+                "-ec",
+                INIT,
+                self.dir,
+            ]
+        self.process = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL
+        )
 
     def leaders(self):
         """A list with the number of the machine's first process. Empty until that exists."""
-        return subprocess.run(['pgrep', '--parent', str(self.process.pid)], check=False,
-                              capture_output=True, text=True).stdout.split()
+        return subprocess.run(
+            ["pgrep", "--parent", str(self.process.pid)],
+            check=False,
+            capture_output=True,
+            text=True,
+        ).stdout.split()
 
     def wait_until_booted(self):
-        probe = 'systemctl --quiet is-active varved' if self.system else 'test -e /run/booted'
+        probe = "systemctl --quiet is-active varved" if self.system else "test -e /run/booted"
         deadline = time.monotonic() + BLOCK_S
         while self.process.poll() is None and time.monotonic() < deadline:
             for leader in self.leaders():
-                (self.dir.parent / f'{self.name}.example').write_text(leader, encoding='utf-8')
+                (self.dir.parent / f"{self.name}.example").write_text(leader, encoding="utf-8")
                 if self.ssh(probe).returncode == 0:
                     return
             time.sleep(0.1)
-        sys.exit(f'the machine {self.name} does not boot\n{self.log()}')
+        sys.exit(f"the machine {self.name} does not boot\n{self.log()}")
 
     def ssh(self, command):
-        return subprocess.run(['ssh', f'root@{self.name}.example', command], check=False,
-                              capture_output=True, text=True)
+        return subprocess.run(
+            ["ssh", f"root@{self.name}.example", command],
+            check=False,
+            capture_output=True,
+            text=True,
+        )
 
     def log(self):
-        return self.ssh('journalctl -n 30 -u varved' if self.system else
-                        'tail -n 12 /var/lib/varved.log').stdout
+        return self.ssh(
+            "journalctl -n 30 -u varved" if self.system else "tail -n 12 /var/lib/varved.log"
+        ).stdout
 
     def lose(self):
         """Kills all of its processes."""
@@ -260,22 +288,29 @@ class Shell:
     def __init__(self, folder):
         self.dir = folder
         folder.mkdir()
-        self.process = subprocess.Popen(['sh'], cwd=folder, stdin=subprocess.PIPE, text=True,
-                                        stdout=subprocess.PIPE, start_new_session=True)
+        self.process = subprocess.Popen(
+            ["sh"],
+            cwd=folder,
+            stdin=subprocess.PIPE,
+            text=True,
+            stdout=subprocess.PIPE,
+            start_new_session=True,
+        )
 
     def run(self, text, answer):
         """Runs commands, which must print `answer` unless that is None. Returns the error, or
         None."""
-        (self.dir / 'block').write_text(text + '\n', encoding='utf-8')
-        print('. ./block </dev/null >out 2>err; echo', file=self.process.stdin, flush=True)
+        (self.dir / "block").write_text(text + "\n", encoding="utf-8")
+        print(". ./block </dev/null >out 2>err; echo", file=self.process.stdin, flush=True)
         in_time = select.select([self.process.stdout], [], [], BLOCK_S)[0]
         ended = in_time and self.process.stdout.readline()
-        out, err = ((self.dir / name).read_text(encoding='utf-8') for name in ('out', 'err'))
+        out, err = ((self.dir / name).read_text(encoding="utf-8") for name in ("out", "err"))
         if not ended:
-            return f'{"failed" if in_time else "hangs"}\n{out}{err[-2000:]}'
+            return f"{'failed' if in_time else 'hangs'}\n{out}{err[-2000:]}"
         if answer is not None and not re.fullmatch(
-                re.escape(answer).replace(re.escape('...'), '.*'), out.rstrip()):
-            return f'shown:\n{answer}\ngot:\n{out}{err}'
+            re.escape(answer).replace(re.escape("..."), ".*"), out.rstrip()
+        ):
+            return f"shown:\n{answer}\ngot:\n{out}{err}"
         return None
 
     def kill(self):
@@ -285,38 +320,45 @@ class Shell:
 
 def install_stand_ins(work):
     """Puts replacements for ssh, systemctl, groupadd and chgrp first into PATH."""
-    programs = work / 'bin'
+    programs = work / "bin"
     programs.mkdir()
-    stand_in = shlex.join([sys.executable, f'{TOP}/tests/install/guides/systemctl.py'])
+    stand_in = shlex.join([sys.executable, f"{TOP}/tests/install/guides/systemctl.py"])
     systemctl = f'#!/bin/sh\nexec {stand_in} "$@"\n'
     # The machines have no users of their own.
-    idle = dict.fromkeys(('groupadd', 'chgrp'), '#!/bin/sh\n')
-    for name, text in {'ssh': SSH, 'systemctl': systemctl, **idle}.items():
-        (programs / name).write_text(text, encoding='utf-8')
+    idle = dict.fromkeys(("groupadd", "chgrp"), "#!/bin/sh\n")
+    for name, text in {"ssh": SSH, "systemctl": systemctl, **idle}.items():
+        (programs / name).write_text(text, encoding="utf-8")
         (programs / name).chmod(0o755)
-    for name in [name for name in os.environ if name.startswith(('VARVE_', 'ETCD'))]:
+    for name in [name for name in os.environ if name.startswith(("VARVE_", "ETCD"))]:
         del os.environ[name]
-    os.environ.update(PATH=f'{programs}:{os.environ["PATH"]}', MACHINES=str(work), no_proxy='*',
-                      UNITS=f'{TOP}/systemd')
+    os.environ.update(
+        PATH=f"{programs}:{os.environ['PATH']}",
+        MACHINES=str(work),
+        no_proxy="*",
+        UNITS=f"{TOP}/systemd",
+    )
 
 
 def read_commands(path):
     """Yields (line number, heading, machine or '', command, the lines that are shown below it)."""
-    page = pathlib.Path(TOP, path).read_text(encoding='utf-8')
-    for block in re.finditer(r'^( *)```console\n(.*?)^ *```', page, re.M | re.S):
-        heading = re.findall(r'^## (.*)', page[:block.start()], re.M)[-1]
-        text = re.sub('^' + block[1], '', block[2], flags=re.M)
-        for found in re.finditer(r'^([a-f]?)\$ (.*)\n((?:(?![a-f]?\$ ).*\n)*)', text, re.M):
-            number = page.count('\n', 0, block.start(2)) + text.count('\n', 0, found.start()) + 1
+    page = pathlib.Path(TOP, path).read_text(encoding="utf-8")
+    for block in re.finditer(r"^( *)```console\n(.*?)^ *```", page, re.M | re.S):
+        heading = re.findall(r"^## (.*)", page[: block.start()], re.M)[-1]
+        text = re.sub("^" + block[1], "", block[2], flags=re.M)
+        for found in re.finditer(r"^([a-f]?)\$ (.*)\n((?:(?![a-f]?\$ ).*\n)*)", text, re.M):
+            number = page.count("\n", 0, block.start(2)) + text.count("\n", 0, found.start()) + 1
             yield number, heading, found[1], found[2], found[3].rstrip()
 
 
 def steps(guide, machines, system):
     """Yields (place, text, expected output or None), and loses machines in between."""
     before = dict(guide.before)
-    upgrade = ('apt-get install -y --reinstall /packages/varve_*.deb /packages/varved_*.deb'
-               if system else 'systemctl restart varved')
-    yield 'prelude', PRELUDE, None
+    upgrade = (
+        "apt-get install -y --reinstall /packages/varve_*.deb /packages/varved_*.deb"
+        if system
+        else "systemctl restart varved"
+    )
+    yield "prelude", PRELUDE, None
     for line, heading, machine, text, shown in read_commands(guide.page):
         if heading in before:
             commands, lost = before.pop(heading)
@@ -326,29 +368,29 @@ def steps(guide, machines, system):
 
         # The secret is typed in wherever a command asks for it.
         if machine:
-            text = text.replace('sudo ', '').replace('apt-get install -y ./varve*.deb', upgrade)
-            text = f'touch $MACHINES/secret; on {machine} {shlex.quote(text)} <$MACHINES/secret'
-        yield f'{guide.page}:{line}', text, shown or None
-        if machine == 'a' and 'cluster init' in text:
-            yield 'the secret', 'on a cat /etc/varve/cluster.secret >$MACHINES/secret', None
-    assert not before, f'{guide.page} lacks the sections {list(before)}'
+            text = text.replace("sudo ", "").replace("apt-get install -y ./varve*.deb", upgrade)
+            text = f"touch $MACHINES/secret; on {machine} {shlex.quote(text)} <$MACHINES/secret"
+        yield f"{guide.page}:{line}", text, shown or None
+        if machine == "a" and "cluster init" in text:
+            yield "the secret", "on a cat /etc/varve/cluster.secret >$MACHINES/secret", None
+    assert not before, f"{guide.page} lacks the sections {list(before)}"
 
 
 def main(guide, system=None):
     passed = failed = 0
-    work = pathlib.Path(os.environ['APART'], 'machines')
+    work = pathlib.Path(os.environ["APART"], "machines")
     work.mkdir()
     install_stand_ins(work)
-    sh(f'''umount -n /usr/local # the machine's own, which may have etcd
+    sh(f"""umount -n /usr/local # the machine's own, which may have etcd
         mkdir -p /etc/varve /etc/systemd/system
         mount -n -t tmpfs none /run
         rm -f /etc/hosts
         echo 127.0.0.1 localhost >/etc/hosts
         ip link set lo up
         ip link add hub up type bridge
-        ip address add {NETWORK}.1/24 dev hub''')
+        ip address add {NETWORK}.1/24 dev hub""")
     machines = {name: Machine(work, name, system) for name in MACHINES}
-    shell = Shell(work / 'home')
+    shell = Shell(work / "home")
     try:
         for machine in machines.values():
             machine.boot()
@@ -357,29 +399,40 @@ def main(guide, system=None):
         for place, text, answer in steps(guide, machines, system):
             began = time.monotonic()
             wrong = shell.run(text, answer)
-            if 'varve-tool cluster' in text and place.startswith(guide.page):
-                print(f'{place}: {time.monotonic() - began:.1f} s', flush=True)
+            if "varve-tool cluster" in text and place.startswith(guide.page):
+                print(f"{place}: {time.monotonic() - began:.1f} s", flush=True)
             if wrong:
                 failed = 1
-                print(*(f'{name}:\n{machine.log()}' for name, machine in machines.items()))
-                print(f'{place}: {wrong}')
+                print(*(f"{name}:\n{machine.log()}" for name, machine in machines.items()))
+                print(f"{place}: {wrong}")
                 break
             passed += 1
     finally:
         shell.kill()
         for machine in machines.values():
             machine.lose()
-    print(f'{guide.name}: {passed} passed, {failed} failed, 0 skipped')
+    print(f"{guide.name}: {passed} passed, {failed} failed, 0 skipped")
     return failed
 
 
 def run_apart(guide):
     """Starts this program again under apart.sh and with its own network, and runs the guide."""
-    if 'APART' not in os.environ:
-        os.execvp('sh', ['sh', APART, 'unshare', '--net', sys.executable, '-B',
-                         os.path.abspath(sys.argv[0]), *sys.argv[1:]])
+    if "APART" not in os.environ:
+        os.execvp(
+            "sh",
+            [
+                "sh",
+                APART,
+                "unshare",
+                "--net",
+                sys.executable,
+                "-B",
+                os.path.abspath(sys.argv[0]),
+                *sys.argv[1:],
+            ],
+        )
     sys.exit(main(guide, *sys.argv[1:]))
 
 
-if __name__ == '__main__':
-    run_apart(Guide('cluster-guide', 'config/guides/cluster.md', BEFORE))
+if __name__ == "__main__":
+    run_apart(Guide("cluster-guide", "config/guides/cluster.md", BEFORE))

@@ -103,7 +103,8 @@ class ConsoleCase(Case):
         """Waits until the elements that match the selector have exactly these texts."""
         self.tab.until(
             "JSON.stringify([...document.querySelectorAll(%s)].map((e) => e.textContent))"
-            " == JSON.stringify(%s)" % (json.dumps(selector), json.dumps(texts)))
+            " == JSON.stringify(%s)" % (json.dumps(selector), json.dumps(texts))
+        )
 
     def sent_writes(self):
         """The URLs of all requests of the page that were no GET."""

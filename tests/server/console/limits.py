@@ -23,7 +23,7 @@ LINE = b"A line of text, as in a log.\n"
 # Each has 16 MiB, and takes another path through the code that shows a value.
 VALUES = {
     "text": LINE * (16 * MIB // len(LINE)),
-    "json": (b"[" + b'{"a":[1,"b"]},' * MIB * 2)[:16 * MIB],
+    "json": (b"[" + b'{"a":[1,"b"]},' * MIB * 2)[: 16 * MIB],
     "bytes": random.Random(1).randbytes(16 * MIB),
     "controls": b"a\1" * (8 * MIB),
     "line": b"x" * 16 * MIB,
@@ -49,10 +49,19 @@ class TracedTab(Tab):
         self.call("Tracing.end")
         while self.run("true") and self.is_tracing:
             time.sleep(0.05)
-        threads = {(event["pid"], event["tid"]) for event in self.events
-                   if event.get("args", {}).get("name") == "CrRendererMain"}
-        return max(event.get("tdur", 0) for event in self.events if event["name"] == "RunTask"
-                   and (event["pid"], event["tid"]) in threads) / 1000
+        threads = {
+            (event["pid"], event["tid"])
+            for event in self.events
+            if event.get("args", {}).get("name") == "CrRendererMain"
+        }
+        return (
+            max(
+                event.get("tdur", 0)
+                for event in self.events
+                if event["name"] == "RunTask" and (event["pid"], event["tid"]) in threads
+            )
+            / 1000
+        )
 
 
 def main(tab):
@@ -80,8 +89,11 @@ def main(tab):
     with measure("loading, and status"):
         tab.open(url_of(daemon))
         tab.wait_for_text("Layers")
-    for fragment, selector in [("keys", "td"), ("keys?prefix=order/", "td"),
-                               *(("value?key=large/" + name, "pre") for name in VALUES)]:
+    for fragment, selector in [
+        ("keys", "td"),
+        ("keys?prefix=order/", "td"),
+        *(("value?key=large/" + name, "pre") for name in VALUES),
+    ]:
         with measure(fragment):
             tab.go("#" + fragment)
             tab.wait_for_text("", selector)

@@ -30,10 +30,12 @@ LOOKS = {"light": (1180, 860, "light"), "dark": (1180, 860, "dark"), "narrow": (
 NDJSON = [("Content-Type", "application/x-ndjson")]
 SAMPLES = {
     "config/shop.json": b'{"name":"Lakeside Books","open":true,"order_id":90071992547409931,'
-                        b'"currencies":["EUR","SEK"],"shipping":{"free_above":49.90,"zones":[]}}',
+    b'"currencies":["EUR","SEK"],"shipping":{"free_above":49.90,"zones":[]}}',
     "config/motd": "Welcome back!\nWe are closed on Midsummer’s Eve. \u202eevil".encode(),
     "config/logo.png": b"\x89PNG\r\n\x1a\n" + bytes(range(256)),
-    "session/7f3a?ttl=3600": b"ada", "visits": b"48213", "maintenance?ttl=900": b"off",
+    "session/7f3a?ttl=3600": b"ada",
+    "visits": b"48213",
+    "maintenance?ttl=900": b"off",
 }
 
 
@@ -42,9 +44,11 @@ def fill(daemon, count, value_bytes):
     source = random.Random(1)
     with daemon.connect() as conn:
         for first in range(0, count, 5000):
-            lines = ('{"key":"order/%07d","value":"%s"}' % (
-                number * 7919 % count, b64(source.randbytes(value_bytes)))
-                for number in range(first, min(first + 5000, count)))
+            lines = (
+                '{"key":"order/%07d","value":"%s"}'
+                % (number * 7919 % count, b64(source.randbytes(value_bytes)))
+                for number in range(first, min(first + 5000, count))
+            )
             answer = conn.request("POST", "/kv/batch?sync=false", "\n".join(lines), NDJSON)
             assert answer.status == 200, answer
         for target, value in SAMPLES.items():
@@ -62,8 +66,13 @@ def traffic(daemon):
                 swell = math.sin(time.monotonic() / 5) + math.sin(time.monotonic() / 1.7) / 3
                 for _ in range(round(12 + 4 * swell)):
                     conn.request("GET", "/kv/order/%07d" % random.randrange(100000))
-                conn.request("PUT", "/kv/cart/%d?sync=false" % random.randrange(9999),
-                             json.dumps({"items": [1] * random.randrange(200)}), RAW)
+                conn.request(
+                    "PUT",
+                    "/kv/cart/%d?sync=false" % random.randrange(9999),
+                    json.dumps({"items": [1] * random.randrange(200)}),
+                    RAW,
+                )
+
     worker = threading.Thread(target=work)
     worker.start()
     try:
@@ -96,8 +105,9 @@ def take_status(tab, path):
         daemon.request("POST", "/admin/flush?wait=true")
         time.sleep(15)
         tab.save_picture(path)
-    subprocess.run(["pngquant", "--force", "--strip", "--speed=1", "--output", path, path],
-                   check=True)
+    subprocess.run(
+        ["pngquant", "--force", "--strip", "--speed=1", "--output", path, path], check=True
+    )
 
 
 def take_looks(tab, folder, name, text):
@@ -114,8 +124,9 @@ def take_keys(tab, folder):
     take = functools.partial(take_looks, tab, folder)
     daemon = Daemon().start()
     fill(daemon, count=100000, value_bytes=100)
-    daemon.request("PUT", "/kv/config/console.png",
-                   (TOP / "config/guides/console.png").read_bytes(), RAW)
+    daemon.request(
+        "PUT", "/kv/config/console.png", (TOP / "config/guides/console.png").read_bytes(), RAW
+    )
     tab.open(url_of(daemon) + "#keys")
     tab.click("Folder sizes")
     take("sizes", "100,000 keys")
@@ -166,9 +177,12 @@ def take_all(tab, folder):
         tab.click("Start")
         take("live", "cart/")
     for name, fragment, text in (
-            ("keys", "keys", "visits"), ("million", "keys?prefix=order/", "Next page"),
-            ("hex", "value?key=config/logo.png", "PNG"), ("text", "value?key=config/motd", "Eve"),
-            ("json", "value?key=config/shop.json", "Lakeside")):
+        ("keys", "keys", "visits"),
+        ("million", "keys?prefix=order/", "Next page"),
+        ("hex", "value?key=config/logo.png", "PNG"),
+        ("text", "value?key=config/motd", "Eve"),
+        ("json", "value?key=config/shop.json", "Lakeside"),
+    ):
         tab.go("#" + fragment)
         take(name, text)
     tab.click("Edit")
@@ -193,12 +207,15 @@ def take_troubles(tab, folder):
         daemon = Daemon()
         os.mkdir(daemon.data_dir)
         if os.geteuid() == 0:
-            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=32m", "varve", daemon.data_dir],
-                           check=True)
+            subprocess.run(
+                ["mount", "-t", "tmpfs", "-o", "size=32m", "varve", daemon.data_dir], check=True
+            )
             stack.callback(subprocess.run, ["umount", daemon.data_dir])
             stack.callback(daemon.start().kill)
-            while daemon.request("PUT", "/raw/%f" % time.time(),
-                                 random.randbytes(99999)).status == 200:
+            while (
+                daemon.request("PUT", "/raw/%f" % time.time(), random.randbytes(99999)).status
+                == 200
+            ):
                 pass
             tab.open(url_of(daemon))
             take("disk-full", "Disk full")
@@ -210,7 +227,7 @@ def take_troubles(tab, folder):
         nodes[0].request("POST", "/admin/flush?wait=true")
         tab.sign_in_at(nodes[0])
         take("cluster", "silent")
-        west, = site.group("west", 1).start().nodes
+        (west,) = site.group("west", 1).start().nodes
         shard(east=nodes[0], west=west)
         take("groups", "Groups")
         tab.go("#keys")

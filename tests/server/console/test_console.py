@@ -16,8 +16,18 @@ import time
 
 import pytest
 
-from console_case import (CHANGED_KEYS, CHANGED_REVISIONS, DAY_S, FILTER, PHONE, ROWS, SIZES,
-                          VALUES, ConsoleCase, origin_of)
+from console_case import (
+    CHANGED_KEYS,
+    CHANGED_REVISIONS,
+    DAY_S,
+    FILTER,
+    PHONE,
+    ROWS,
+    SIZES,
+    VALUES,
+    ConsoleCase,
+    origin_of,
+)
 from constants import KEY_BYTES_MAX, KIB, MIB
 from harness import free_port, percent, require_built, require_program
 from probes import metrics_text
@@ -26,8 +36,13 @@ from tokens import write_private
 pytestmark = pytest.mark.integration
 
 # Each sets window.attacked if it runs, which fails the test in ConsoleCase.tearDown.
-ATTACKS = ['<img src=x onerror="window.attacked=1">', "<script>window.attacked=1</script>",
-           '"><svg onload=window.attacked=1>', "javascript:window.attacked=1", "${attacked=1}"]
+ATTACKS = [
+    '<img src=x onerror="window.attacked=1">',
+    "<script>window.attacked=1</script>",
+    '"><svg onload=window.attacked=1>',
+    "javascript:window.attacked=1",
+    "${attacked=1}",
+]
 
 browser = tab = None
 
@@ -62,8 +77,11 @@ class Keys(ConsoleCase):
         """An unknown screen's name leads to the status, whose headline is "Ready"."""
         links = [("__proto__", "Ready"), ("value?key=%&__proto__=1", "no such key")]
         for attack in (percent(text.encode()) for text in ATTACKS):
-            links += [("keys?prefix=%s&by=%s" % (attack, attack), "No key begins"),
-                      ("keys?prefix=~&after=" + attack, "No more keys"), (attack, "Ready")]
+            links += [
+                ("keys?prefix=%s&by=%s" % (attack, attack), "No key begins"),
+                ("keys?prefix=~&after=" + attack, "No more keys"),
+                (attack, "Ready"),
+            ]
         self.open("#new")
 
         for fragment, expected_text in links:
@@ -76,18 +94,25 @@ class Keys(ConsoleCase):
         self.own_daemon().start()
         self.open()
 
-        for key, escaped in ((b"..", ".."), (b"%", "%"), (b"range", "range"), (b"\0", r"\x00"),
-                             (b"a+b &#?=%41", "a+b &#?=%41"), (b"\\x41\n", r"\\x41\x0a"),
-                             ("é\u202egnp.exe".encode(), r"é\u{202e}gnp.exe"),
-                             (b"\xed\xa0\x80\xc3", r"\xed\xa0\x80\xc3"),
-                             (b"\xff" * KEY_BYTES_MAX, r"\xff" * KEY_BYTES_MAX)):
+        for key, escaped in (
+            (b"..", ".."),
+            (b"%", "%"),
+            (b"range", "range"),
+            (b"\0", r"\x00"),
+            (b"a+b &#?=%41", "a+b &#?=%41"),
+            (b"\\x41\n", r"\\x41\x0a"),
+            ("é\u202egnp.exe".encode(), r"é\u{202e}gnp.exe"),
+            (b"\xed\xa0\x80\xc3", r"\xed\xa0\x80\xc3"),
+            (b"\xff" * KEY_BYTES_MAX, r"\xff" * KEY_BYTES_MAX),
+        ):
             with self.subTest(key=key[:20]):
                 tab.go("#new")
                 tab.type("input.key", escaped)
                 tab.type("textarea", "größer")
                 self.save()
-                self.assertEqual(self.request("GET", "/kv?raw&key=" + percent(key)).body,
-                                 "größer".encode())
+                self.assertEqual(
+                    self.request("GET", "/kv?raw&key=" + percent(key)).body, "größer".encode()
+                )
 
                 tab.go("#keys")
                 tab.click(escaped[:100], "td a")
@@ -129,11 +154,14 @@ class Keys(ConsoleCase):
         tab.click("Cancel", "dialog button")
 
         # Write the source just before the page sends its batch.
-        tab.run("""const send = fetch;
+        tab.run(
+            """const send = fetch;
             window.fetch = async (url, options) => {
               if (options.method) await send("/raw/%s", {...options, method: "PUT", body: "new"});
               return send(url, options);
-            }; 0""" % source.decode())
+            }; 0"""
+            % source.decode()
+        )
         self.submit_new_name("Rename", free)
         tab.wait_for_text("The key has changed")
 
@@ -178,8 +206,12 @@ class Keys(ConsoleCase):
 
     def test_the_list_and_the_value_show_how_long_ago_a_key_was_changed(self):
         three_days_ago_ms = int(time.time() - 3 * DAY_S) * 1000
-        self.batch([self.put_op("folder/1", b""),  # a folder has no time
-                    {**self.put_op("k", b""), "modified_at_ms": three_days_ago_ms}])
+        self.batch(
+            [
+                self.put_op("folder/1", b""),  # a folder has no time
+                {**self.put_op("k", b""), "modified_at_ms": three_days_ago_ms},
+            ]
+        )
 
         self.open("#keys?prefix=" + self.prefix)
 
@@ -189,8 +221,13 @@ class Keys(ConsoleCase):
 
     def test_the_sizes_of_folders_and_of_the_whole_list_are_counted_only_on_a_click(self):
         # 103,000 bytes and the names of the keys are 101 KiB.
-        self.batch([self.put_op("a/1", bytes(3000)), self.put_op("a/b/2", bytes(100000)),
-                    self.put_op("k", b"")])
+        self.batch(
+            [
+                self.put_op("a/1", bytes(3000)),
+                self.put_op("a/b/2", bytes(100000)),
+                self.put_op("k", b""),
+            ]
+        )
         self.open("#keys?prefix=" + self.prefix)
         self.wait_for_texts(ROWS, ["a/", "k"])
         self.assert_never_requested("count_only")
@@ -204,12 +241,14 @@ class Keys(ConsoleCase):
     def test_the_list_previews_short_values_and_reads_neither_long_ones_nor_single_keys(self):
         """A preview is for values of up to 1 KiB, and shows 120 bytes of them."""
         large = bytes(500_000)
-        rows = (("a-x", b'{\n  "a": 1}', '{ "a": 1}'),  # the name, the value and its preview
-                ("b", large, ""),
-                ("c-x", ATTACKS[0].encode(), ATTACKS[0]),
-                ("d", b"\xff\0", r"\xff\x00"),
-                ("e/1", large, ""),
-                ("f-x", b"y" * 1000, "y" * 120 + "…"))
+        rows = (
+            ("a-x", b'{\n  "a": 1}', '{ "a": 1}'),  # the name, the value and its preview
+            ("b", large, ""),
+            ("c-x", ATTACKS[0].encode(), ATTACKS[0]),
+            ("d", b"\xff\0", r"\xff\x00"),
+            ("e/1", large, ""),
+            ("f-x", b"y" * 1000, "y" * 120 + "…"),
+        )
         self.batch([self.put_op(name, value) for name, value, _ in rows])
 
         self.open("#keys?prefix=" + self.prefix)
@@ -237,8 +276,10 @@ class Keys(ConsoleCase):
         tab.type("dialog input", self.prefix + "a/")
         tab.press("Enter")
         tab.wait_for_text("No key begins")
-        self.assertEqual([item["key"] for item in self.scan("prefix=" + self.prefix)["items"]],
-                         [self.prefix + "a", self.prefix + "a0"])
+        self.assertEqual(
+            [item["key"] for item in self.scan("prefix=" + self.prefix)["items"]],
+            [self.prefix + "a", self.prefix + "a0"],
+        )
 
     def test_the_list_of_the_whole_store_offers_no_deletion(self):
         self.put(self.key(), b"")
@@ -289,8 +330,12 @@ class Keys(ConsoleCase):
         self.open()
 
         for fragment, text_when_loaded in (
-                ("status", "Layers"), ("keys?prefix=" + self.prefix, "xxx"),
-                ("value?key=" + key.decode(), "yyy"), ("new", "Expires"), ("live", "Start")):
+            ("status", "Layers"),
+            ("keys?prefix=" + self.prefix, "xxx"),
+            ("value?key=" + key.decode(), "yyy"),
+            ("new", "Expires"),
+            ("live", "Start"),
+        ):
             tab.go("#" + fragment)
             tab.wait_for_text(text_when_loaded)
 
@@ -304,10 +349,11 @@ class Values(ConsoleCase):
         self.open()
 
         for name, value, query in (
-                ("json", b'{ "id": 90071992547409931, "id": 1.10,\n\t"a": [ ] }\n', ""),
-                ("empty", b"", expires),
-                ("nul", b"\n\n a\0b ", ""),
-                ("unicode", "\ufeff\ufeffé😀\u202e".encode(), expires)):
+            ("json", b'{ "id": 90071992547409931, "id": 1.10,\n\t"a": [ ] }\n', ""),
+            ("empty", b"", expires),
+            ("nul", b"\n\n a\0b ", ""),
+            ("unicode", "\ufeff\ufeffé😀\u202e".encode(), expires),
+        ):
             with self.subTest(name):
                 self.put(self.key(name), value, query)
                 before = self.item(self.key(name))
@@ -339,12 +385,16 @@ class Values(ConsoleCase):
         self.open()
 
         self.show(self.key())
-        self.assertEqual(tab.text("pre"), '{\n  "id": 90071992547409931,\n  "id": [\n    1.10,\n'
-                                          '    {}\n  ],\n  "s": "\\",\\u{202e}"\n}')
+        self.assertEqual(
+            tab.text("pre"),
+            '{\n  "id": 90071992547409931,\n  "id": [\n    1.10,\n'
+            '    {}\n  ],\n  "s": "\\",\\u{202e}"\n}',
+        )
 
         tab.click("Hex")
-        tab.wait_for_text('0000  7b 22 69 64 22 3a 39 30 30 37 31 39 39 32 35 34  '
-                          '{"id":9007199254\n0010')
+        tab.wait_for_text(
+            '0000  7b 22 69 64 22 3a 39 30 30 37 31 39 39 32 35 34  {"id":9007199254\n0010'
+        )
 
     def test_of_a_long_text_the_first_64_kib_are_shown_without_half_a_character(self):
         self.put(self.key(), b"a" + "é".encode() * MIB)  # each é has two bytes
@@ -405,8 +455,9 @@ class Values(ConsoleCase):
 
     def test_a_typed_time_to_live_must_be_a_positive_duration_with_units(self):
         self.open("#new?prefix=" + self.prefix)
-        tab.until("((e) => (e.value = 'other', e.onchange(), true))"
-                  "(document.querySelector('select'))")  # shows the field
+        tab.until(
+            "((e) => (e.value = 'other', e.onchange(), true))(document.querySelector('select'))"
+        )  # shows the field
 
         for invalid in (" ", "90", "0s", "1h x"):
             tab.type(".ttl", invalid)
@@ -421,9 +472,10 @@ class Values(ConsoleCase):
 
     def draw_image(self, kind, width):
         """An empty image in this format, which the browser encodes."""
-        url = tab.run("((canvas) => (canvas.getContext('2d'), canvas.toDataURL('image/%s')))("
-                      "Object.assign(document.createElement('canvas'), {width: %d}))"
-                      % (kind, width))
+        url = tab.run(
+            "((canvas) => (canvas.getContext('2d'), canvas.toDataURL('image/%s')))("
+            "Object.assign(document.createElement('canvas'), {width: %d}))" % (kind, width)
+        )
         return base64.b64decode(url.partition(",")[2])
 
     def test_png_jpeg_webp_and_gif_values_are_shown_as_images(self):
@@ -444,8 +496,9 @@ class Values(ConsoleCase):
     def test_svg_and_a_script_that_poses_as_a_gif_are_shown_as_text_or_hex(self):
         self.open()
         for name, value, shown in (
-                ("a.svg", b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked=1"/>', "<svg"),
-                ("a.gif", b"GIF89a<script>window.attacked = 1</script>", b"GIF".hex(" "))):
+            ("a.svg", b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked=1"/>', "<svg"),
+            ("a.gif", b"GIF89a<script>window.attacked = 1</script>", b"GIF".hex(" ")),
+        ):
             self.put(self.key(name), value)
 
             self.show(self.key(name))
@@ -530,9 +583,16 @@ class Live(ConsoleCase):
     def restart_from_backup(self, name):
         self.daemon.stop()
         shutil.rmtree(self.daemon.data_dir)
-        subprocess.run([require_built("VARVE_TOOL"), "restore",
-                        self.daemon.dir + "/backups/" + name, self.daemon.data_dir],
-                       check=True, capture_output=True)
+        subprocess.run(
+            [
+                require_built("VARVE_TOOL"),
+                "restore",
+                self.daemon.dir + "/backups/" + name,
+                self.daemon.data_dir,
+            ],
+            check=True,
+            capture_output=True,
+        )
         self.daemon.start()
 
     def test_following_resumes_after_a_pause_a_crash_and_a_restore(self):
@@ -598,7 +658,9 @@ class Surroundings(ConsoleCase):
         """nginx also compresses the responses. Returns its port."""
         program = require_program("nginx")
         port, folder = free_port(), self.daemon.dir
-        write_private(folder + "/nginx.conf", """
+        write_private(
+            folder + "/nginx.conf",
+            """
             daemon off; master_process off; pid nginx.pid; events {}
             http {
                 access_log off; gzip on; gzip_types *; gzip_min_length 1; %s
@@ -610,8 +672,16 @@ class Surroundings(ConsoleCase):
                         proxy_set_header Host $http_host;
                     }
                 }
-            }""" % (" ".join("%s_temp_path nginx-%s;" % (kind, kind) for kind in (
-                "client_body", "proxy", "fastcgi", "uwsgi", "scgi")), port, self.daemon.port))
+            }"""
+            % (
+                " ".join(
+                    "%s_temp_path nginx-%s;" % (kind, kind)
+                    for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+                ),
+                port,
+                self.daemon.port,
+            ),
+        )
         nginx = subprocess.Popen([program, "-p", folder, "-c", "nginx.conf", "-e", "nginx.log"])
         self.addCleanup(nginx.wait)
         self.addCleanup(nginx.kill)
@@ -641,6 +711,7 @@ class Surroundings(ConsoleCase):
     @contextlib.contextmanager
     def another_site(self):
         """Serves an empty page, and yields its origin."""
+
         class Page(http.server.BaseHTTPRequestHandler):
             def do_GET(self):
                 self.send_response(200)
@@ -650,6 +721,7 @@ class Surroundings(ConsoleCase):
 
             def log_message(self, *_):
                 pass
+
         with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Page) as server:
             threading.Thread(target=server.serve_forever, daemon=True).start()
             try:
@@ -659,9 +731,12 @@ class Surroundings(ConsoleCase):
 
     def embed(self, tag, url):
         """Adds such an element to the page. Returns "loaded" or "refused"."""
-        return tab.run("""new Promise((done) => document.body.append(
+        return tab.run(
+            """new Promise((done) => document.body.append(
             Object.assign(document.createElement("%s"), {src: "%s",
-                onload: () => done("loaded"), onerror: () => done("refused")})))""" % (tag, url))
+                onload: () => done("loaded"), onerror: () => done("refused")})))"""
+            % (tag, url)
+        )
 
     def test_another_site_can_link_to_the_console_but_cannot_read_write_or_embed(self):
         self.provokes_faults = True
@@ -674,15 +749,18 @@ class Surroundings(ConsoleCase):
         tab.open(site)
 
         # It can neither read the value, nor run it as a script.
-        self.assertEqual(tab.run("fetch('%s').then(() => 'read', () => 'refused')" % value_url),
-                         "refused")
+        self.assertEqual(
+            tab.run("fetch('%s').then(() => 'read', () => 'refused')" % value_url), "refused"
+        )
         self.assertEqual(self.embed("script", value_url + "?raw"), "refused")
         self.assertIsNone(tab.run("window.attacked"))
 
         # The browser sends this batch without a preflight, so the server itself must refuse it.
-        tab.run("fetch('%s/kv/batch', {method: 'POST', mode: 'no-cors', body: new Blob(['%s'])})"
-                ".then(() => 'sent', () => 'sent')"
-                % (own, json.dumps({"ops": [self.op("delete", "")]})))
+        tab.run(
+            "fetch('%s/kv/batch', {method: 'POST', mode: 'no-cors', body: new Blob(['%s'])})"
+            ".then(() => 'sent', () => 'sent')"
+            % (own, json.dumps({"ops": [self.op("delete", "")]}))
+        )
         self.assertIsNotNone(self.get(self.key()))
 
         # A frame loads even an error page, so only the server's counters show its refusal.
@@ -709,9 +787,12 @@ class Surroundings(ConsoleCase):
     def test_a_stored_value_never_opens_as_a_page(self):
         """The browser either shows it as JSON, or takes it for a download and stays at the JSON
         document that it had."""
-        values = {"a.html": b"<html><script>window.attacked = 1</script>",
-                  "a.svg": b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked = 1"/>',
-                  "a.js": b"window.attacked = 1", "a.json": b'"<img src=x onerror=attacked=1>"'}
+        values = {
+            "a.html": b"<html><script>window.attacked = 1</script>",
+            "a.svg": b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked = 1"/>',
+            "a.js": b"window.attacked = 1",
+            "a.json": b'"<img src=x onerror=attacked=1>"',
+        }
         for name, value in values.items():
             self.put(self.key(name), value)
         browser.call("Browser.setDownloadBehavior", behavior="deny")
@@ -736,8 +817,9 @@ class Surroundings(ConsoleCase):
         markup = tab.run("""(() => {
             try { document.body.innerHTML = "<b>"; } catch (error) { return error.name; }
         })()""")
-        request = tab.run("fetch('%s/health', {mode: 'no-cors'}).catch(() => 'refused')"
-                          % other_origin)
+        request = tab.run(
+            "fetch('%s/health', {mode: 'no-cors'}).catch(() => 'refused')" % other_origin
+        )
 
         self.assertEqual((markup, request), ("TypeError", "refused"))
         self.daemon.until(lambda: tab.run("1") and "connect-src" in repr(tab.faults))

@@ -49,7 +49,7 @@ class Status(ConsoleCase):
     def test_the_status_shows_how_full_each_cache_with_a_size_is(self):
         """tmp/ has only a time to live, so it gets no row. The last prefix needs escapes."""
         self.own_daemon("--cache", "'tmp/ 1h, a/ 1MiB, é%41\\/ 2GiB'").start()
-        empty_row = [r'é%41\\/', "0 B of 2 GiB", "0 %"]
+        empty_row = [r"é%41\\/", "0 B of 2 GiB", "0 %"]
         self.put(b"a/1", bytes(512 * KIB))
 
         self.open()
@@ -83,39 +83,54 @@ class Status(ConsoleCase):
                     {name: "b", state: "fetching", differs_in: ["cache"]}],
         }).map(([, title]) => title))""")
 
-        self.assertEqual(titles, ["Slots are disputed", "Groups y, z are down",
-                                  "Ready, with little disk space on node a",
-                                  "Ready, without node b", "Ready, without etcd member a",
-                                  "Ready, but the nodes' settings differ"])
+        self.assertEqual(
+            titles,
+            [
+                "Slots are disputed",
+                "Groups y, z are down",
+                "Ready, with little disk space on node a",
+                "Ready, without node b",
+                "Ready, without etcd member a",
+                "Ready, but the nodes' settings differ",
+            ],
+        )
 
     def fake_metrics(self, *texts):
         """The page's next reads of /metrics get these texts, and then the last one again."""
-        tab.run("""{
+        tab.run(
+            """{
             const [real, texts] = [fetch, %s];
             fetch = async (url, options) => url.pathname != "/metrics" ? real(url, options)
                 : new Response(texts.length > 1 ? texts.shift() : texts[0]);
-        }""" % json.dumps(texts))
+        }"""
+            % json.dumps(texts)
+        )
 
     @staticmethod
     def traffic_metrics(fast, slow, failed):
         """Metrics with so many requests. Fast and failed ones took up to 1 ms, and slow ones 1 to
         101 ms. There are also slow, failed checks of /health, which the page must ignore."""
         lines = ['varve_build_info{version="1"} 1', "varve_commands_total 0"]
-        for route, code, within_1_ms, total in (("/kv/:key", 200, fast, fast + slow),
-                                                ("/raw/:key", 503, failed, failed),
-                                                ("/health", 503, 0, fast)):
-            lines += ['varve_http_request_duration_seconds_bucket{method="GET",route="%s",'
-                      'code="%d",le="%s"} %d' % (route, code, bound, count)
-                      for bound, count in (("0.001", within_1_ms), ("0.101", total),
-                                           ("+Inf", total))]
+        for route, code, within_1_ms, total in (
+            ("/kv/:key", 200, fast, fast + slow),
+            ("/raw/:key", 503, failed, failed),
+            ("/health", 503, 0, fast),
+        ):
+            lines += [
+                'varve_http_request_duration_seconds_bucket{method="GET",route="%s",'
+                'code="%d",le="%s"} %d' % (route, code, bound, count)
+                for bound, count in (("0.001", within_1_ms), ("0.101", total), ("+Inf", total))
+            ]
         return "\n".join([*lines, "process_start_time_seconds 1\n"])
 
     def test_errors_and_latencies_are_computed_from_the_difference_of_two_samples(self):
         """Between the samples there are 100 requests: 77 fast and 3 failed ones of up to 1 ms, and
         20 slow ones of 1 to 101 ms. Percentiles are interpolated within those bounds."""
         self.open("#keys")
-        self.fake_metrics(self.traffic_metrics(fast=5000, slow=0, failed=50),
-                          self.traffic_metrics(fast=5000 + 77, slow=20, failed=50 + 3))
+        self.fake_metrics(
+            self.traffic_metrics(fast=5000, slow=0, failed=50),
+            self.traffic_metrics(fast=5000 + 77, slow=20, failed=50 + 3),
+        )
 
         tab.click("Status")
 
@@ -132,8 +147,12 @@ class Clusters(ConsoleCase):
 
     def assert_status_shows_three_ready_nodes_and_one_leader(self):
         self.wait_for_texts(".nodes td:nth-child(2)", ["ready"] * 3)
-        self.daemon.until(lambda: sorted(tab.texts(".nodes td:last-child .badge")) ==
-                          ["follower", "follower", "leader"])
+        self.daemon.until(
+            lambda: (
+                sorted(tab.texts(".nodes td:last-child .badge"))
+                == ["follower", "follower", "leader"]
+            )
+        )
 
     def assert_status_warns_that_east2_is_silent(self):
         self.wait_for_texts(".nodes td:nth-child(2)", ["ready", "ready", "silent"])
@@ -175,8 +194,9 @@ class Clusters(ConsoleCase):
     def test_the_console_follows_a_cluster_that_loses_a_node_is_sharded_and_loses_a_group(self):
         """The steps share one test, because a cluster takes many seconds to start."""
         site = open_site(self)
-        start_groups([site.group("east", 3, **LONG_TIMEOUTS),
-                      site.group("west", 1, **LONG_TIMEOUTS)])
+        start_groups(
+            [site.group("east", 3, **LONG_TIMEOUTS), site.group("west", 1, **LONG_TIMEOUTS)]
+        )
         east0, east1, east2, west0 = site.nodes
         self.daemon = east0
         self.sign_in_at(east0)

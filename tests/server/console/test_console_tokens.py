@@ -32,18 +32,28 @@ class Tokens(ConsoleCase):
 
     def write_tokens(self, editor):
         """`editor` is the name of one token. Each secret is a token's name and "-secret"."""
-        lines = (("root", "read,write,admin", ""), ("reader", "read", ""), ("writer", "write", ""),
-                 (editor, "read,write", ""), ("shop", "read,write", "prefix=shop/"))
-        write_private(self.daemon.dir + "/tokens", "".join(
-            "%s %s %s %s\n" % (name, scopes, digest(name + "-secret"), prefix)
-            for name, scopes, prefix in lines))
+        lines = (
+            ("root", "read,write,admin", ""),
+            ("reader", "read", ""),
+            ("writer", "write", ""),
+            (editor, "read,write", ""),
+            ("shop", "read,write", "prefix=shop/"),
+        )
+        write_private(
+            self.daemon.dir + "/tokens",
+            "".join(
+                "%s %s %s %s\n" % (name, scopes, digest(name + "-secret"), prefix)
+                for name, scopes, prefix in lines
+            ),
+        )
         return self.daemon.dir + "/tokens"
 
     def revoke_editor(self):
         self.write_tokens(editor="another")
         self.daemon.signal(signal.SIGHUP)
-        self.daemon.until(lambda: self.request(
-            "GET", "/token", None, bearer_token("editor-secret")).status == 401)
+        self.daemon.until(
+            lambda: self.request("GET", "/token", None, bearer_token("editor-secret")).status == 401
+        )
 
     def sign_in(self, name):
         tab.type("dialog input", name + "-secret")
@@ -61,9 +71,14 @@ class Tokens(ConsoleCase):
 
         tab.wait_for_text("app", "td")
         token = bearer_token(tab.text("main code"))
-        self.assertEqual(self.request("GET", "/token", None, token).json(),
-                         {"name": "app", "scopes": ["read"],  # the form's default
-                          "prefix64": url64(b"shop/")})
+        self.assertEqual(
+            self.request("GET", "/token", None, token).json(),
+            {
+                "name": "app",
+                "scopes": ["read"],  # the form's default
+                "prefix64": url64(b"shop/"),
+            },
+        )
 
         tab.until("!document.querySelector('dialog').open")
         tab.click("Revoke")

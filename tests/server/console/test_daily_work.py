@@ -39,10 +39,16 @@ def fill(daemon, headers=()):
     items = [("order/" + name, name) for name in ORDERS]
     items += [("user/%sname" % name, "Ada") for name in USERS]
     for first in range(0, len(items), 5000):
-        lines = ['{"key":"%s","value":"%s"}' % (key, b64(value.encode()))
-                 for key, value in items[first:first + 5000]]
-        answer = daemon.request("POST", "/kv/batch?sync=false", "\n".join(lines),
-                                [("Content-Type", "application/x-ndjson"), *headers])
+        lines = [
+            '{"key":"%s","value":"%s"}' % (key, b64(value.encode()))
+            for key, value in items[first : first + 5000]
+        ]
+        answer = daemon.request(
+            "POST",
+            "/kv/batch?sync=false",
+            "\n".join(lines),
+            [("Content-Type", "application/x-ndjson"), *headers],
+        )
         assert answer.status == 200, answer
 
 
@@ -86,8 +92,9 @@ class LargeStoreCase(ConsoleCase):
         """The list has these rows, the focus is on that one, and the window is scrolled so far."""
         self.wait_for_texts(ROWS, rows)
         self.assertGreater(scroll, 0, "the test would also pass at the top of the page")
-        self.assertEqual(tab.run("[document.activeElement.textContent, scrollY]"),
-                         [focused, scroll])
+        self.assertEqual(
+            tab.run("[document.activeElement.textContent, scrollY]"), [focused, scroll]
+        )
 
 
 class Editor(LargeStoreCase):
@@ -110,11 +117,16 @@ class Editor(LargeStoreCase):
     @pytest.mark.gate
     def test_an_unchanged_value_is_saved_byte_for_byte(self):
         values = {
-            "compact": COMPACT, "odd spaces": b' { "a" :1 ,"b":[ ] }\n\n',
+            "compact": COMPACT,
+            "odd spaces": b' { "a" :1 ,"b":[ ] }\n\n',
             "json with bom and crlf": b'\xef\xbb\xbf{"a":1,\r\n"b":2}\r\n',
-            "json with mixed line ends": b'{"a":1,\r"b":2\r\n}\n', "broken json": b'{"a":1,}',
-            "crlf": b"a\r\nb\r\n", "mixed line ends": b"a\r\nb\nc\r", "not utf-8": b'{"a":"\xff"}',
-            "over the editor's 1 MiB": b"[" + b"1," * (1 << 19) + b"1]"}
+            "json with mixed line ends": b'{"a":1,\r"b":2\r\n}\n',
+            "broken json": b'{"a":1,}',
+            "crlf": b"a\r\nb\r\n",
+            "mixed line ends": b"a\r\nb\nc\r",
+            "not utf-8": b'{"a":"\xff"}',
+            "over the editor's 1 MiB": b"[" + b"1," * (1 << 19) + b"1]",
+        }
         self.open()
 
         for name, value in values.items():
@@ -137,10 +149,13 @@ class Editor(LargeStoreCase):
         self.assertEqual(self.get(key), b'{ "a" :1 }')
 
     def test_an_edited_value_keeps_its_style(self):
-        values = {"spaces and a final line feed": b'{"a": 7, "b": [1, 2]}\n',
-                  "indented by tabs": b'{\n\t"a": 7,\n\t"b": [1, 2]\n}',
-                  "json with bom and crlf": b'\xef\xbb\xbf{"a":7}\r\n', "crlf": b"a\r\n7\r\n",
-                  "a string of almost 1 MiB": b'{"a":7,"b":"%s"}' % (b"x \\n" * 250_000)}
+        values = {
+            "spaces and a final line feed": b'{"a": 7, "b": [1, 2]}\n',
+            "indented by tabs": b'{\n\t"a": 7,\n\t"b": [1, 2]\n}',
+            "json with bom and crlf": b'\xef\xbb\xbf{"a":7}\r\n',
+            "crlf": b"a\r\n7\r\n",
+            "a string of almost 1 MiB": b'{"a":7,"b":"%s"}' % (b"x \\n" * 250_000),
+        }
         self.open()
 
         for name, value in values.items():
@@ -195,12 +210,15 @@ class Editor(LargeStoreCase):
 
 class Place(LargeStoreCase):
     MIDDLE = "#keys?prefix=order/&after=order/49999"
-    MIDDLE_ROWS = ORDERS[50_000:50_000 + PAGE]
+    MIDDLE_ROWS = ORDERS[50_000 : 50_000 + PAGE]
 
     def test_every_way_back_leads_to_the_row_that_was_opened(self):
-        ways = {"the browser": lambda: tab.run("history.back()"),
-                "the button": lambda: tab.click("Back"), "Escape": lambda: tab.press("Escape"),
-                "the crumb": lambda: tab.click("order/", ".crumbs a")}
+        ways = {
+            "the browser": lambda: tab.run("history.back()"),
+            "the button": lambda: tab.click("Back"),
+            "Escape": lambda: tab.press("Escape"),
+            "the crumb": lambda: tab.click("order/", ".crumbs a"),
+        }
 
         for width in DESKTOP, PHONE:
             tab.set_viewport(width)
@@ -223,7 +241,7 @@ class Place(LargeStoreCase):
         self.delete_shown_key()
 
         # One more key moves up from the next page.
-        rows = [name for name in ORDERS[::-1][:PAGE + 1] if name != "99940"]
+        rows = [name for name in ORDERS[::-1][: PAGE + 1] if name != "99940"]
         self.assert_place(rows, focused="99939", scroll=scroll)
 
     def test_deleting_adds_nothing_to_the_history(self):
@@ -253,7 +271,7 @@ class Place(LargeStoreCase):
         tab.click("user/", ".crumbs a")
 
         # It is the second page, where one more folder moves up from the third.
-        rows = [name for name in USERS[PAGE:2 * PAGE + 1] if name != "160/"]
+        rows = [name for name in USERS[PAGE : 2 * PAGE + 1] if name != "160/"]
         self.assert_place(rows, focused="161/", scroll=scroll)
 
     def test_the_place_in_a_reversed_list_survives_going_two_levels_down_and_back(self):
@@ -267,7 +285,7 @@ class Place(LargeStoreCase):
         self.wait_for_texts(ROWS, ["name"])
         tab.run("history.back()")
 
-        second_page = USERS[::-1][PAGE:2 * PAGE]
+        second_page = USERS[::-1][PAGE : 2 * PAGE]
         self.assert_place(second_page, focused="140/", scroll=scroll)
 
     def test_back_leads_to_the_same_page_of_the_list_after_the_browser_has_reloaded(self):
@@ -292,14 +310,14 @@ class Place(LargeStoreCase):
         self.wait_for_texts(ROWS, ORDERS[:PAGE])
         tab.run("scrollTo(0, 2000)")
         tab.click("Next page")
-        self.wait_for_texts(ROWS, ORDERS[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, ORDERS[PAGE : 2 * PAGE])
         tab.run("scrollTo(0, 1000)")
 
         tab.run("history.back()")
         self.wait_for_texts(ROWS, ORDERS[:PAGE])
         after_back = tab.run("scrollY")
         tab.click("Next page")
-        self.wait_for_texts(ROWS, ORDERS[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, ORDERS[PAGE : 2 * PAGE])
 
         self.assertEqual((after_back, tab.run("scrollY")), (2000, 0))
 
@@ -326,7 +344,7 @@ class Reversal(LargeStoreCase):
         self.wait_for_texts(VALUES, backwards[:PAGE])  # each order has its name as its value
         tab.wait_for_text("Reverse", "[aria-pressed=true]")
         tab.click("Next page")
-        self.wait_for_texts(ROWS, backwards[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, backwards[PAGE : 2 * PAGE])
         tab.click("Previous page")
         self.wait_for_texts(ROWS, backwards[:PAGE])
 
@@ -335,13 +353,13 @@ class Reversal(LargeStoreCase):
             with self.subTest(prefix):
                 self.open("#keys?prefix=" + prefix)
                 tab.click("Next page")
-                self.wait_for_texts(ROWS, names[PAGE:2 * PAGE])
+                self.wait_for_texts(ROWS, names[PAGE : 2 * PAGE])
 
                 tab.click("Reverse")
-                self.wait_for_texts(ROWS, names[PAGE:2 * PAGE][::-1])
+                self.wait_for_texts(ROWS, names[PAGE : 2 * PAGE][::-1])
 
                 tab.click("Reverse")
-                self.wait_for_texts(ROWS, names[PAGE:2 * PAGE])
+                self.wait_for_texts(ROWS, names[PAGE : 2 * PAGE])
 
     def test_a_folder_that_is_opened_from_a_reversed_list_is_reversed_too(self):
         self.open("#keys")
@@ -359,10 +377,10 @@ class Reversal(LargeStoreCase):
         self.open("#keys?prefix=" + self.prefix + folder)
 
         tab.click("Next page")
-        self.wait_for_texts(ROWS, names[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, names[PAGE : 2 * PAGE])
         tab.click("Reverse")
 
-        self.wait_for_texts(ROWS, names[PAGE:2 * PAGE][::-1])
+        self.wait_for_texts(ROWS, names[PAGE : 2 * PAGE][::-1])
 
 
 class Filter(LargeStoreCase):
@@ -370,7 +388,8 @@ class Filter(LargeStoreCase):
         """Opens the orders. Only so many requests of searches get a response, until the page calls
         release(). The page's `steps` has an entry for each such request."""
         self.open("#keys?prefix=order/")
-        tab.run("""{
+        tab.run(
+            """{
             const realFetch = fetch;
             const released = new Promise((resolve) => window.release = resolve);
             Object.assign(window, {steps: [], inFlight: 0, mostInFlight: 0});
@@ -380,7 +399,9 @@ class Filter(LargeStoreCase):
                 if (steps.push(options.signal) > %d) await released;
                 return realFetch(url, options).finally(() => inFlight--);
             };
-        }""" % answered_steps)
+        }"""
+            % answered_steps
+        )
 
     def wait_until_step_hangs(self, number):
         tab.until("steps.length == %d" % number)
@@ -414,8 +435,10 @@ class Filter(LargeStoreCase):
         self.assertNotIn("Delete", tab.text("main"))  # "Delete all" would take more than is shown
 
     def test_a_search_can_be_stopped_and_continued_also_on_a_phone(self):
-        for name, stop in (("button", lambda: tab.click("Stop")),
-                           ("Escape", lambda: tab.press("Escape"))):
+        for name, stop in (
+            ("button", lambda: tab.click("Stop")),
+            ("Escape", lambda: tab.press("Escape")),
+        ):
             with self.subTest(name):
                 tab.set_viewport(PHONE)
                 self.open_with_slow_searches(answered_steps=2)  # of 1,000 keys each
@@ -459,7 +482,7 @@ class Filter(LargeStoreCase):
         tab.type(FILTER, "1")
         self.wait_for_texts(ROWS, matches[:PAGE])
         tab.click("Next page")
-        self.wait_for_texts(ROWS, matches[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, matches[PAGE : 2 * PAGE])
 
         self.assertEqual(self.steps_sent(), 2)
 
@@ -622,9 +645,18 @@ class Copying(LargeStoreCase):
         # With sudo, varve finds the server and an administrator's token by itself.
         sudo, program, *words = shlex.split(self.copy("command"))
         token = subprocess.run(
-            [require_built("VARVE"), "--url", self.daemon.url,
-             "--token-file", self.daemon.dir + "/own", *words],
-            check=True, capture_output=True, text=True).stdout
+            [
+                require_built("VARVE"),
+                "--url",
+                self.daemon.url,
+                "--token-file",
+                self.daemon.dir + "/own",
+                *words,
+            ],
+            check=True,
+            capture_output=True,
+            text=True,
+        ).stdout
         tab.type("dialog input", token.strip())
         tab.press("Enter")
 
@@ -643,8 +675,11 @@ class Shortcuts(LargeStoreCase):
         tab.type("textarea", "draft")
 
     def test_slash_goes_to_the_filter_from_the_list_and_from_other_screens(self):
-        for fragment, text_when_loaded in (("#keys?prefix=order/", "00099"), ("#status", "Layers"),
-                                           ("#value?key=order/00001", "revision")):
+        for fragment, text_when_loaded in (
+            ("#keys?prefix=order/", "00099"),
+            ("#status", "Layers"),
+            ("#value?key=order/00001", "revision"),
+        ):
             with self.subTest(fragment):
                 self.open(fragment)
                 tab.wait_for_text(text_when_loaded)

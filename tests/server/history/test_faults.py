@@ -36,8 +36,13 @@ COMPACTION_STYLES = ("tiered", "leveled")
 KEEP_BYTES = ("1MiB", "256MiB")  # with the first, a follower falls behind the changes that are kept
 # Flushes and compactions run all the time, and limits are low, so writers must wait for them.
 # The keys in the conditions of waiting writes have then often been read before the last flush.
-ENV = {"VARVE_MEMTABLE_BYTES": "64KiB", "VARVE_MAX_MEMTABLES": "2", "VARVE_TABLE_BYTES": "64KiB",
-       "VARVE_BLOCK_CACHE_BYTES": "1MiB", "VARVE_LEVEL0_STOP": "8"}
+ENV = {
+    "VARVE_MEMTABLE_BYTES": "64KiB",
+    "VARVE_MAX_MEMTABLES": "2",
+    "VARVE_TABLE_BYTES": "64KiB",
+    "VARVE_BLOCK_CACHE_BYTES": "1MiB",
+    "VARVE_LEVEL0_STOP": "8",
+}
 
 
 class Faults(unittest.TestCase):
@@ -92,29 +97,44 @@ class Faults(unittest.TestCase):
         self.addCleanup(daemon.remove)
         switches = Switches(daemon.dir)
         style = COMPACTION_STYLES[seed % len(COMPACTION_STYLES)]
-        daemon.env = {**ENV, **switches.env(), "VARVE_COMPACTION": style,
-                      "VARVE_CHANGES_KEEP_BYTES": source.choice(KEEP_BYTES)}
+        daemon.env = {
+            **ENV,
+            **switches.env(),
+            "VARVE_COMPACTION": style,
+            "VARVE_CHANGES_KEEP_BYTES": source.choice(KEEP_BYTES),
+        }
         daemon.start()
 
         for number in range(HISTORIES_PER_LIFE):
             if self.is_time_up():
                 break
-            faults = source.choices(CHOSEN_KINDS, weights=[KINDS[kind] for kind in CHOSEN_KINDS],
-                                    k=FAULTS_PER_HISTORY)
+            faults = source.choices(
+                CHOSEN_KINDS, weights=[KINDS[kind] for kind in CHOSEN_KINDS], k=FAULTS_PER_HISTORY
+            )
             where = "seed %d, %s, history %d: %s" % (seed, style, number, ", ".join(faults))
             try:
-                keys, history, followed = record(daemon, "h%d" % number, REQUESTS_PER_HISTORY,
-                                                 source.getrandbits(32), faults, switches)
+                keys, history, followed = record(
+                    daemon,
+                    "h%d" % number,
+                    REQUESTS_PER_HISTORY,
+                    source.getrandbits(32),
+                    faults,
+                    switches,
+                )
                 check_stream(history, followed)
                 order.check(history)
                 self.check_linearizable_if_feasible(history, keys)
             except Exception as error:
                 print("%s\n%s\n%s" % (where, error, daemon.log_tail()), flush=True)
                 raise AssertionError(where) from error
-            self.counts.update(histories=1, requests=len(history), faults=len(faults),
-                               followed=len(followed),
-                               snapshots=sum(commit.is_snapshot for commit in followed),
-                               unanswered=sum(op.outcome is None for op in history))
+            self.counts.update(
+                histories=1,
+                requests=len(history),
+                faults=len(faults),
+                followed=len(followed),
+                snapshots=sum(commit.is_snapshot for commit in followed),
+                unanswered=sum(op.outcome is None for op in history),
+            )
 
         daemon.stop()
         self.counts.update({"calls that failed": switches.injected_count()})

@@ -11,8 +11,16 @@ from harness import RAW, TOP, Case, free_port, run_varved
 from http_client import make_request
 from probes import metrics_text, server_stats
 from resp import Resp
-from tokens import (REALM, TOKENS, AccessCase, bearer, bearer_token, digest, token_lines,
-                    write_private)
+from tokens import (
+    REALM,
+    TOKENS,
+    AccessCase,
+    bearer,
+    bearer_token,
+    digest,
+    token_lines,
+    write_private,
+)
 
 pytestmark = pytest.mark.quick
 
@@ -40,8 +48,12 @@ class Scopes(DaemonPerClass, AccessCase):
         ("POST", "/kv/batch", {"ops": [{"op": "delete", "key": "b"}]}, {"write"}),
         ("POST", "/kv/batch", {"ops": [{"op": "get", "key": "a"}]}, {"read"}),
         ("POST", "/kv/batch", {"ops": [{"op": "check", "key": "b", "revision": 0}]}, {"read"}),
-        ("POST", "/kv/batch", {"ops": [{"op": "check", "key": "b", "revision": 0},
-                                       {"op": "delete", "key": "b"}]}, {"write"}),
+        (
+            "POST",
+            "/kv/batch",
+            {"ops": [{"op": "check", "key": "b", "revision": 0}, {"op": "delete", "key": "b"}]},
+            {"write"},
+        ),
         ("POST", "/admin/flush", None, {"admin"}),
         ("POST", "/admin/compact?wait=true", None, {"admin"}),
         ("POST", "/admin/discard-damaged", None, {"admin"}),
@@ -80,8 +92,9 @@ class Scopes(DaemonPerClass, AccessCase):
                         self.assertEqual(answer.status, 403, answer)
                     else:
                         Case.assert_problem(self, answer, 403, "insufficient_scope")
-                        self.assertIn('error="insufficient_scope"',
-                                      answer.header("WWW-Authenticate"))
+                        self.assertIn(
+                            'error="insufficient_scope"', answer.header("WWW-Authenticate")
+                        )
 
     def test_requests_without_a_token_get_401(self):
         for method, target, body, _ in self.requests:
@@ -122,9 +135,11 @@ class Scopes(DaemonPerClass, AccessCase):
 
     def test_the_challenge_of_a_403_names_the_missing_scope(self):
         # The token "ops" has only admin, and "both" has read and write.
-        for token, method, target, missing in (("ops", "GET", "/kv/a", "read"),
-                                               ("ops", "DELETE", "/kv/a", "write"),
-                                               ("both", "POST", "/admin/flush", "admin")):
+        for token, method, target, missing in (
+            ("ops", "GET", "/kv/a", "read"),
+            ("ops", "DELETE", "/kv/a", "write"),
+            ("both", "POST", "/admin/flush", "admin"),
+        ):
             with self.subTest(missing):
                 answer = self.request(token, method, target)
 
@@ -133,12 +148,13 @@ class Scopes(DaemonPerClass, AccessCase):
     def test_only_the_paths_of_health_report_a_mistake_to_a_client_without_a_token(self):
         """Any other path asks for a token first, with a 401."""
         for name, method, target, status in (
-                ("health, bad escape", "GET", "/health?x=%zz", 400),
-                ("health, wrong method", "POST", "/health/live", 405),
-                ("health, repeated parameter", "GET", "/health/ready?a&a", 400),
-                ("unknown path below /health", "GET", "/health/", 401),
-                ("other path, bad escape", "GET", "/version?x=%zz", 401),
-                ("other path, wrong method", "POST", "/stats", 401)):
+            ("health, bad escape", "GET", "/health?x=%zz", 400),
+            ("health, wrong method", "POST", "/health/live", 405),
+            ("health, repeated parameter", "GET", "/health/ready?a&a", 400),
+            ("unknown path below /health", "GET", "/health/", 401),
+            ("other path, bad escape", "GET", "/version?x=%zz", 401),
+            ("other path, wrong method", "POST", "/stats", 401),
+        ):
             for headers in ((), bearer_token("nonsense")):
                 with self.subTest(name, headers=headers):
                     answer = self.daemon.request(method, target, None, headers)
@@ -154,9 +170,19 @@ class WithoutWrite(DaemonPerClass, AccessCase):
     tokens = TOKENS | {"backup": ("read,admin", secret)}
     read_and_admin = bearer_token(secret)
     # The routes that are not for GET, and still change no key.
-    harmless = {"/admin/flush", "/admin/compact", "/admin/backup", "/admin/cluster/nodes/",
-                "/admin/cluster/checkpoint", "/admin/cluster/init", "/admin/cluster/format",
-                "/offsite", "/admin/tokens", "/admin/tokens/", "/admin/token-list"}
+    harmless = {
+        "/admin/flush",
+        "/admin/compact",
+        "/admin/backup",
+        "/admin/cluster/nodes/",
+        "/admin/cluster/checkpoint",
+        "/admin/cluster/init",
+        "/admin/cluster/format",
+        "/offsite",
+        "/admin/tokens",
+        "/admin/tokens/",
+        "/admin/token-list",
+    }
     # Without these queries, the first route would change nothing and the second would never end.
     queries = {"/admin/discard-damaged": "?accept_data_loss=true", "/changes": "?wait=0"}
 
@@ -217,9 +243,13 @@ class WithoutWrite(DaemonPerClass, AccessCase):
 
     def test_range_deletions_simple_paths_and_writing_batches_need_the_scope_write(self):
         writing_ops = (
-            {"op": "put", "key": "1", "value": ""}, {"op": "delete", "key": "1"},
-            {"op": "add", "key": "1", "by": 1}, {"op": "touch", "key": "1", "ttl": 1},
-            {"op": "delete_range", "start": "1", "end": "2"}, {"op": "delete_range", "prefix": "1"})
+            {"op": "put", "key": "1", "value": ""},
+            {"op": "delete", "key": "1"},
+            {"op": "add", "key": "1", "by": 1},
+            {"op": "touch", "key": "1", "ttl": 1},
+            {"op": "delete_range", "start": "1", "end": "2"},
+            {"op": "delete_range", "prefix": "1"},
+        )
 
         self.assert_refused_without_write("DELETE", "/kv?prefix=1")
         self.assert_refused_without_write("POST", "/set", {"key": "1", "value": "2"})
@@ -240,7 +270,7 @@ class WithoutWrite(DaemonPerClass, AccessCase):
                 conn.call("auth", self.secret)  # it has the scopes read and admin
                 # The arity includes the name, and is negative if it is a minimum. "1" serves as a
                 # key, a value, a number and a time.
-                reply, = conn.pipeline([[name] + ["1"] * (abs(arity) - 1)])
+                (reply,) = conn.pipeline([[name] + ["1"] * (abs(arity) - 1)])
 
                 self.assertEqual(str(reply).startswith("NOPERM"), "write" in flags, reply)
                 self.assert_store_is_unchanged()
@@ -260,14 +290,15 @@ class Authorization(DaemonPerClass, AccessCase):
     def test_anything_but_the_exact_token_is_refused_as_invalid(self):
         token = TOKENS["root"][1]
         for name, value in (
-                ("too short", "Bearer " + token[:-1]),
-                ("too long", "Bearer " + token + "x"),
-                ("upper case", "Bearer " + token.upper()),
-                ("its digest from the token file", "Bearer " + digest(token)),
-                ("the digits of its digest", "Bearer " + digest(token).removeprefix("sha256:")),
-                ("its name", "Bearer root"),
-                ("very long", "Bearer " + "x" * 8000),
-                ("not UTF-8", b"Bearer \xff\xfe")):
+            ("too short", "Bearer " + token[:-1]),
+            ("too long", "Bearer " + token + "x"),
+            ("upper case", "Bearer " + token.upper()),
+            ("its digest from the token file", "Bearer " + digest(token)),
+            ("the digits of its digest", "Bearer " + digest(token).removeprefix("sha256:")),
+            ("its name", "Bearer root"),
+            ("very long", "Bearer " + "x" * 8000),
+            ("not UTF-8", b"Bearer \xff\xfe"),
+        ):
             with self.subTest(name):
                 answer = self.get_with_authorization(value)
 
@@ -276,9 +307,13 @@ class Authorization(DaemonPerClass, AccessCase):
     def test_a_malformed_field_counts_as_a_missing_token(self):
         """So its challenge has no error="invalid_token"."""
         token = TOKENS["root"][1]
-        for name, value in (("only the scheme", "Bearer"), ("the scheme and spaces", "Bearer  "),
-                            ("Basic without base64", "Basic " + token), ("no scheme", token),
-                            ("empty", "")):
+        for name, value in (
+            ("only the scheme", "Bearer"),
+            ("the scheme and spaces", "Bearer  "),
+            ("Basic without base64", "Basic " + token),
+            ("no scheme", token),
+            ("empty", ""),
+        ):
             with self.subTest(name):
                 answer = self.get_with_authorization(value)
 
@@ -307,8 +342,11 @@ class Authorization(DaemonPerClass, AccessCase):
 
     def test_a_refused_request_without_a_body_keeps_its_connection(self):
         with self.daemon.connect() as conn:
-            for name, token, status in (("no token", (), 401), ("wrong scope", bearer("ops"), 403),
-                                        ("absent key", bearer("reader"), 404)):
+            for name, token, status in (
+                ("no token", (), 401),
+                ("wrong scope", bearer("ops"), 403),
+                ("absent key", bearer("reader"), 404),
+            ):
                 for _ in range(3):
                     answer = conn.request("GET", "/kv/a", headers=token)
 
@@ -329,40 +367,58 @@ class Audit(DaemonPerClass, AccessCase):
 
     def test_each_admin_request_gets_one_audit_line_even_at_log_level_error(self):
         # A flush that is not waited for gets a 202. The log shows a missing token as "-".
-        for token, status, outcome in (("ops", 202, "ok"), ("reader", 403, "insufficient_scope"),
-                                       (None, 401, "unauthorized")):
+        for token, status, outcome in (
+            ("ops", 202, "ok"),
+            ("reader", 403, "insufficient_scope"),
+            (None, 401, "unauthorized"),
+        ):
             with self.subTest(outcome):
                 request_id = "audit-%s" % token
 
-                answer = self.request(token, "POST", "/admin/flush",
-                                      headers=[("X-Request-Id", request_id)])
+                answer = self.request(
+                    token, "POST", "/admin/flush", headers=[("X-Request-Id", request_id)]
+                )
 
                 self.assertEqual(answer.status, status)
                 lines = self.daemon.wait_for_log_lines("request_id=" + request_id)
                 self.assertEqual(len(lines), 1)
-                self.assertRegex(lines[0], r" audit method=POST target=/admin/flush token=%s "
-                                           r"peer=127\.0\.0\.1:\d+ outcome=%s status=%d request_id="
-                                 % (token or "-", outcome, status))
+                self.assertRegex(
+                    lines[0],
+                    r" audit method=POST target=/admin/flush token=%s "
+                    r"peer=127\.0\.0\.1:\d+ outcome=%s status=%d request_id="
+                    % (token or "-", outcome, status),
+                )
 
     def test_the_audit_line_of_a_refusal_shows_only_the_first_folder_of_the_key(self):
         """A client with a revoked token continues to ask for its keys, which may be secrets."""
-        targets = ["/kv/session/8f3a5c", "/raw/session/8f3a5c", "/kv?key=session/8f3a5c",
-                   "/kv/range?start=session/8f3a5c&end=session/8f3a5d", "/session/8f3a5c",
-                   "/admin/compact?start=session/8f3a5c"]
+        targets = [
+            "/kv/session/8f3a5c",
+            "/raw/session/8f3a5c",
+            "/kv?key=session/8f3a5c",
+            "/kv/range?start=session/8f3a5c&end=session/8f3a5d",
+            "/session/8f3a5c",
+            "/admin/compact?start=session/8f3a5c",
+        ]
 
         for number, target in enumerate(targets):
-            self.daemon.request("GET", target, headers=[*bearer_token("revoked"),
-                                                        ("X-Request-Id", "hidden%d" % number)])
-        lines = [self.daemon.wait_for_log_lines("request_id=hidden%d" % number)[0]
-                 for number in range(len(targets))]
+            self.daemon.request(
+                "GET",
+                target,
+                headers=[*bearer_token("revoked"), ("X-Request-Id", "hidden%d" % number)],
+            )
+        lines = [
+            self.daemon.wait_for_log_lines("request_id=hidden%d" % number)[0]
+            for number in range(len(targets))
+        ]
 
         self.assertRegex(lines[0], r"target=/kv/:key .*status=401 key=session/\*")
         self.assertNotIn("8f3a5", "".join(lines))
 
     def test_an_unknown_token_is_audited_without_its_text(self):
         """It may be a mistyped password."""
-        self.daemon.request("GET", "/kv/a", headers=[*bearer_token("SECRET-GUESS"),
-                                                     ("X-Request-Id", "guess")])
+        self.daemon.request(
+            "GET", "/kv/a", headers=[*bearer_token("SECRET-GUESS"), ("X-Request-Id", "guess")]
+        )
 
         line = self.daemon.wait_for_log_lines("request_id=guess")[0]
         self.assertIn(" warning audit method=GET target=/kv/:key token=- ", line)
@@ -395,13 +451,16 @@ class Counters(AccessCase):
         stats = server_stats(self.daemon, bearer("reader"))
 
         for reason, count in expected.items():
-            self.assertIn('\nvarve_http_auth_failures_total{reason="%s"} %d\n' % (reason, count),
-                          metrics)
+            self.assertIn(
+                '\nvarve_http_auth_failures_total{reason="%s"} %d\n' % (reason, count), metrics
+            )
         # Two requests for /kv/a got a 401: the one without a token, and the one with "x".
-        self.assertIn('\nvarve_http_requests_total{method="GET",route="/kv/:key",code="401"} 2\n',
-                      metrics)
-        self.assertEqual(stats["auth_failures"],
-                         expected | {"foreign_origin": 0, "unknown_host": 0})
+        self.assertIn(
+            '\nvarve_http_requests_total{method="GET",route="/kv/:key",code="401"} 2\n', metrics
+        )
+        self.assertEqual(
+            stats["auth_failures"], expected | {"foreign_origin": 0, "unknown_host": 0}
+        )
 
 
 class TokenFile(DaemonPerClass, AccessCase):
@@ -410,16 +469,23 @@ class TokenFile(DaemonPerClass, AccessCase):
         self.data_dir = self.daemon.dir + "/none"
 
     def try_to_start(self, token_file):
-        return run_varved("--data-dir", self.data_dir, "--token-file", token_file,
-                          "--listen", "127.0.0.1:%d" % self.daemon.port)
+        return run_varved(
+            "--data-dir",
+            self.data_dir,
+            "--token-file",
+            token_file,
+            "--listen",
+            "127.0.0.1:%d" % self.daemon.port,
+        )
 
     def test_an_unsafe_or_malformed_file_fails_both_the_start_and_check_config(self):
         path, valid = self.daemon.dir + "/bad", token_lines(TOKENS)
         for name, text, mode, in_error in (
-                ("others can read it", valid, 0o644, "0600"),
-                ("the group can write it", valid, 0o660, "0600"),
-                ("malformed last line", valid + "x\n", 0o600, "line %d" % (valid.count("\n") + 1)),
-                ("a secret instead of a digest", "a read plain-text\n", 0o600, "line 1")):
+            ("others can read it", valid, 0o644, "0600"),
+            ("the group can write it", valid, 0o660, "0600"),
+            ("malformed last line", valid + "x\n", 0o600, "line %d" % (valid.count("\n") + 1)),
+            ("a secret instead of a digest", "a read plain-text\n", 0o600, "line 1"),
+        ):
             with self.subTest(name):
                 write_private(path, text, mode)
 

@@ -12,11 +12,24 @@ pytestmark = pytest.mark.quick
 
 EVIL = "http://evil.example"
 LISTED = "https://app.example"
-ROUTES = (("GET", "/kv/role?raw"), ("GET", "/kv/range"), ("GET", "/kv/range?count_only=true"),
-          ("GET", "/stats"), ("GET", "/metrics"), ("GET", "/version"), ("GET", "/health"),
-          ("GET", "/health/live"), ("GET", "/none"), ("GET", "/kv/%zz"), ("PUT", "/kv/role"),
-          ("DELETE", "/kv/role"), ("POST", "/kv/batch"), ("POST", "/admin/flush"),
-          ("POST", "/admin/compact"), ("POST", "/admin/backup"))
+ROUTES = (
+    ("GET", "/kv/role?raw"),
+    ("GET", "/kv/range"),
+    ("GET", "/kv/range?count_only=true"),
+    ("GET", "/stats"),
+    ("GET", "/metrics"),
+    ("GET", "/version"),
+    ("GET", "/health"),
+    ("GET", "/health/live"),
+    ("GET", "/none"),
+    ("GET", "/kv/%zz"),
+    ("PUT", "/kv/role"),
+    ("DELETE", "/kv/role"),
+    ("POST", "/kv/batch"),
+    ("POST", "/admin/flush"),
+    ("POST", "/admin/compact"),
+    ("POST", "/admin/backup"),
+)
 
 
 class BrowserCase(DaemonPerClass, ProcessCase):
@@ -45,8 +58,14 @@ class ForeignPages(BrowserCase):
     def test_scripts_and_forms_of_other_origins_are_refused(self):
         own = "127.0.0.1:%d" % self.daemon.port
 
-        for origin in (EVIL, "null", "http://127.0.0.1", "http://localhost:%d" % self.daemon.port,
-                       "http://" + own + ".evil.example", "http://" + own + "@evil.example"):
+        for origin in (
+            EVIL,
+            "null",
+            "http://127.0.0.1",
+            "http://localhost:%d" % self.daemon.port,
+            "http://" + own + ".evil.example",
+            "http://" + own + "@evil.example",
+        ):
             with self.subTest(origin):
                 self.assert_all_routes_refuse(403, "foreign_origin", ("Origin", origin))
 
@@ -55,21 +74,31 @@ class ForeignPages(BrowserCase):
         for site in ("cross-site", "same-site"):
             for mode in ("no-cors", "navigate"):
                 with self.subTest(site=site, mode=mode):
-                    self.assert_all_routes_refuse(403, "foreign_origin", ("Sec-Fetch-Site", site),
-                                                  ("Sec-Fetch-Mode", mode))
+                    self.assert_all_routes_refuse(
+                        403, "foreign_origin", ("Sec-Fetch-Site", site), ("Sec-Fetch-Mode", mode)
+                    )
 
     def test_a_web_socket_of_another_origin_is_refused(self):
-        answer = self.browser_request("GET", "/kv/role", ("Origin", EVIL),
-                                      ("Connection", "Upgrade"), ("Upgrade", "websocket"),
-                                      ("Sec-WebSocket-Version", "13"),
-                                      ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="))
+        answer = self.browser_request(
+            "GET",
+            "/kv/role",
+            ("Origin", EVIL),
+            ("Connection", "Upgrade"),
+            ("Upgrade", "websocket"),
+            ("Sec-WebSocket-Version", "13"),
+            ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
+        )
 
         Case.assert_problem(self, answer, 403, "foreign_origin")
 
     def test_the_preflight_of_another_origin_is_refused_and_allows_nothing(self):
-        answer = self.browser_request("OPTIONS", "/kv/role", ("Origin", EVIL),
-                                      ("Access-Control-Request-Method", "PUT"),
-                                      ("Access-Control-Request-Private-Network", "true"))
+        answer = self.browser_request(
+            "OPTIONS",
+            "/kv/role",
+            ("Origin", EVIL),
+            ("Access-Control-Request-Method", "PUT"),
+            ("Access-Control-Request-Private-Network", "true"),
+        )
 
         Case.assert_problem(self, answer, 403, "foreign_origin")
         self.assertIsNone(answer.header("Access-Control-Allow-Origin"))
@@ -77,10 +106,12 @@ class ForeignPages(BrowserCase):
 
     def test_programs_and_pages_of_the_server_itself_may_read_and_write(self):
         own_origin = ("Origin", "http://127.0.0.1:%d" % self.daemon.port)
-        for name, fields in (("no browser", []),
-                             ("the address bar", [("Sec-Fetch-Site", "none")]),
-                             ("own page", [("Sec-Fetch-Site", "same-origin")]),
-                             ("own script", [own_origin, ("Sec-Fetch-Site", "same-origin")])):
+        for name, fields in (
+            ("no browser", []),
+            ("the address bar", [("Sec-Fetch-Site", "none")]),
+            ("own page", [("Sec-Fetch-Site", "same-origin")]),
+            ("own script", [own_origin, ("Sec-Fetch-Site", "same-origin")]),
+        ):
             with self.subTest(name):
                 read = self.browser_request("GET", "/kv/role", *fields)
                 written = self.browser_request("PUT", "/kv/role", *RAW, *fields)
@@ -91,16 +122,29 @@ class ForeignPages(BrowserCase):
 class Rebinding(BrowserCase):
     def test_a_page_whose_name_was_rebound_to_the_server_is_refused(self):
         """After DNS rebinding the browser sees one origin. Only Host reveals the page's name."""
-        for name in ("evil.example", "localhost.evil.example", "127.0.0.1.nip.io", "10.0.0.7.",
-                     "varve"):
+        for name in (
+            "evil.example",
+            "localhost.evil.example",
+            "127.0.0.1.nip.io",
+            "10.0.0.7.",
+            "varve",
+        ):
             host = "%s:%d" % (name, self.daemon.port)
             for field in (("Sec-Fetch-Site", "same-origin"), ("Origin", "http://" + host)):
                 with self.subTest(name, field=field):
                     self.assert_all_routes_refuse(421, "unknown_host", field, host=host)
 
     def test_each_spelling_of_localhost_is_accepted_as_the_host(self):
-        for host in ("localhost", "LocalHost:1", "localhost.", "127.0.0.1", "127.9.9.9:99", "[::1]",
-                     "[::1]:7070", "[0:0:0:0:0:0:0:1]"):
+        for host in (
+            "localhost",
+            "LocalHost:1",
+            "localhost.",
+            "127.0.0.1",
+            "127.9.9.9:99",
+            "[::1]",
+            "[::1]:7070",
+            "[0:0:0:0:0:0:0:1]",
+        ):
             self.assertEqual(self.browser_request("GET", "/kv/role", host=host).status, 200, host)
 
     def test_a_host_name_without_a_dot_is_accepted_except_from_browsers(self):
@@ -125,10 +169,11 @@ class Rebinding(BrowserCase):
 
     def test_an_absolute_target_must_agree_with_host_and_name_this_server(self):
         for name, target, host, status in (
-                ("both foreign", "http://evil.example/kv/role", "evil.example", 421),
-                ("foreign target, own Host", "http://evil.example/kv/role", "localhost", 400),
-                ("own target, foreign Host", "http://localhost/kv/role", "evil.example", 400),
-                ("both own, default port", "http://localhost/kv/role", "localhost:80", 200)):
+            ("both foreign", "http://evil.example/kv/role", "evil.example", 421),
+            ("foreign target, own Host", "http://evil.example/kv/role", "localhost", 400),
+            ("own target, foreign Host", "http://localhost/kv/role", "evil.example", 400),
+            ("both own, default port", "http://localhost/kv/role", "localhost:80", 200),
+        ):
             with self.subTest(name), self.daemon.connect() as conn:
                 conn.send(make_request("GET", target, None, [("Host", host)]))
 
@@ -158,8 +203,14 @@ class NamedServer(BrowserCase):
 
     def test_listed_server_names_are_accepted_but_not_their_subdomains(self):
         """server_names lists db.example and varve."""
-        for host, status in (("db.example", 200), ("DB.example.:80", 200), ("varve:7070", 200),
-                             ("localhost", 200), ("x.db.example", 421), ("evil.example", 421)):
+        for host, status in (
+            ("db.example", 200),
+            ("DB.example.:80", 200),
+            ("varve:7070", 200),
+            ("localhost", 200),
+            ("x.db.example", 421),
+            ("evil.example", 421),
+        ):
             answer = self.browser_request("GET", "/kv/role", host=host)
 
             self.assertEqual(answer.status, status, host)
@@ -184,21 +235,33 @@ class ListedOrigins(BrowserCase):
 
     def request_as_embedded(self, method, target, referer, *fields):
         """A request for an image or a link on another site: it has a Referer, but no Origin."""
-        return self.browser_request(method, target, ("Sec-Fetch-Site", "cross-site"),
-                                    ("Referer", referer), *fields)
+        return self.browser_request(
+            method, target, ("Sec-Fetch-Site", "cross-site"), ("Referer", referer), *fields
+        )
 
     def test_a_listed_origin_may_read_every_response_and_its_fields_also_of_errors(self):
-        requests = (("GET", "/kv/role", 200), ("GET", "/kv/none", 404), ("GET", "/none", 404),
-                    ("GET", "/kv/a?colour=1", 400), ("HEAD", "/kv/role", 200),
-                    ("PUT", "/kv/new", 200), ("DELETE", "/kv/new", 204),
-                    ("POST", "/kv/batch", 400),  # its body has no operations
-                    ("GET", "/health", 200), ("PATCH", "/kv/a", 405))
+        requests = (
+            ("GET", "/kv/role", 200),
+            ("GET", "/kv/none", 404),
+            ("GET", "/none", 404),
+            ("GET", "/kv/a?colour=1", 400),
+            ("HEAD", "/kv/role", 200),
+            ("PUT", "/kv/new", 200),
+            ("DELETE", "/kv/new", 204),
+            ("POST", "/kv/batch", 400),  # its body has no operations
+            ("GET", "/health", 200),
+            ("PATCH", "/kv/a", 405),
+        )
         for origin in (LISTED, "http://localhost:3000"):  # cors_origins lists both
             for method, target, status in requests:
                 with self.subTest(origin, request=method + " " + target):
                     answer = self.browser_request(
-                        method, target, *(RAW if method == "PUT" else ()), ("Origin", origin),
-                        ("Sec-Fetch-Site", "cross-site"))
+                        method,
+                        target,
+                        *(RAW if method == "PUT" else ()),
+                        ("Origin", origin),
+                        ("Sec-Fetch-Site", "cross-site"),
+                    )
 
                     self.assertEqual(answer.status, status, (method, target))
                     self.assert_readable_by(origin, answer)
@@ -208,9 +271,12 @@ class ListedOrigins(BrowserCase):
 
     def test_the_preflight_of_a_listed_origin_allows_all_that_it_asks_for(self):
         wanted_fields = "authorization,content-type,if-match,x-trace"
-        preflight = [("Origin", LISTED), ("Access-Control-Request-Method", "PUT"),
-                     ("Access-Control-Request-Headers", wanted_fields),
-                     ("Access-Control-Request-Private-Network", "true")]
+        preflight = [
+            ("Origin", LISTED),
+            ("Access-Control-Request-Method", "PUT"),
+            ("Access-Control-Request-Headers", wanted_fields),
+            ("Access-Control-Request-Private-Network", "true"),
+        ]
 
         for target in ("/kv/role", "/kv/batch", "/kv/range", "/admin/flush", "/stats"):
             with self.subTest(target), self.daemon.connect() as conn:
@@ -226,12 +292,19 @@ class ListedOrigins(BrowserCase):
                 self.assertEqual(conn.request("GET", "/health/live").status, 200)  # it stays open
 
     def test_a_preflight_is_granted_no_fields_unless_it_has_a_valid_list_of_them(self):
-        for name, fields in (("no list", []),
-                             ("empty list", [("Access-Control-Request-Headers", "")]),
-                             ("malformed", [("Access-Control-Request-Headers", b"a\x01, b c")])):
+        for name, fields in (
+            ("no list", []),
+            ("empty list", [("Access-Control-Request-Headers", "")]),
+            ("malformed", [("Access-Control-Request-Headers", b"a\x01, b c")]),
+        ):
             with self.subTest(name):
-                answer = self.browser_request("OPTIONS", "/kv/role", ("Origin", LISTED),
-                                              ("Access-Control-Request-Method", "GET"), *fields)
+                answer = self.browser_request(
+                    "OPTIONS",
+                    "/kv/role",
+                    ("Origin", LISTED),
+                    ("Access-Control-Request-Method", "GET"),
+                    *fields,
+                )
 
                 self.assertEqual(answer.status, 204, name)
                 self.assertIsNone(answer.header("Access-Control-Allow-Headers"))
@@ -240,8 +313,14 @@ class ListedOrigins(BrowserCase):
 
     def test_origins_that_only_resemble_a_listed_one_are_refused(self):
         """https://app.example is listed."""
-        for origin in (EVIL, "https://app.example:8443", "http://app.example", "null",
-                       "https://app.example.evil.example", "https://app.example."):
+        for origin in (
+            EVIL,
+            "https://app.example:8443",
+            "http://app.example",
+            "null",
+            "https://app.example.evil.example",
+            "https://app.example.",
+        ):
             with self.subTest(origin):
                 self.assert_all_routes_refuse(403, "foreign_origin", ("Origin", origin))
 
@@ -266,8 +345,15 @@ class ListedOrigins(BrowserCase):
                 self.assertEqual(answer.status, 200, (method, referer))
 
     def test_a_referer_that_only_resembles_a_listed_origin_may_embed_nothing(self):
-        for referer in ("", EVIL + "/" + LISTED, EVIL + "?" + LISTED, LISTED + ".evil.example/",
-                        LISTED + "@evil.example/", LISTED + ":8443/", "http://app.example/"):
+        for referer in (
+            "",
+            EVIL + "/" + LISTED,
+            EVIL + "?" + LISTED,
+            LISTED + ".evil.example/",
+            LISTED + "@evil.example/",
+            LISTED + ":8443/",
+            "http://app.example/",
+        ):
             answer = self.request_as_embedded("GET", "/raw/role", referer)
 
             self.assertEqual(answer.status, 403, referer)
@@ -277,8 +363,9 @@ class ListedOrigins(BrowserCase):
         write = self.request_as_embedded("POST", "/raw/role", LISTED)
 
         self.assertEqual((with_foreign_origin.status, write.status), (403, 403))
-        self.assert_all_routes_refuse(403, "foreign_origin", ("Sec-Fetch-Site", "cross-site"),
-                                      ("Referer", LISTED))  # none of them is under /raw/
+        self.assert_all_routes_refuse(
+            403, "foreign_origin", ("Sec-Fetch-Site", "cross-site"), ("Referer", LISTED)
+        )  # none of them is under /raw/
 
     def test_options_without_the_fields_of_a_preflight_gets_405(self):
         answer = self.browser_request("OPTIONS", "/kv/role", ("Origin", LISTED))

@@ -52,8 +52,12 @@ class FieldsCase(Case):
 class Fields(FieldsCase):
     def test_writes_of_a_part_of_a_value_are_refused(self):
         """If the field were ignored, the part would replace the whole value."""
-        for field in (("Content-Range", "bytes 4-7/8"), ("Range", "bytes=4-7"),
-                      ("Upload-Complete", "?0"), ("Upload-Offset", "4")):
+        for field in (
+            ("Content-Range", "bytes 4-7/8"),
+            ("Range", "bytes=4-7"),
+            ("Upload-Complete", "?0"),
+            ("Upload-Offset", "4"),
+        ):
             self.assert_writes_are_refused(field, 400, "unsupported_header")
 
     def test_reads_under_kv_ignore_range_and_if_range(self):
@@ -66,8 +70,9 @@ class Fields(FieldsCase):
 
     def test_bodies_with_a_content_coding_are_refused(self):
         for coding in ("gzip", "br", "aws-chunked", "identity, gzip", "GZIP"):
-            self.assert_writes_are_refused(("Content-Encoding", coding), 415,
-                                           "unsupported_encoding", methods=("PUT", "POST"))
+            self.assert_writes_are_refused(
+                ("Content-Encoding", coding), 415, "unsupported_encoding", methods=("PUT", "POST")
+            )
 
     def test_content_encodings_that_mean_no_compression_are_accepted(self):
         """Many programs put the character set into this field."""
@@ -129,34 +134,49 @@ class Fields(FieldsCase):
         self.assert_writes_are_refused(("Expect", "200-maybe"), 417, "expectation_failed")
 
     def test_the_copy_source_of_s3_is_refused(self):
-        self.assert_writes_are_refused(("X-Amz-Copy-Source", "/kv/other"), 400,
-                                       "unsupported_header", methods=("PUT", "DELETE"))
+        self.assert_writes_are_refused(
+            ("X-Amz-Copy-Source", "/kv/other"), 400, "unsupported_header", methods=("PUT", "DELETE")
+        )
 
     def test_a_json_body_may_declare_only_utf_8_or_ascii_as_its_charset(self):
         # curl -d sends the second media type by default.
         for media_type in ("application/json", "application/x-www-form-urlencoded"):
-            for charset, status in (("utf-8", 200), ('"UTF-8"', 200), ("us-ascii", 200),
-                                    ("iso-8859-1", 415), ("utf-16", 415)):
+            for charset, status in (
+                ("utf-8", 200),
+                ('"UTF-8"', 200),
+                ("us-ascii", 200),
+                ("iso-8859-1", 415),
+                ("utf-16", 415),
+            ):
                 content_type = "%s; charset=%s" % (media_type, charset)
 
-                answer = self.request("PUT", self.target, b'{"value":""}',
-                                      [("Content-Type", content_type)])
+                answer = self.request(
+                    "PUT", self.target, b'{"value":""}', [("Content-Type", content_type)]
+                )
 
                 self.assertEqual(answer.status, status, content_type)
 
     def test_optional_preferences_are_ignored(self):
         self.put(self.key(), b"v")
 
-        for field in (("Accept-Encoding", "gzip, identity;q=0"), ("Accept-Language", "de"),
-                      ("Upgrade", "h2c"), ("Prefer", "respond-async"), ("TE", "trailers"),
-                      ("Cache-Control", "only-if-cached"), ("Max-Forwards", "0")):
+        for field in (
+            ("Accept-Encoding", "gzip, identity;q=0"),
+            ("Accept-Language", "de"),
+            ("Upgrade", "h2c"),
+            ("Prefer", "respond-async"),
+            ("TE", "trailers"),
+            ("Cache-Control", "only-if-cached"),
+            ("Max-Forwards", "0"),
+        ):
             self.assert_status_with(field, "GET", 200)
             self.assert_status_with(field, "PUT", 200, body=b"v")
 
     def test_a_second_content_type_or_origin_is_refused(self):
         """A proxy and the server might each act on a different one."""
-        for name, values in (("Content-Type", ("application/json", "application/octet-stream")),
-                             ("Origin", ("http://localhost", "http://localhost"))):
+        for name, values in (
+            ("Content-Type", ("application/json", "application/octet-stream")),
+            ("Origin", ("http://localhost", "http://localhost")),
+        ):
             answer = self.request("PUT", self.target, b"v", [(name, value) for value in values])
 
             self.assert_problem(answer, 400, "bad_framing", names=name)
@@ -167,8 +187,13 @@ class Digests(FieldsCase):
     def test_a_value_is_stored_only_if_it_matches_its_digest(self):
         value = b"some value" * 10000  # so large that it arrives in several parts
         framings = (("with a length", RAW, value), ("chunked", CHUNKED, chunked(value, [7, 50000])))
-        for name, algorithm in (("Content-MD5", "md5"), ("Digest", "SHA-256"), ("Digest", "md5"),
-                                ("Content-Digest", "sha-512"), ("Repr-Digest", "sha-256")):
+        for name, algorithm in (
+            ("Content-MD5", "md5"),
+            ("Digest", "SHA-256"),
+            ("Digest", "md5"),
+            ("Content-Digest", "sha-512"),
+            ("Repr-Digest", "sha-256"),
+        ):
             right = digest_field(name, algorithm, value)
             wrong = digest_field(name, algorithm, b"other")
             conn = self.enterContext(self.connect())
@@ -196,12 +221,13 @@ class Digests(FieldsCase):
         _, wrong = digest_field("Digest", "sha-256", b"w")
 
         for name, digests, status in (
-                ("unknown and right", "crc32c=AAAAAA==, " + right, 200),
-                ("only unknown", "crc32c=AAAAAA==", 200),
-                ("right and wrong", right + ", " + wrong, 400),
-                ("too short", "sha-256=AAAA", 400),
-                ("empty", "sha-256=", 400),
-                ("not base64", "md5=x", 400)):
+            ("unknown and right", "crc32c=AAAAAA==, " + right, 200),
+            ("only unknown", "crc32c=AAAAAA==", 200),
+            ("right and wrong", right + ", " + wrong, 400),
+            ("too short", "sha-256=AAAA", 400),
+            ("empty", "sha-256=", 400),
+            ("not base64", "md5=x", 400),
+        ):
             with self.subTest(name):
                 self.assert_status_with(("Digest", digests), "PUT", status, body=b"v")
 

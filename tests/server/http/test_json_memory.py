@@ -29,12 +29,13 @@ class Trees(ProcessCase):
     def test_refused_bodies_build_no_large_tree(self):
         """In each body, %s stands for 1 MB of nested objects, whose tree would take 55 MiB."""
         for name, method, target, body in (
-                ("array as ttl", "PUT", "/kv/a", b'{"value":"","ttl":[%s]}'),
-                ("late syntax error", "PUT", "/kv/a", b'{"encoding":"json","value":[%s,oops]}'),
-                ("array as key", "POST", "/kv/batch", b'{"ops":[{"op":"get","key":[%s]}]}'),
-                ("missing comma", "POST", "/kv/batch", b'{"ops":[%s {}]}'),
-                ("array as text", "POST", "/set", b'{"key":"a","value":[%s]}'),
-                ("array as name", "POST", "/admin/backup", b'{"name":[%s]}')):
+            ("array as ttl", "PUT", "/kv/a", b'{"value":"","ttl":[%s]}'),
+            ("late syntax error", "PUT", "/kv/a", b'{"encoding":"json","value":[%s,oops]}'),
+            ("array as key", "POST", "/kv/batch", b'{"ops":[{"op":"get","key":[%s]}]}'),
+            ("missing comma", "POST", "/kv/batch", b'{"ops":[%s {}]}'),
+            ("array as text", "POST", "/set", b'{"key":"a","value":[%s]}'),
+            ("array as name", "POST", "/admin/backup", b'{"name":[%s]}'),
+        ):
             with self.subTest(name):
                 self.assert_served_in_little_memory(method, target, body % NESTED, JSON, status=400)
 
@@ -49,12 +50,13 @@ class Trees(ProcessCase):
         """A PUT as JSON refuses an invalid document. A GET that prefers JSON sends it as utf8."""
         wide = json.dumps({str(number): 0 for number in range(1000)}).encode()
         for name, last_element, put_status, encoding in (
-                ("escaped name, large number", rb'{"\u0061":1e300}', 200, b"json"),
-                ("many members", wide, 200, b"json"),
-                ("syntax error", b"oops", 400, b"utf8"),
-                ("name repeated by an escape", rb'{"\u0061":0,"a":0}', 400, b"utf8"),
-                ("number out of range", b"1e999", 400, b"utf8"),
-                ("name repeated among many", wide[:-1] + b',"7":0}', 400, b"utf8")):
+            ("escaped name, large number", rb'{"\u0061":1e300}', 200, b"json"),
+            ("many members", wide, 200, b"json"),
+            ("syntax error", b"oops", 400, b"utf8"),
+            ("name repeated by an escape", rb'{"\u0061":0,"a":0}', 400, b"utf8"),
+            ("number out of range", b"1e999", 400, b"utf8"),
+            ("name repeated among many", wide[:-1] + b',"7":0}', 400, b"utf8"),
+        ):
             with self.subTest(name):
                 document = b"[%s,%s]" % (NESTED, last_element)
                 body = b'{"encoding":"json","value":%s}' % document

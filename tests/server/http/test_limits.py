@@ -23,8 +23,14 @@ class HeaderDeadline(ProcessCase):
     env = {"VARVE_HEADER_TIMEOUT": "2s"}
 
     def test_connections_with_an_incomplete_header_are_closed_after_header_timeout(self):
-        beginnings = (b"", b"\r\n", b"\0" * 100, b"G", b"GET /health",
-                      b"GET /health HTTP/1.1\r\nHost: localhost\r\n")
+        beginnings = (
+            b"",
+            b"\r\n",
+            b"\0" * 100,
+            b"G",
+            b"GET /health",
+            b"GET /health HTTP/1.1\r\nHost: localhost\r\n",
+        )
         conns = [self.enterContext(self.daemon.connect()) for _ in beginnings]
 
         for conn, beginning in zip(conns, beginnings):
@@ -34,8 +40,9 @@ class HeaderDeadline(ProcessCase):
             self.assertNotIn(b" 200 ", conn.read_to_end(), beginning)  # waits for the close
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
         # libmicrohttpd 1.0 rejects the NULs at once, and then one connection fewer times out.
-        self.assertIn(server_stats(self.daemon)["connections_timed_out"],
-                      (len(conns) - 1, len(conns)))
+        self.assertIn(
+            server_stats(self.daemon)["connections_timed_out"], (len(conns) - 1, len(conns))
+        )
 
 
 class ClientsThatLeave(ProcessCase):
@@ -124,14 +131,24 @@ class RequestDeadline(ProcessCase):
 
 
 class BodyBudget(ProcessCase):
-    env = {"VARVE_BODIES_IN_FLIGHT_BYTES": "2MiB", "VARVE_MAX_BODY_BYTES": "1MiB",
-           "VARVE_MAX_VALUE_BYTES": "1MiB", "VARVE_RESPONSE_MIN_RATE": "0"}
+    env = {
+        "VARVE_BODIES_IN_FLIGHT_BYTES": "2MiB",
+        "VARVE_MAX_BODY_BYTES": "1MiB",
+        "VARVE_MAX_VALUE_BYTES": "1MiB",
+        "VARVE_RESPONSE_MIN_RATE": "0",
+    }
 
     def announce_put(self, key, length):
         """Sends only the header of a PUT. Returns the connection once the server wants the body."""
         conn = self.enterContext(self.daemon.connect())
-        conn.send(make_request("PUT", "/kv/" + key, None,
-                               RAW + [("Content-Length", length), ("Expect", "100-continue")]))
+        conn.send(
+            make_request(
+                "PUT",
+                "/kv/" + key,
+                None,
+                RAW + [("Content-Length", length), ("Expect", "100-continue")],
+            )
+        )
         self.assertEqual(conn.response(interim=True).status, 100)
         return conn
 
@@ -238,16 +255,20 @@ class ResponseBudget(ProcessCase):
 
     def assert_head_and_304_of_large_values_are_served(self):
         # The length of a text with its escapes is unknown until that is encoded.
-        for query, least_length in (("?raw", self.big_bytes), ("", base64_length(self.big_bytes)),
-                                    ("?encoding=utf8", None)):
+        for query, least_length in (
+            ("?raw", self.big_bytes),
+            ("", base64_length(self.big_bytes)),
+            ("?encoding=utf8", None),
+        ):
             head = self.daemon.request("HEAD", "/kv/big" + query)
             self.assertEqual(head.status, 200)
             if least_length is None:
                 self.assertIsNone(head.header("Content-Length"))
             else:
                 self.assertGreaterEqual(int(head.header("Content-Length")), least_length)
-            same = self.daemon.request("GET", "/kv/big" + query,
-                                       headers=[("If-None-Match", head.header("ETag"))])
+            same = self.daemon.request(
+                "GET", "/kv/big" + query, headers=[("If-None-Match", head.header("ETag"))]
+            )
             self.assertEqual(same.status, 304)
         self.assertEqual(self.daemon.request("HEAD", "/kv/text?encoding=utf8").status, 200)
 
@@ -259,8 +280,11 @@ class ResponseBudget(ProcessCase):
     def test_one_response_may_exceed_the_budget_and_then_only_other_large_ones_wait(self):
         """The budget is 1 KiB, and the value 16 MiB."""
         as_base64 = self.big_bytes // 3 * 4
-        for target, least_charge in (("/kv/big?raw", self.big_bytes), ("/kv/big", as_base64),
-                                     ("/kv/range?prefix=big", as_base64)):
+        for target, least_charge in (
+            ("/kv/big?raw", self.big_bytes),
+            ("/kv/big", as_base64),
+            ("/kv/range?prefix=big", as_base64),
+        ):
             with self.subTest(target):
                 stalled = self.begin_download(target)
 
@@ -334,7 +358,8 @@ class SlowReadersThatFillTheBudget(LargeValueCase):
         for _ in range(4):  # only three values of 8 MiB fit into the budget of 24 MiB
             self.request_big_value_without_reading()
         self.daemon.until(
-            lambda: server_stats(self.daemon)["requests_in_line"] + self.timed_out() > 0)
+            lambda: server_stats(self.daemon)["requests_in_line"] + self.timed_out() > 0
+        )
 
         answer = self.daemon.request("GET", "/kv/big")
 
@@ -351,12 +376,17 @@ class SmallValues(ProcessCase):
         over = b"x" * (self.limit + 1)
 
         for name, *request in (
-                ("raw", "PUT", "/kv/a", over, RAW),
-                ("chunked", "PUT", "/kv/a", chunked(over, [100]), CHUNKED),
-                ("base64", "PUT", "/kv/a", {"value": b64(over)}),
-                ("utf8", "PUT", "/kv/a", {"value": over.decode(), "encoding": "utf8"}),
-                ("batch", "POST", "/kv/batch",
-                 {"ops": [{"op": "put", "key": "a", "value": b64(over)}]})):
+            ("raw", "PUT", "/kv/a", over, RAW),
+            ("chunked", "PUT", "/kv/a", chunked(over, [100]), CHUNKED),
+            ("base64", "PUT", "/kv/a", {"value": b64(over)}),
+            ("utf8", "PUT", "/kv/a", {"value": over.decode(), "encoding": "utf8"}),
+            (
+                "batch",
+                "POST",
+                "/kv/batch",
+                {"ops": [{"op": "put", "key": "a", "value": b64(over)}]},
+            ),
+        ):
             with self.subTest(name):
                 answer = self.daemon.request(*request)
 
@@ -390,9 +420,16 @@ class SlowReader(ProcessCase):
         """Otherwise a stalled download would keep everything else in that memtable too."""
         # One commit puts both into one memtable. On a small disk, a second would rotate it.
         downloaded, beside = bytes(7 * MIB), bytes(16 * MIB)
-        answer = self.daemon.request("POST", "/kv/batch", {"ops": [
-            {"op": "put", "key": "big", "value": b64(downloaded)},
-            {"op": "put", "key": "beside", "value": b64(beside)}]})
+        answer = self.daemon.request(
+            "POST",
+            "/kv/batch",
+            {
+                "ops": [
+                    {"op": "put", "key": "big", "value": b64(downloaded)},
+                    {"op": "put", "key": "beside", "value": b64(beside)},
+                ]
+            },
+        )
         self.assertEqual(answer.status, 200, answer)
         conn = self.enterContext(self.daemon.connect())
         conn.send(make_request("GET", "/kv/big?raw"))
@@ -408,9 +445,13 @@ class SlowReader(ProcessCase):
 class FewDescriptors(ProcessCase):
     """More tables and more connections than the process has file descriptors."""
 
-    env = {"VARVE_MEMTABLE_BYTES": "64KiB", "VARVE_TABLE_BYTES": "64KiB",
-           "VARVE_COMPRESSION": "none", "VARVE_COMPRESSION_BOTTOM": "none",
-           "VARVE_HTTP_THREADS": "2"}
+    env = {
+        "VARVE_MEMTABLE_BYTES": "64KiB",
+        "VARVE_TABLE_BYTES": "64KiB",
+        "VARVE_COMPRESSION": "none",
+        "VARVE_COMPRESSION_BOTTOM": "none",
+        "VARVE_HTTP_THREADS": "2",
+    }
     descriptors = 184
 
     def setUp(self):
@@ -475,8 +516,13 @@ class JsonLog(ProcessCase):
 class Listening(ProcessCase):
     def test_a_public_address_without_tls_and_tokens_is_refused_with_a_hint_at_insecure(self):
         for address in ("0.0.0.0", "[::]"):
-            result = run_varved("--data-dir", self.daemon.dir + "/none", "--listen",
-                                "%s:%d" % (address, free_port()), timeout=10)
+            result = run_varved(
+                "--data-dir",
+                self.daemon.dir + "/none",
+                "--listen",
+                "%s:%d" % (address, free_port()),
+                timeout=10,
+            )
 
             self.assertEqual(result.returncode, VarvedExit.BAD_SETTINGS, result)
             self.assertIn("insecure", result.stderr)

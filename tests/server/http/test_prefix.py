@@ -24,13 +24,31 @@ APP, ROOT = bearer_token("app"), bearer_token("root")
 INSIDE = ["app/", "app/1", "app/2", "app/3"]
 OUTSIDE = ["a", "app", "app.", "app0", "z"]
 ABSENT_OUTSIDE = "absent"
-RANGES_OUTSIDE = ["prefix=", "prefix=app", "prefix=app0", "start=app/", "end=app0",
-                  "start=app&end=app0", "start=app/&end=app0%00", "start=y&end=zz",
-                  "after=app.&end=app0", "prefix=app&start=app/", "prefix=a&start=app&end=app0"]
+RANGES_OUTSIDE = [
+    "prefix=",
+    "prefix=app",
+    "prefix=app0",
+    "start=app/",
+    "end=app0",
+    "start=app&end=app0",
+    "start=app/&end=app0%00",
+    "start=y&end=zz",
+    "after=app.&end=app0",
+    "prefix=app&start=app/",
+    "prefix=a&start=app&end=app0",
+]
 # A feed refuses this one before it checks rights, because it has no keys.
 EMPTY_RANGE_OUTSIDE = "prefix=z&start=app/&end=app0"
-PATHS_WITHOUT_KEYS = {"/health", "/health/live", "/health/ready", "/version", "/openapi.json",
-                "/token", "/ui", "/ui/{file}"}
+PATHS_WITHOUT_KEYS = {
+    "/health",
+    "/health/live",
+    "/health/ready",
+    "/version",
+    "/openapi.json",
+    "/token",
+    "/ui",
+    "/ui/{file}",
+}
 
 
 def is_for_deletion(query):
@@ -54,9 +72,14 @@ def routes_of(openapi):
     for path, item in openapi["paths"].items():
         for method in sorted(item.keys() & {"get", "head", "put", "delete", "post"}):
             parameters = item.get("parameters", []) + item[method].get("parameters", [])
-            yield method.upper(), path, {
-                shared.get(each.get("$ref", "").rpartition("/")[2], each)["name"]
-                for each in parameters}
+            yield (
+                method.upper(),
+                path,
+                {
+                    shared.get(each.get("$ref", "").rpartition("/")[2], each)["name"]
+                    for each in parameters
+                },
+            )
 
 
 def targets_outside_the_prefix(method, path, parameters):
@@ -66,11 +89,17 @@ def targets_outside_the_prefix(method, path, parameters):
     targets = [] if needs_a_key else [path]
     if "key" in parameters:
         for key in OUTSIDE + [ABSENT_OUTSIDE]:
-            targets += ([path.replace("{key}", key)] if "{key}" in path else
-                        [path + "?key=" + key, path + "?key64=" + url64(key.encode())])
+            targets += (
+                [path.replace("{key}", key)]
+                if "{key}" in path
+                else [path + "?key=" + key, path + "?key64=" + url64(key.encode())]
+            )
     if "prefix" in parameters:
-        targets += [path + "?" + query for query in RANGES_OUTSIDE
-                    if method != "DELETE" or is_for_deletion(query)]
+        targets += [
+            path + "?" + query
+            for query in RANGES_OUTSIDE
+            if method != "DELETE" or is_for_deletion(query)
+        ]
     return [target for target in targets if "after" in parameters or "after" not in target]
 
 
@@ -87,15 +116,16 @@ def calls_with_one_key_outside(description):
         call[place] = "app/1"
     for place in places:
         for key in OUTSIDE + [ABSENT_OUTSIDE]:
-            yield [*call[:place], key, *call[place + 1:]]
+            yield [*call[:place], key, *call[place + 1 :]]
 
 
 class PrefixCase(CommandCase):
     @classmethod
     def setUpClass(cls):
         cls.resp_port = free_port()
-        cls.daemon = Daemon(["--resp-listen", "127.0.0.1:%d" % cls.resp_port,
-                             "--simple-paths=true"])
+        cls.daemon = Daemon(
+            ["--resp-listen", "127.0.0.1:%d" % cls.resp_port, "--simple-paths=true"]
+        )
         cls.addClassCleanup(cls.daemon.remove)
         cls.daemon.args += ["--token-file", cls.write_tokens("app%2F")]
         cls.daemon.start()
@@ -103,8 +133,11 @@ class PrefixCase(CommandCase):
     @classmethod
     def write_tokens(cls, prefix):
         path = cls.daemon.dir + "/tokens"
-        write_private(path, "root read,write,admin %s\napp read,write %s prefix=%s\n"
-                      % (digest("root"), digest("app"), prefix))
+        write_private(
+            path,
+            "root read,write,admin %s\napp read,write %s prefix=%s\n"
+            % (digest("root"), digest("app"), prefix),
+        )
         return path
 
     def setUp(self):
@@ -196,17 +229,26 @@ class Routes(PrefixCase):
         put = {"op": "put", "key": "app/new", "value": ""}
         failing_check = {"op": "check", "key": "app/1", "revision": 0}
         large_enough_for_a_worker = [put] * 5000
-        ops_outside = [{"op": "delete_range", "prefix": "app"},
-                       {"op": "delete_range", "start": "app/", "end": "b"}]
+        ops_outside = [
+            {"op": "delete_range", "prefix": "app"},
+            {"op": "delete_range", "start": "app/", "end": "b"},
+        ]
         for key in ("z", ABSENT_OUTSIDE):
-            ops_outside += [put | {"key": key}, failing_check | {"key": key},
-                            *({"op": kind, "key": key} for kind in ("get", "delete", "add"))]
+            ops_outside += [
+                put | {"key": key},
+                failing_check | {"key": key},
+                *({"op": kind, "key": key} for kind in ("get", "delete", "add")),
+            ]
 
         for op in ops_outside:
             for allowed_ops in ([], [put], [failing_check], large_enough_for_a_worker):
                 self.assert_denied("POST", "/kv/batch", {"ops": allowed_ops + [op]})
-        self.assert_denied("POST", "/kv/batch", json.dumps({"key": "z", "value": ""}),
-                           [("Content-Type", "application/x-ndjson")])
+        self.assert_denied(
+            "POST",
+            "/kv/batch",
+            json.dumps({"key": "z", "value": ""}),
+            [("Content-Type", "application/x-ndjson")],
+        )
 
         self.assert_store_is_unchanged()
 
@@ -240,6 +282,7 @@ class Routes(PrefixCase):
     def test_bounds_outside_the_prefix_only_narrow_it(self):
         """Compares random listings with a model. Each stays within the token's prefix, although
         its `start`, `end` or `after` may lie outside."""
+
         def request_as_app(method, target, body, headers):
             return self.request(method, target, body, [*APP, *headers])
 
@@ -253,15 +296,20 @@ class Routes(PrefixCase):
     def test_a_forged_cursor_that_leads_outside_the_prefix_is_denied(self):
         """A cursor has a checksum but no signature, so a client can put any keys into it."""
         no_bound = b""
-        for reverse, key_inside, key_outside, far_bound in (("false", b"app/1", b"A", b"app0"),
-                                                            ("true", b"app/2", b"zz", b"app/")):
+        for reverse, key_inside, key_outside, far_bound in (
+            ("false", b"app/1", b"A", b"app0"),
+            ("true", b"app/2", b"zz", b"app/"),
+        ):
             _, cursor = self.names_and_cursor("prefix=app/&limit=1&reverse=" + reverse)
             # Forging itself works: in either direction, two keys of the prefix follow key_inside.
             harmless = forge_cursor(cursor, key_inside, far_bound)
             self.assertEqual(len(self.names_and_cursor("cursor=" + harmless)[0]), 2)
 
-            for last_key, bound in ((key_outside, far_bound), (key_inside, no_bound),
-                                    (key_outside, no_bound)):
+            for last_key, bound in (
+                (key_outside, far_bound),
+                (key_inside, no_bound),
+                (key_outside, no_bound),
+            ):
                 target = "/kv/range?cursor=" + forge_cursor(cursor, last_key, bound)
 
                 self.assert_denied("GET", target)
@@ -282,14 +330,18 @@ class Commands(PrefixCase):
     def test_each_command_is_denied_if_any_of_its_keys_is_outside_the_prefix(self):
         """The commands come from COMMAND. A denial after MULTI aborts the whole transaction."""
         conn = self.session("app")
-        calls = [call for description in conn.call("command")
-                 for call in calls_with_one_key_outside(description)]
+        calls = [
+            call
+            for description in conn.call("command")
+            for call in calls_with_one_key_outside(description)
+        ]
         self.assertGreater(len(calls), 200)  # shows that the commands with keys were found
 
         for call in calls:
             alone, _ = conn.pipeline([call, ("unwatch",)])  # the call may be WATCH
-            _, _, queued, executed = conn.pipeline([("multi",), ("set", "app/1", 2), call,
-                                                    ("exec",)])
+            _, _, queued, executed = conn.pipeline(
+                [("multi",), ("set", "app/1", 2), call, ("exec",)]
+            )
 
             self.assertRegex(str(alone), "^NOPERM", call)
             self.assertRegex(str(queued) + str(executed), "^NOPERM.*EXECABORT", call)
@@ -298,9 +350,11 @@ class Commands(PrefixCase):
     def test_commands_for_the_whole_store_read_only_the_prefix_and_may_not_write(self):
         """The commands come from COMMAND. Add a new one that reads to `reads`."""
         inside = [key.encode() for key in INSIDE]
-        reads = {b"scan": (("0", "count", 99), [b"0", inside]),  # the arguments, and the reply
-                 b"keys": (("*",), inside),
-                 b"dbsize": ((), len(inside))}
+        reads = {
+            b"scan": (("0", "count", 99), [b"0", inside]),  # the arguments, and the reply
+            b"keys": (("*",), inside),
+            b"dbsize": ((), len(inside)),
+        }
 
         for name, _, flags, first_key, *_ in self.session("app").call("command"):
             takes_no_key = first_key == 0
@@ -322,8 +376,14 @@ class Commands(PrefixCase):
         """The token has the prefix "app/". The store also has the keys a, app0 and z."""
         conn, inside = self.session("app"), [key.encode() for key in INSIDE]
 
-        for pattern, found in (("z*", []), ("a", []), ("app0", []), ("a*", inside),
-                               ("?pp*", inside), ("app/1*", [b"app/1"])):
+        for pattern, found in (
+            ("z*", []),
+            ("a", []),
+            ("app0", []),
+            ("a*", inside),
+            ("?pp*", inside),
+            ("app/1*", [b"app/1"]),
+        ):
             self.assertEqual(conn.call("keys", pattern), found)
             self.assertEqual(conn.call("scan", 0, "match", pattern), [b"0", found])
 
@@ -383,9 +443,13 @@ class Operation(PrefixCase):
     def test_refusals_on_both_ports_name_the_prefix(self):
         text = 'only the keys that begin with "app/"'
 
-        for request in (("GET", "/raw/other", None), ("PUT", "/raw/other", b""),
-                        ("GET", "/kv/range", None), ("GET", "/changes", None),
-                        ("POST", "/kv/batch", {"ops": [{"op": "delete", "key": "other"}]})):
+        for request in (
+            ("GET", "/raw/other", None),
+            ("PUT", "/raw/other", b""),
+            ("GET", "/kv/range", None),
+            ("GET", "/changes", None),
+            ("POST", "/kv/batch", {"ops": [{"op": "delete", "key": "other"}]}),
+        ):
             self.assertIn(text, self.request(*request, APP).json()["detail"], request)
         self.assertIn(text, reply_text(self.session("app"), "get", "other"))
 
@@ -394,8 +458,9 @@ class Operation(PrefixCase):
         self.assert_denied("GET", "/kv/audited")
 
         for mark in ("method=strlen", "audit method=GET target=/kv/:key token=app"):
-            self.assertRegex(self.daemon.wait_for_log_lines(mark)[0],
-                             "token=app .*outcome=insufficient_scope")
+            self.assertRegex(
+                self.daemon.wait_for_log_lines(mark)[0], "token=app .*outcome=insufficient_scope"
+            )
 
     def test_a_reload_that_changes_the_prefix_signs_out_the_sessions_of_the_token(self):
         conn = self.session("app")

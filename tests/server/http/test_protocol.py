@@ -43,10 +43,12 @@ class Framing(Case):
         self.assertTrue(conn.wait_closed(), case)
 
     def test_transfer_encoding_with_content_length_is_refused(self):
-        for fields in (b"Transfer-Encoding: chunked\r\nContent-Length: 4\r\n",
-                       b"Content-Length: 4\r\nTransfer-Encoding: chunked\r\n",
-                       b"Content-Length: 0\r\nTransfer-Encoding: chunked\r\n",
-                       b"content-length: 5\r\ntransfer-encoding: CHUNKED\r\n"):
+        for fields in (
+            b"Transfer-Encoding: chunked\r\nContent-Length: 4\r\n",
+            b"Content-Length: 4\r\nTransfer-Encoding: chunked\r\n",
+            b"Content-Length: 0\r\nTransfer-Encoding: chunked\r\n",
+            b"content-length: 5\r\ntransfer-encoding: CHUNKED\r\n",
+        ):
             answer = self.assert_smuggling_fails(fields, LAST_CHUNK)
 
             self.assertTrue(answer.says_close(), answer)
@@ -55,11 +57,22 @@ class Framing(Case):
         # A recent libmicrohttpd refuses an unknown coding itself, with the 501 of RFC 9112.
         statuses = (400, 501) if self.has_libmicrohttpd_1() else (400,)
 
-        for coding in (b"gzip", b"identity", b"xchunked", b"chunkedx", b"gzip, chunked",
-                       b"chunked, gzip", b"chunked, chunked", b"chunked;q=1", b"\"chunked\"",
-                       b"chunk", b""):
-            answer = self.assert_smuggling_fails(b"Transfer-Encoding: %s\r\n" % coding, LAST_CHUNK,
-                                                 statuses)
+        for coding in (
+            b"gzip",
+            b"identity",
+            b"xchunked",
+            b"chunkedx",
+            b"gzip, chunked",
+            b"chunked, gzip",
+            b"chunked, chunked",
+            b"chunked;q=1",
+            b'"chunked"',
+            b"chunk",
+            b"",
+        ):
+            answer = self.assert_smuggling_fails(
+                b"Transfer-Encoding: %s\r\n" % coding, LAST_CHUNK, statuses
+            )
 
             self.assertTrue(answer.says_close(), answer)
 
@@ -74,24 +87,38 @@ class Framing(Case):
     def test_a_second_transfer_encoding_is_refused(self):
         for second in (b"chunked", b"identity"):
             self.assert_smuggling_fails(
-                b"Transfer-Encoding: chunked\r\nTransfer-Encoding: %s\r\n" % second, LAST_CHUNK)
+                b"Transfer-Encoding: chunked\r\nTransfer-Encoding: %s\r\n" % second, LAST_CHUNK
+            )
 
     def test_a_second_content_length_is_refused_even_if_both_agree(self):
-        for fields in (b"Content-Length: 4\r\nContent-Length: 4\r\n",
-                       b"Content-Length: 4\r\nContent-Length: 0\r\n",
-                       b"Content-Length: 0\r\nContent-Length: 4\r\n",
-                       b"Content-Length: 4\r\ncontent-length: 4\r\n"):
+        for fields in (
+            b"Content-Length: 4\r\nContent-Length: 4\r\n",
+            b"Content-Length: 4\r\nContent-Length: 0\r\n",
+            b"Content-Length: 0\r\nContent-Length: 4\r\n",
+            b"Content-Length: 4\r\ncontent-length: 4\r\n",
+        ):
             answer = self.assert_smuggling_fails(fields, b"abcd")
 
             self.assertTrue(answer.says_close(), answer)
 
     def test_a_content_length_that_is_not_plain_digits_is_refused(self):
-        for length in (b"4, 4", b"+4", b"-4", b"0x4", b"4x", b"4 4", b"", b"4.0", b"1e1", b"four",
-                       b"\xb2"):
+        for length in (
+            b"4, 4",
+            b"+4",
+            b"-4",
+            b"0x4",
+            b"4x",
+            b"4 4",
+            b"",
+            b"4.0",
+            b"1e1",
+            b"four",
+            b"\xb2",
+        ):
             self.assert_smuggling_fails(b"Content-Length: %s\r\n" % length, b"abcd")
 
     def test_a_content_length_that_overflows_64_bits_is_refused(self):
-        for length in (1 << 64, 10 ** 26 - 1):
+        for length in (1 << 64, 10**26 - 1):
             with self.subTest(length), self.connect() as conn:
                 conn.send(make_request("PUT", "/kv/a", None, [("Content-Length", length)]))
                 answer = conn.response()
@@ -102,27 +129,46 @@ class Framing(Case):
 
     def test_a_second_host_is_refused(self):
         for second in (b"Host: localhost", b"host: b"):
-            answer = self.assert_smuggling_fails(second + b"\r\nContent-Length: 0\r\n",
-                                                 usual_fields=b"Host: localhost\r\n")
+            answer = self.assert_smuggling_fails(
+                second + b"\r\nContent-Length: 0\r\n", usual_fields=b"Host: localhost\r\n"
+            )
 
             self.assertTrue(answer.says_close(), answer)
 
     def test_a_second_authorization_is_refused(self):
-        answer = self.assert_smuggling_fails(b"Authorization: Bearer a\r\n" * 2
-                                             + b"Content-Length: 0\r\n")
+        answer = self.assert_smuggling_fails(
+            b"Authorization: Bearer a\r\n" * 2 + b"Content-Length: 0\r\n"
+        )
 
         self.assertTrue(answer.says_close(), answer)
 
     def test_a_request_without_host_is_refused(self):
         answer = self.assert_smuggling_fails(
-            b"Content-Length: 0\r\n", usual_fields=b"Content-Type: application/octet-stream\r\n")
+            b"Content-Length: 0\r\n", usual_fields=b"Content-Type: application/octet-stream\r\n"
+        )
 
         self.assertEqual(answer.status, 400)
 
     def test_field_names_with_characters_that_http_forbids_are_refused(self):
-        for line in (b"Content-Length : 4", b"X Y: 1", b": 1", b"X(Y): 1", b"X\"Y: 1", b"X/Y: 1",
-                     b"X[Y]: 1", b"X{Y}: 1", b"X@Y: 1", b"X\x01Y: 1", b"X\x7fY: 1", b"X\xe9Y: 1",
-                     b"X\tY: 1", b"X;Y: 1", b"X=Y: 1", b"X,Y: 1", b"Transfer-Encoding : chunked"):
+        for line in (
+            b"Content-Length : 4",
+            b"X Y: 1",
+            b": 1",
+            b"X(Y): 1",
+            b'X"Y: 1',
+            b"X/Y: 1",
+            b"X[Y]: 1",
+            b"X{Y}: 1",
+            b"X@Y: 1",
+            b"X\x01Y: 1",
+            b"X\x7fY: 1",
+            b"X\xe9Y: 1",
+            b"X\tY: 1",
+            b"X;Y: 1",
+            b"X=Y: 1",
+            b"X,Y: 1",
+            b"Transfer-Encoding : chunked",
+        ):
             self.assert_smuggling_fails(line + b"\r\nContent-Length: 0\r\n")
 
     def test_a_header_line_without_a_colon_is_refused(self):
@@ -137,11 +183,20 @@ class Framing(Case):
 
     def test_a_malformed_request_line_gets_an_error_or_no_response_and_is_closed(self):
         any_error = range(400, 600)
-        for line in (b"GET /a b c HTTP/1.1", b"GET /health", b"GET  /health  HTTP/1.1", b"GET",
-                     b"GET /health HTTP/x.y", b"GET /health HTTPS/1.1", b"GET /health FTP/1.1",
-                     b"/health HTTP/1.1", b"G@T\x01 /health HTTP/1.1",
-                     b"GET //evil.example/a b HTTP/1.1", b"GET /health\tHTTP/1.1",
-                     b"GET\x0b/health HTTP/1.1"):
+        for line in (
+            b"GET /a b c HTTP/1.1",
+            b"GET /health",
+            b"GET  /health  HTTP/1.1",
+            b"GET",
+            b"GET /health HTTP/x.y",
+            b"GET /health HTTPS/1.1",
+            b"GET /health FTP/1.1",
+            b"/health HTTP/1.1",
+            b"G@T\x01 /health HTTP/1.1",
+            b"GET //evil.example/a b HTTP/1.1",
+            b"GET /health\tHTTP/1.1",
+            b"GET\x0b/health HTTP/1.1",
+        ):
             with self.connect() as conn:
                 conn.send(line + b"\r\nHost: localhost\r\n\r\n")
                 conn.shutdown_write()
@@ -150,11 +205,12 @@ class Framing(Case):
 
     def test_bytes_that_are_no_request_are_not_served_and_do_no_harm(self):
         for name, noise in (
-                ("a hello of TLS", b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(200)),
-                ("NULs", b"\0" * 100),
-                ("empty lines", b"\r\n" * 50 + b"x\r\n\r\n"),
-                ("no ASCII", b"\xff" * 5000 + b"\r\n\r\n"),
-                ("a line that exceeds all buffers", b"a" * 40000)):
+            ("a hello of TLS", b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(200)),
+            ("NULs", b"\0" * 100),
+            ("empty lines", b"\r\n" * 50 + b"x\r\n\r\n"),
+            ("no ASCII", b"\xff" * 5000 + b"\r\n\r\n"),
+            ("a line that exceeds all buffers", b"a" * 40000),
+        ):
             with self.subTest(name), self.connect() as conn:
                 with contextlib.suppress(OSError):  # the server may close before all is sent
                     conn.send(noise)
@@ -165,21 +221,24 @@ class Framing(Case):
 
     def test_transfer_encoding_is_refused_in_http_1_0_which_has_no_chunks(self):
         with self.connect() as conn:
-            conn.send(b"PUT /kv/x HTTP/1.0\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
-                      + LAST_CHUNK)
+            conn.send(
+                b"PUT /kv/x HTTP/1.0\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n" + LAST_CHUNK
+            )
             answer = conn.response()
 
             self.assertEqual(answer.status, 400)
             self.assertTrue(answer.says_close(), answer)
 
     def test_a_malformed_chunk_closes_the_connection_and_writes_nothing(self):
-        for name, chunk in (("size is no number", b"zz\r\nabc\r\n"),
-                            ("negative size", b"-1\r\na\r\n"),
-                            ("size with 0x", b"0x3\r\nabc\r\n"),
-                            ("longer than its size", b"3\r\nabcX\r\n"),
-                            ("no size", b"\r\nabc\r\n"),
-                            ("size overflows", b"fffffffffffffffffff\r\nabc\r\n"),
-                            ("space before the size", b" 3\r\nabc\r\n")):
+        for name, chunk in (
+            ("size is no number", b"zz\r\nabc\r\n"),
+            ("negative size", b"-1\r\na\r\n"),
+            ("size with 0x", b"0x3\r\nabc\r\n"),
+            ("longer than its size", b"3\r\nabcX\r\n"),
+            ("no size", b"\r\nabc\r\n"),
+            ("size overflows", b"fffffffffffffffffff\r\nabc\r\n"),
+            ("space before the size", b" 3\r\nabc\r\n"),
+        ):
             with self.subTest(name), self.connect() as conn:
                 conn.send(make_request("PUT", "/kv/" + self.prefix, chunk + LAST_CHUNK, CHUNKED))
 
@@ -188,9 +247,11 @@ class Framing(Case):
 
     @pytest.mark.full_only
     def test_body_that_ends_early_changes_nothing(self):
-        for name, body, headers in (("a byte is missing", b"abc", RAW + [("Content-Length", 4)]),
-                                    ("the last chunk is missing", b"3\r\nabc\r\n", CHUNKED),
-                                    ("the final line is missing", b"3\r\nabc\r\n0\r\n", CHUNKED)):
+        for name, body, headers in (
+            ("a byte is missing", b"abc", RAW + [("Content-Length", 4)]),
+            ("the last chunk is missing", b"3\r\nabc\r\n", CHUNKED),
+            ("the final line is missing", b"3\r\nabc\r\n0\r\n", CHUNKED),
+        ):
             with self.subTest(name), self.connect() as conn:
                 conn.send(make_request("PUT", "/kv/" + self.prefix, body, headers))
                 conn.shutdown_write()
@@ -235,7 +296,7 @@ class Chunks(Case):
         if self.has_libmicrohttpd_1():
             self.skipTest("libmicrohttpd 1.0 refuses them")
 
-        self.put_chunked(b"3;a=b\r\nabc\r\n2;c=\"d\"\r\nde\r\n0;e\r\n\r\n")
+        self.put_chunked(b'3;a=b\r\nabc\r\n2;c="d"\r\nde\r\n0;e\r\n\r\n')
 
         self.assertEqual(self.get(self.key()), b"abcde")
 
@@ -250,8 +311,12 @@ class Chunks(Case):
         self.assertEqual(self.get(self.key()), b"slow value")
 
     def test_the_name_of_the_coding_may_have_any_case(self):
-        answer = self.request("PUT", "/kv/" + self.prefix, b"1\r\nx\r\n" + LAST_CHUNK,
-                              RAW + [("Transfer-Encoding", "Chunked")])
+        answer = self.request(
+            "PUT",
+            "/kv/" + self.prefix,
+            b"1\r\nx\r\n" + LAST_CHUNK,
+            RAW + [("Transfer-Encoding", "Chunked")],
+        )
 
         self.assertEqual(answer.status, 200, answer)
 
@@ -281,8 +346,9 @@ class Expect(Case):
         self.assertEqual(self.get(self.key()), value)
 
     def test_a_client_that_expects_100_continue_need_not_wait_for_it(self):
-        answer = self.request("PUT", "/kv/" + self.prefix, b"12345",
-                              RAW + [("Expect", "100-continue")])
+        answer = self.request(
+            "PUT", "/kv/" + self.prefix, b"12345", RAW + [("Expect", "100-continue")]
+        )
 
         self.assertEqual(answer.status, 200)
         self.assertEqual(self.get(self.key()), b"12345")
@@ -336,8 +402,9 @@ class KeepAlive(Case):
     def test_connection_close_is_confirmed_and_honoured(self):
         for method, body in (("GET", None), ("PUT", b"v"), ("DELETE", None)):
             with self.subTest(method), self.connect() as conn:
-                answer = conn.request(method, "/kv/" + self.prefix, body,
-                                      RAW + [("Connection", "close")])
+                answer = conn.request(
+                    method, "/kv/" + self.prefix, body, RAW + [("Connection", "close")]
+                )
 
                 self.assertTrue(answer.says_close(), answer)
                 self.assertTrue(conn.wait_closed())
@@ -384,8 +451,10 @@ class Pipelining(Case):
         requests = []
         for number, value in enumerate(values):
             target = "/kv/" + self.prefix + str(number % 5)  # a few keys are overwritten
-            requests += [make_request("PUT", target, value, RAW),
-                         make_request("GET", target + "?raw")]
+            requests += [
+                make_request("PUT", target, value, RAW),
+                make_request("GET", target + "?raw"),
+            ]
 
         with self.connect() as conn:
             conn.send(b"".join(requests))
@@ -403,16 +472,18 @@ class Pipelining(Case):
         requests = [good, absent_key, good, bad_json, good, bad_escape, good, head, good]
 
         with self.connect() as conn:
-            conn.send(b"".join(make_request(method, target, body)
-                               for method, target, body, _ in requests))
+            conn.send(
+                b"".join(make_request(method, target, body) for method, target, body, _ in requests)
+            )
 
             for method, target, _, status in requests:
                 self.assertEqual(conn.response(method).status, status, (method, target))
 
     def test_pipelined_batches_and_deletes_take_effect_in_order(self):
         key, rounds = self.key().decode(), 20
-        put = make_request("POST", "/kv/batch",
-                           {"ops": [{"op": "put", "key": key, "value": b64(b"x")}]})
+        put = make_request(
+            "POST", "/kv/batch", {"ops": [{"op": "put", "key": key, "value": b64(b"x")}]}
+        )
         get, delete = make_request("GET", "/kv/" + key), make_request("DELETE", "/kv/" + key)
         requests = [put, get, delete, get] * rounds
 
@@ -423,8 +494,10 @@ class Pipelining(Case):
         self.assertEqual(statuses, [200, 200, 204, 404] * rounds)
 
     def test_pipelined_requests_may_arrive_in_pieces_of_any_size(self):
-        requests = [make_request("PUT", "/kv/" + self.prefix + str(number), b"%d" % number, RAW)
-                    for number in range(40)]
+        requests = [
+            make_request("PUT", "/kv/" + self.prefix + str(number), b"%d" % number, RAW)
+            for number in range(40)
+        ]
 
         for piece_bytes in (1, 7, 61, 1000):
             with self.subTest(piece_bytes=piece_bytes), self.connect() as conn:
@@ -435,8 +508,10 @@ class Pipelining(Case):
 
     def test_a_request_behind_connection_close_is_neither_answered_nor_executed(self):
         with self.connect() as conn:
-            conn.send(make_request("GET", "/health/live", headers=[("Connection", "close")])
-                      + make_request("PUT", "/kv/" + self.prefix, b"v", RAW))
+            conn.send(
+                make_request("GET", "/health/live", headers=[("Connection", "close")])
+                + make_request("PUT", "/kv/" + self.prefix, b"v", RAW)
+            )
 
             self.assertEqual(conn.response().status, 200)
             self.assertNotIn(b"HTTP/1.1", conn.read_to_end())
@@ -453,14 +528,19 @@ class RequestIds(Case):
     def test_each_kind_of_response_has_a_request_id(self):
         self.put(self.key(), b"v")
 
-        for method, target, body in (("GET", "/kv/" + self.prefix, None),
-                                     ("GET", "/kv/" + self.prefix + "?raw", None),
-                                     ("PUT", "/kv/" + self.prefix, b'{"value":""}'),
-                                     ("DELETE", "/kv/" + self.prefix, None),
-                                     ("GET", "/kv/range?limit=1", None), ("GET", "/health", None),
-                                     ("GET", "/stats", None), ("GET", "/metrics", None),
-                                     ("GET", "/version", None), ("GET", "/none", None),
-                                     ("POST", "/kv/batch", b'{"ops":[{"op":"get","key":"a"}]}')):
+        for method, target, body in (
+            ("GET", "/kv/" + self.prefix, None),
+            ("GET", "/kv/" + self.prefix + "?raw", None),
+            ("PUT", "/kv/" + self.prefix, b'{"value":""}'),
+            ("DELETE", "/kv/" + self.prefix, None),
+            ("GET", "/kv/range?limit=1", None),
+            ("GET", "/health", None),
+            ("GET", "/stats", None),
+            ("GET", "/metrics", None),
+            ("GET", "/version", None),
+            ("GET", "/none", None),
+            ("POST", "/kv/batch", b'{"ops":[{"op":"get","key":"a"}]}'),
+        ):
             answer = self.request(method, target, body)
 
             self.assertTrue(answer.header("X-Request-Id"), (method, target, answer))
@@ -481,8 +561,15 @@ class RequestIds(Case):
             self.assertEqual(self.id_in_error_for(text), text)
 
     def test_an_id_that_is_too_long_empty_or_not_visible_ascii_is_replaced(self):
-        for sent in (b"x" * (REQUEST_ID_BYTES_MAX + 1), b"", b"a\x01b", b"a\x7fb", b"a\x80b",
-                     b"\xc3\xa9", b"x" * 4000):
+        for sent in (
+            b"x" * (REQUEST_ID_BYTES_MAX + 1),
+            b"",
+            b"a\x01b",
+            b"a\x7fb",
+            b"a\x80b",
+            b"\xc3\xa9",
+            b"x" * 4000,
+        ):
             returned = self.id_in_error_for(sent)
 
             self.assertNotEqual(returned.encode("latin-1"), sent)

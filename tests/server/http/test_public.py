@@ -64,12 +64,23 @@ class QueryTokenInLog(AccessCase):
 
         page = self.daemon.request("GET", "/kv/range?limit=1&" + token)
         # Errors tend to quote the request, so these are refused for many different reasons.
-        others = [self.daemon.request("GET", target) for target in (
-            "/kv/a?%s&colour=1" % token, "/kv/a?%s&%s" % (token, token), "/kv/a?%s%%zz" % token,
-            "/kv/a?access%5Ftoken=" + secret, "/admin/backups?" + token, "/none?" + token,
-            "/raw/a&" + token)]
-        others.append(self.daemon.request("GET", "/kv/a?" + token,
-                                          headers=[("Origin", "http://evil.example")]))
+        others = [
+            self.daemon.request("GET", target)
+            for target in (
+                "/kv/a?%s&colour=1" % token,
+                "/kv/a?%s&%s" % (token, token),
+                "/kv/a?%s%%zz" % token,
+                "/kv/a?access%5Ftoken=" + secret,
+                "/admin/backups?" + token,
+                "/none?" + token,
+                "/raw/a&" + token,
+            )
+        ]
+        others.append(
+            self.daemon.request(
+                "GET", "/kv/a?" + token, headers=[("Origin", "http://evil.example")]
+            )
+        )
         self.daemon.stop()  # completes the log
 
         self.assertEqual(page.json()["next_cursor"], page_for_header.json()["next_cursor"])
@@ -96,7 +107,8 @@ class Anonymous(DaemonPerClass, AccessCase):
         write_private(self.token_path, token_lines(self.tokens) + last_line)
         self.daemon.signal(signal.SIGHUP)
         self.daemon.until(
-            lambda: self.daemon.request("GET", "/kv/pub/a").status == until_public_key_gets)
+            lambda: self.daemon.request("GET", "/kv/pub/a").status == until_public_key_gets
+        )
 
     def test_the_anonymous_prefix_is_readable_without_a_token_and_may_be_cached(self):
         for target in ("/raw/pub/a", "/kv/range?prefix=pub/", "/changes?prefix=pub/&wait=0"):
@@ -107,17 +119,33 @@ class Anonymous(DaemonPerClass, AccessCase):
         self.assertEqual(self.daemon.request("GET", "/kv/pub/none").status, 404)
 
     def test_reads_outside_the_anonymous_prefix_ask_for_a_token(self):
-        for target in ("/kv/secret", "/kv/none", "/kv/range", "/changes", "/token", "/version",
-                       "/stats", "/cluster/slots", "/admin/backups", "/none", "/kv/%zz"):
+        for target in (
+            "/kv/secret",
+            "/kv/none",
+            "/kv/range",
+            "/changes",
+            "/token",
+            "/version",
+            "/stats",
+            "/cluster/slots",
+            "/admin/backups",
+            "/none",
+            "/kv/%zz",
+        ):
             self.assert_refused(self.daemon.request("GET", target), 401, "unauthorized", REALM)
 
         # Under /raw/, the 401 offers Basic too.
-        self.assertIn(("www-authenticate", 'Basic realm="varve"'),
-                      self.daemon.request("GET", "/raw/secret").headers)
+        self.assertIn(
+            ("www-authenticate", 'Basic realm="varve"'),
+            self.daemon.request("GET", "/raw/secret").headers,
+        )
 
     def test_writes_to_the_anonymous_prefix_ask_for_a_token(self):
-        for method, target in (("PUT", "/kv/pub/a"), ("DELETE", "/kv/pub/a"),
-                               ("POST", "/kv/batch")):
+        for method, target in (
+            ("PUT", "/kv/pub/a"),
+            ("DELETE", "/kv/pub/a"),
+            ("POST", "/kv/batch"),
+        ):
             answer = self.daemon.request(method, target, b"")
 
             self.assert_refused(answer, 401, "unauthorized", REALM)
@@ -140,9 +168,10 @@ class Anonymous(DaemonPerClass, AccessCase):
 
     def test_a_page_that_uses_dns_rebinding_cannot_read_the_anonymous_prefix(self):
         for name, host, token, status in (
-                ("an unknown name", "evil.example", [], 401),
-                ("an address, which cannot be rebound", "10.0.0.7", [], 200),
-                ("an unknown name, but with a token", "evil.example", bearer("reader"), 200)):
+            ("an unknown name", "evil.example", [], 401),
+            ("an address, which cannot be rebound", "10.0.0.7", [], 200),
+            ("an unknown name, but with a token", "evil.example", bearer("reader"), 200),
+        ):
             with self.subTest(name):
                 answer = self.daemon.request("GET", "/kv/pub/a", None, [*token, ("Host", host)])
 
@@ -164,9 +193,11 @@ class Anonymous(DaemonPerClass, AccessCase):
 
     def test_anonymous_access_must_be_one_line_that_only_reads_a_prefix(self):
         path = self.daemon.dir + "/mistaken-tokens"
-        for name, text in (("no prefix", "a read anonymous\n"),
-                           ("it may write", "a read,write anonymous prefix=a\n"),
-                           ("two lines", PUBLIC_LINE + "b read anonymous prefix=b\n")):
+        for name, text in (
+            ("no prefix", "a read anonymous\n"),
+            ("it may write", "a read,write anonymous prefix=a\n"),
+            ("two lines", PUBLIC_LINE + "b read anonymous prefix=b\n"),
+        ):
             with self.subTest(name):
                 write_private(path, text)
 

@@ -25,29 +25,44 @@ pytestmark = pytest.mark.concurrent
 
 BIG = 5 * MIB  # more than the kernel buffers for a client that does not read
 CHARGED_BYTES = 200000  # over 64 KiB, so it counts against the limits on memory
-TOKENS = {"root": "read,write,admin %s", "greedy": "read,write %s prefix=g/",
-          "other": "read,write %s prefix=o/"}
+TOKENS = {
+    "root": "read,write,admin %s",
+    "greedy": "read,write %s prefix=g/",
+    "other": "read,write %s prefix=o/",
+}
 MAX_CONNECTIONS, MAX_STREAMS = 64, 4
 # Nothing ends by itself, so that no test depends on a time.
 SETTINGS = {
-    "max_connections": str(MAX_CONNECTIONS), "max_streams": str(MAX_STREAMS),
+    "max_connections": str(MAX_CONNECTIONS),
+    "max_streams": str(MAX_STREAMS),
     "max_body_bytes": "8MiB",
-    "bodies_in_flight_bytes": "24MiB", "responses_in_flight_bytes": "24MiB",
-    "memory_budget": "128MiB", "memtable_bytes": "16MiB", "block_cache_bytes": "16MiB",
-    "response_min_rate": "0", "body_min_rate": "0", "request_timeout": "1h",
-    "idle_timeout": "1h", "stream_idle": "1h", "drain_timeout": "100ms", "sync": "true"}
+    "bodies_in_flight_bytes": "24MiB",
+    "responses_in_flight_bytes": "24MiB",
+    "memory_budget": "128MiB",
+    "memtable_bytes": "16MiB",
+    "block_cache_bytes": "16MiB",
+    "response_min_rate": "0",
+    "body_min_rate": "0",
+    "request_timeout": "1h",
+    "idle_timeout": "1h",
+    "stream_idle": "1h",
+    "drain_timeout": "100ms",
+    "sync": "true",
+}
 
 
 def use_tokens(daemon):
     """The secret of each token is its name."""
-    use_token_file(daemon, "".join("%s %s\n" % (name, line % digest(name))
-                                   for name, line in TOKENS.items()))
+    use_token_file(
+        daemon, "".join("%s %s\n" % (name, line % digest(name)) for name, line in TOKENS.items())
+    )
 
 
 def single_node(case, **settings):
     """A daemon for a test or for a class of tests. It is not started yet."""
-    daemon = Daemon(env={"VARVE_" + name.upper(): text
-                         for name, text in (SETTINGS | settings).items()})
+    daemon = Daemon(
+        env={"VARVE_" + name.upper(): text for name, text in (SETTINGS | settings).items()}
+    )
     (case.addClassCleanup if isinstance(case, type) else case.addCleanup)(daemon.remove)
     daemon.resp_port = free_port()
     daemon.args += ["--resp-listen=127.0.0.1:%d" % daemon.resp_port]
@@ -81,6 +96,7 @@ class QuotaCase(unittest.TestCase):
 
     def send_in_background(self, conn, data):
         """Sends in the thread `conn.sender`, since the server may leave a large body unread."""
+
         def send():
             try:
                 conn.send(data)
@@ -115,17 +131,25 @@ class QuotaCase(unittest.TestCase):
 
     def until_waiting_for(self, resource, at_least):
         """Waits until so many requests of `greedy` are in its queue for the resource."""
-        self.daemon.until(lambda: self.waiting_for(resource) >= at_least,
-                          "no %d requests wait for %s" % (at_least, resource))
+        self.daemon.until(
+            lambda: self.waiting_for(resource) >= at_least,
+            "no %d requests wait for %s" % (at_least, resource),
+        )
 
     def put_keys_for_range_deletions(self):
-        self.assert_served("greedy", "POST", "/kv/batch", {"ops": [
-            {"op": "put", "key": "g/k%05d" % n, "value": ""} for n in range(10000)]})
+        self.assert_served(
+            "greedy",
+            "POST",
+            "/kv/batch",
+            {"ops": [{"op": "put", "key": "g/k%05d" % n, "value": ""} for n in range(10000)]},
+        )
 
     def begin_100_range_deletions(self, first):
         """Each of them covers all those keys, and differs from those of any other `first`."""
-        ops = [{"op": "delete_range", "start": "g/a%04d" % n, "end": "g/z%04d" % n}
-               for n in range(first, first + 100)]
+        ops = [
+            {"op": "delete_range", "start": "g/a%04d" % n, "end": "g/z%04d" % n}
+            for n in range(first, first + 100)
+        ]
         return self.begin_request("greedy", "POST", "/kv/batch", {"ops": ops})
 
 
@@ -136,18 +160,31 @@ class EachResource:
     @classmethod
     def store_big_value(cls):
         """The feed has it from `before_big` on."""
+
         def ask(*args):
             return cls.daemon.request(*args, bearer_token("greedy"))
+
         cls.before_big = ask("GET", "/changes?prefix=g/&wait=0", None).json()["revision"]
         assert ask("PUT", "/raw/g/big", bytes(BIG)).status == 200
 
     def tearDown(self):
         """Whatever the clients have held comes back when they leave."""
         self.doCleanups()
-        for resource in ("connections", "followers", "body_bytes", "streams", "scans", "feed_bytes",
-                         "stream_bytes", "small_response_bytes", "response_bytes", "commit_bytes"):
-            self.daemon.until(lambda: self.used(resource) + self.waiting_for(resource) == 0,
-                              resource)
+        for resource in (
+            "connections",
+            "followers",
+            "body_bytes",
+            "streams",
+            "scans",
+            "feed_bytes",
+            "stream_bytes",
+            "small_response_bytes",
+            "response_bytes",
+            "commit_bytes",
+        ):
+            self.daemon.until(
+                lambda: self.used(resource) + self.waiting_for(resource) == 0, resource
+            )
 
     def assert_others_are_served(self, resource):
         """`greedy` holds some but not all of the resource, and `other` can do all kinds of work."""
@@ -163,8 +200,9 @@ class EachResource:
             self.assertEqual(self.assert_served("other", "GET", "/raw/o/k").body, value)
             subscriber.read_until(b'"op":"put"')
             with self.resp("other") as conn:
-                self.assertEqual(conn.pipeline([("set", "o/r", value), ("get", "o/r")]),
-                                 ["OK", value])
+                self.assertEqual(
+                    conn.pipeline([("set", "o/r", value), ("get", "o/r")]), ["OK", value]
+                )
         subscriber.close()
 
         self.assert_served("other", "GET", "/kv/range?prefix=o/&count_only=true")
@@ -199,9 +237,15 @@ class EachResource:
         """The token's share of 12 MiB has room for two of its seven uploads of 5 MiB. Each has a
         condition that fails, so that nothing is stored."""
         value, fields = bytes(BIG), [*bearer_token("greedy"), ("If-Match", '"0"')]
-        puts = [make_request("PUT", "/raw/g/refused", value, fields),
-                make_request("PUT", "/raw/g/refused", chunked(value, [50000]),
-                             [*fields, ("Transfer-Encoding", "chunked")])] * 2
+        puts = [
+            make_request("PUT", "/raw/g/refused", value, fields),
+            make_request(
+                "PUT",
+                "/raw/g/refused",
+                chunked(value, [50000]),
+                [*fields, ("Transfer-Encoding", "chunked")],
+            ),
+        ] * 2
         sets = [pack("set", "g/absent", value, "xx")] * 3
         uploads = [(self.http(), put) for put in puts] + [(self.resp("greedy"), s) for s in sets]
 
@@ -217,6 +261,7 @@ class EachResource:
             conn.sender.join()
             conn.send(data[-1:])
             return conn.reply() if isinstance(conn, Resp) else conn.response().status
+
         results = in_parallel([lambda upload=upload: finish(*upload) for upload in uploads])
         self.assertEqual(results, [412] * len(puts) + [None] * len(sets))
 
@@ -224,9 +269,15 @@ class EachResource:
         """The token's share of 10.5 MiB has room for at most two of its seven reads of 5 MiB."""
         batch = {"ops": [{"op": "get", "key": "g/big"}]}
 
-        http = [self.begin_request("greedy", *request) for request in (
-            ("GET", "/raw/g/big"), ("GET", "/kv/g/big"), ("GET", "/kv/range?prefix=g/big"),
-            ("POST", "/kv/batch", batch))]
+        http = [
+            self.begin_request("greedy", *request)
+            for request in (
+                ("GET", "/raw/g/big"),
+                ("GET", "/kv/g/big"),
+                ("GET", "/kv/range?prefix=g/big"),
+                ("POST", "/kv/batch", batch),
+            )
+        ]
         get = self.begin_command("greedy", "get", "g/big")
         mget = self.begin_command("greedy", "mget", "g/big", "g/absent")
         two_gets = self.send_in_background(self.resp("greedy"), pack("get", "g/big") * 2)
@@ -235,40 +286,65 @@ class EachResource:
         self.assert_others_are_served("response_bytes")
 
         # When its clients read, each gets its turn.
-        *answers, of_get, of_mget, of_two_gets = in_parallel([
-            *(conn.response for conn in http), get.reply, mget.reply,
-            lambda: two_gets.reply() + two_gets.reply()])
+        *answers, of_get, of_mget, of_two_gets = in_parallel(
+            [
+                *(conn.response for conn in http),
+                get.reply,
+                mget.reply,
+                lambda: two_gets.reply() + two_gets.reply(),
+            ]
+        )
         for answer in answers:
             self.assertEqual(answer.status, 200)
             self.assertGreaterEqual(len(answer.body), BIG)
-        self.assertTrue((of_get, of_mget, of_two_gets)
-                        == (bytes(BIG), [bytes(BIG), None], bytes(2 * BIG)))
+        self.assertTrue(
+            (of_get, of_mget, of_two_gets) == (bytes(BIG), [bytes(BIG), None], bytes(2 * BIG))
+        )
 
     def test_small_responses_pass_the_large_ones_of_their_own_token(self):
         text, item = b"t" * (MIB - KIB), "i" * 600  # 100 items in base64 are over 64 KiB
         self.assert_served("greedy", "PUT", "/raw/g/text", text)
-        self.assert_served("greedy", "POST", "/kv/batch", {"ops": [
-            {"op": "put", "key": "g/page/%d" % n, "value": item, "encoding": "utf8"}
-            for n in range(100)]})
+        self.assert_served(
+            "greedy",
+            "POST",
+            "/kv/batch",
+            {
+                "ops": [
+                    {"op": "put", "key": "g/page/%d" % n, "value": item, "encoding": "utf8"}
+                    for n in range(100)
+                ]
+            },
+        )
 
         for _ in range(3):  # the token's share has room for two
             self.begin_request("greedy", "GET", "/raw/g/big")
         self.until_waiting_for("response_bytes", at_least=1)
 
-        for target in ("/raw/g/text", "/kv/g/text?encoding=utf8", "/kv/range?prefix=g/page/",
-                       "/kv/g/text", "/kv/range?prefix=g/text&encoding=utf8"):
+        for target in (
+            "/raw/g/text",
+            "/kv/g/text?encoding=utf8",
+            "/kv/range?prefix=g/page/",
+            "/kv/g/text",
+            "/kv/range?prefix=g/text&encoding=utf8",
+        ):
             self.assert_served("greedy", "GET", target)
         self.assert_served("greedy", "GET", "/kv/range?prefix=g/text", None, ACCEPT_NDJSON)
-        self.assert_served("greedy", "POST", "/kv/batch", {"ops": [
-            {"op": "get", "key": "g/page/%d" % n} for n in range(100)]})
+        self.assert_served(
+            "greedy",
+            "POST",
+            "/kv/batch",
+            {"ops": [{"op": "get", "key": "g/page/%d" % n} for n in range(100)]},
+        )
         self.assertTrue(self.resp("greedy").call("get", "g/text") == text)
         self.assertEqual(self.waiting_for("response_bytes"), 1)
 
     def test_streams_beyond_a_tokens_share_wait_while_others_are_served(self):
         beyond_share = MAX_STREAMS // 2
 
-        exports = [self.begin_request("greedy", "GET", "/kv/range?prefix=g/big",
-                                      headers=ACCEPT_NDJSON) for _ in range(MAX_STREAMS)]
+        exports = [
+            self.begin_request("greedy", "GET", "/kv/range?prefix=g/big", headers=ACCEPT_NDJSON)
+            for _ in range(MAX_STREAMS)
+        ]
         self.until_waiting_for("streams", at_least=beyond_share)
         # A subscriber that begins with the current keys needs a stream too.
         subscriber = self.begin_request("greedy", "GET", "/changes?key=g/big&initial=true")
@@ -288,8 +364,10 @@ class EachResource:
         self.addCleanup(self.switches.clear)
         share = MAX_STREAMS // 2
 
-        counts = [self.begin_request("greedy", "GET", "/kv/range?prefix=g/&count_only=true")
-                  for _ in range(5)]
+        counts = [
+            self.begin_request("greedy", "GET", "/kv/range?prefix=g/&count_only=true")
+            for _ in range(5)
+        ]
         self.until_waiting_for("scans", at_least=len(counts) - share)
         counts.append(self.begin_request("other", "GET", "/kv/range?prefix=o/&count_only=true"))
 
@@ -313,8 +391,13 @@ class EachResource:
         def read_value_and_leave(stream):
             with stream:
                 stream.read_exactly(BIG)  # fails if the stream ends before
-        answer, *_ = in_parallel([poll.response, *(
-            lambda stream=stream: read_value_and_leave(stream) for stream in streams)])
+
+        answer, *_ = in_parallel(
+            [
+                poll.response,
+                *(lambda stream=stream: read_value_and_leave(stream) for stream in streams),
+            ]
+        )
         self.assertGreater(len(answer.body), BIG)
 
     def test_writes_beyond_a_tokens_share_wait_while_that_of_another_is_submitted(self):
@@ -406,19 +489,25 @@ class ThreeNodes(EachResource, QuotaCase):
     def assert_others_are_served(self, resource):
         super().assert_others_are_served(resource)
         for node in self.nodes[1:]:
-            self.assertEqual(node.request("DELETE", "/kv?prefix=o/", None,
-                                          bearer_token("other")).status, 204)
+            self.assertEqual(
+                node.request("DELETE", "/kv?prefix=o/", None, bearer_token("other")).status, 204
+            )
 
     test_uploads_beyond_a_tokens_share_wait_while_others_are_served = as_on_one_node(
-        EachResource.test_uploads_beyond_a_tokens_share_wait_while_others_are_served)
+        EachResource.test_uploads_beyond_a_tokens_share_wait_while_others_are_served
+    )
     test_responses_beyond_a_tokens_share_wait_while_others_are_served = as_on_one_node(
-        EachResource.test_responses_beyond_a_tokens_share_wait_while_others_are_served)
+        EachResource.test_responses_beyond_a_tokens_share_wait_while_others_are_served
+    )
     test_range_deletions_beyond_a_tokens_share_wait_while_others_are_served = as_on_one_node(
-        EachResource.test_range_deletions_beyond_a_tokens_share_wait_while_others_are_served)
+        EachResource.test_range_deletions_beyond_a_tokens_share_wait_while_others_are_served
+    )
     test_streams_beyond_a_tokens_share_wait_while_others_are_served = as_on_one_node(
-        EachResource.test_streams_beyond_a_tokens_share_wait_while_others_are_served)
+        EachResource.test_streams_beyond_a_tokens_share_wait_while_others_are_served
+    )
     test_feed_readers_of_a_large_commit_wait_for_memory_while_others_are_served = as_on_one_node(
-        EachResource.test_feed_readers_of_a_large_commit_wait_for_memory_while_others_are_served)
+        EachResource.test_feed_readers_of_a_large_commit_wait_for_memory_while_others_are_served
+    )
 
     def test_conditions_are_charged_before_they_enter_the_replicated_log(self):
         """A node that applies an entry cannot wait for memory, so the batch reserves it first."""
@@ -426,8 +515,9 @@ class ThreeNodes(EachResource, QuotaCase):
         checks = [{"op": "check", "key": "g/%d" % n, "revision": 0} for n in range(12)]
         self.block_commits()
 
-        conn = self.begin_request("greedy", "POST", "/kv/batch",
-                                  {"ops": [*checks, {"op": "delete", "key": "g/k"}]})
+        conn = self.begin_request(
+            "greedy", "POST", "/kv/batch", {"ops": [*checks, {"op": "delete", "key": "g/k"}]}
+        )
 
         self.daemon.until(lambda: self.used("commit_bytes") > len(checks) * bytes_per_condition)
         self.unblock_commits()
@@ -469,8 +559,9 @@ class EndOfAWait(QuotaCase):
         self.assertIn("(responses_in_flight_bytes)", answer.json()["detail"])
         self.assertRaisesRegex(ReplyError, r"^BUSY .*\(responses_in_flight_bytes\)", resp.reply)
         self.assertEqual(resp.call("strlen", "g/big"), BIG)  # GETDEL has deleted nothing
-        refusals = self.token_metric("varve_token_requests_refused_total", "greedy",
-                                     "response_bytes")
+        refusals = self.token_metric(
+            "varve_token_requests_refused_total", "greedy", "response_bytes"
+        )
         self.assertEqual(refusals, len([http, resp]))
 
     def test_a_slow_reader_is_cut_off_for_a_request_that_waits_for_its_memory(self):
@@ -508,7 +599,7 @@ class EndOfAWait(QuotaCase):
 
     def test_a_node_without_space_cuts_its_exports(self):
         """Their snapshots keep files that the node could otherwise delete."""
-        self.daemon, = open_site(self).group("n", 1, **LONG_TIMEOUTS, **SETTINGS).nodes
+        (self.daemon,) = open_site(self).group("n", 1, **LONG_TIMEOUTS, **SETTINGS).nodes
         use_tokens(self.daemon)
         self.daemon.start()
         self.stall_an_export_of_other()
@@ -559,7 +650,7 @@ class EndOfAWait(QuotaCase):
         self.assert_served("greedy", "PUT", "/raw/g/big", os.urandom(BIG))  # it must not compress
         self.assert_served("root", "POST", "/admin/flush?wait=true")
         self.assert_served("root", "POST", "/admin/backup", {"name": "b"})
-        table, = Path(self.daemon.dir, "b").glob("*.sst")
+        (table,) = Path(self.daemon.dir, "b").glob("*.sst")
         stalled = self.begin_request("root", "GET", "/admin/backups/b/" + table.name)
         stalled.read_until(b"\r\n")
 
@@ -574,7 +665,8 @@ class EndOfAWait(QuotaCase):
 
         # This client takes the one connection, as soon as that of the readiness check is gone.
         self.daemon.until(
-            lambda: self.begin_request("greedy", "GET", "/token").response().status == 200)
+            lambda: self.begin_request("greedy", "GET", "/token").response().status == 200
+        )
 
         self.assertEqual(self.daemon.request("GET", "/health/live").status, 200)
         self.assert_served("root", "POST", "/admin/flush?wait=true")
@@ -593,6 +685,7 @@ class Queue(QuotaCase):
     def assert_tombstones_and_time_stay_flat(self, turn, turns):
         """Calls `turn` with each number below `turns`. Only the long run is long enough to compare
         processor times."""
+
         def cpu_seconds():
             return server_stats(self.daemon, bearer_token("root"))["cpu_seconds"]
 
@@ -613,10 +706,12 @@ class Queue(QuotaCase):
         conn, backlog = self.http(), 50
 
         def produce_and_consume(number):
-            put = conn.request("PUT", "/raw/g/q/%09d" % (number + backlog), b"message",
-                               bearer_token("greedy"))
-            deletion = conn.request("DELETE", "/kv?start=g/q/&end=g/q/%09d" % number, None,
-                                    bearer_token("greedy"))
+            put = conn.request(
+                "PUT", "/raw/g/q/%09d" % (number + backlog), b"message", bearer_token("greedy")
+            )
+            deletion = conn.request(
+                "DELETE", "/kv?start=g/q/&end=g/q/%09d" % number, None, bearer_token("greedy")
+            )
             self.assertEqual((put.status, deletion.status), (200, 204))
 
         self.assert_tombstones_and_time_stay_flat(produce_and_consume, self.TURNS)

@@ -34,17 +34,19 @@ class Closing(Case):
         value = bytes(VALUE_BYTES_MAX + 1)
 
         for name, body, headers in (
-                ("JSON", {"value": b64(value)}, []),
-                ("only announced", None, RAW + [("Content-Length", len(value))]),
-                ("chunked", chunked(value, [MIB]), CHUNKED)):
+            ("JSON", {"value": b64(value)}, []),
+            ("only announced", None, RAW + [("Content-Length", len(value))]),
+            ("chunked", chunked(value, [MIB]), CHUNKED),
+        ):
             with self.subTest(name):
                 request = make_request("PUT", "/kv/" + self.prefix, body, headers)
 
                 answer = self.assert_refused_and_closed(request, 413)
 
                 problem = self.assert_problem(answer, 413, "value_too_large")
-                self.assertEqual((problem["limit"], problem["actual"]),
-                                 (VALUE_BYTES_MAX, len(value)))
+                self.assertEqual(
+                    (problem["limit"], problem["actual"]), (VALUE_BYTES_MAX, len(value))
+                )
         self.assertEqual(self.get(self.key()), b"before")
 
     def test_too_large_a_content_length_gets_413_before_the_body_is_sent(self):
@@ -138,23 +140,24 @@ class Closing(Case):
         conn = self.enterContext(self.connect())
 
         for name, status, *request in (
-                ("absent key", 404, "GET", own + "absent"),
-                ("bad escape", 400, "GET", "/kv/%zz"),
-                ("key as text", 406, "GET", "/kv/a", None, as_text),
-                ("empty key", 400, "POST", "/kv/batch", empty_key),
-                ("bad cursor", 400, "GET", "/kv/range?cursor=x"),
-                ("conditional put", 412, "PUT", own, b"v", RAW + wrong_tag),
-                ("conditional delete", 412, "DELETE", own, None, wrong_tag),
-                ("tag without quotes", 400, "PUT", own, b"v", RAW + [("If-Match", "1")]),
-                ("failing check", 412, "POST", "/kv/batch", failing_check),
-                ("batch is no object", 400, "POST", "/kv/batch", "[]"),
-                ("ttl of 0", 400, "PUT", own, {"value": "", "ttl": 0}),
-                ("bad parameter", 400, "POST", "/admin/flush?wait=x", b""),
-                ("unknown path", 404, "POST", "/admin/none", b""),
-                ("wrong method", 405, "GET", "/admin/flush"),
-                ("unknown method", 405, "PATCH", "/kv/range"),
-                ("start after end", 400, "GET", "/kv/range?start=b&end=a"),
-                ("range as text", 406, "GET", "/kv/range", None, as_text)):
+            ("absent key", 404, "GET", own + "absent"),
+            ("bad escape", 400, "GET", "/kv/%zz"),
+            ("key as text", 406, "GET", "/kv/a", None, as_text),
+            ("empty key", 400, "POST", "/kv/batch", empty_key),
+            ("bad cursor", 400, "GET", "/kv/range?cursor=x"),
+            ("conditional put", 412, "PUT", own, b"v", RAW + wrong_tag),
+            ("conditional delete", 412, "DELETE", own, None, wrong_tag),
+            ("tag without quotes", 400, "PUT", own, b"v", RAW + [("If-Match", "1")]),
+            ("failing check", 412, "POST", "/kv/batch", failing_check),
+            ("batch is no object", 400, "POST", "/kv/batch", "[]"),
+            ("ttl of 0", 400, "PUT", own, {"value": "", "ttl": 0}),
+            ("bad parameter", 400, "POST", "/admin/flush?wait=x", b""),
+            ("unknown path", 404, "POST", "/admin/none", b""),
+            ("wrong method", 405, "GET", "/admin/flush"),
+            ("unknown method", 405, "PATCH", "/kv/range"),
+            ("start after end", 400, "GET", "/kv/range?start=b&end=a"),
+            ("range as text", 406, "GET", "/kv/range", None, as_text),
+        ):
             with self.subTest(name):
                 answer = conn.request(*request)
 
@@ -193,11 +196,12 @@ class RefusedUploads(Case):
         """If the server closed with unread input, the reset would destroy its response."""
         own = "/kv/" + self.prefix
         for name, target, headers, status in (
-                ("value too large", own, RAW, 413),
-                ("media type", own, [("Content-Type", "text/html")], 415),
-                ("foreign origin", own, RAW + [("Origin", "http://foreign.example")], 403),
-                ("compressed", own, RAW + [("If-Match", "*"), ("Content-Encoding", "gzip")], 415),
-                ("unknown path", "/none", RAW, 404)):
+            ("value too large", own, RAW, 413),
+            ("media type", own, [("Content-Type", "text/html")], 415),
+            ("foreign origin", own, RAW + [("Origin", "http://foreign.example")], 403),
+            ("compressed", own, RAW + [("If-Match", "*"), ("Content-Encoding", "gzip")], 415),
+            ("unknown path", "/none", RAW, 404),
+        ):
             with self.subTest(name):
                 request = make_request("PUT", target, self.body, headers)
 
@@ -243,16 +247,25 @@ class Methods(Case):
         # /kv/range and /kv/batch also name the keys "range" and "batch".
         of_a_key, read_only, of_admin = {"GET", "HEAD", "PUT", "DELETE"}, {"GET", "HEAD"}, {"POST"}
         for wrong_method, target, expected in (
-                *((method, "/kv/a", of_a_key)
-                  for method in ("POST", "PATCH", "TRACE", "PROPFIND", "FOO")),
-                ("POST", "/kv?key=a", of_a_key),
-                ("POST", "/kv/range", of_a_key), ("PATCH", "/kv/range", of_a_key),
-                ("PATCH", "/kv/batch", of_a_key | {"POST"}),
-                ("PATCH", "/health/live", read_only), ("PATCH", "/health/ready", read_only),
-                *(("DELETE", path, read_only)
-                  for path in ("/health", "/metrics", "/stats", "/version", "/openapi.json")),
-                ("DELETE", "/admin/flush", of_admin), ("GET", "/admin/flush", of_admin),
-                ("GET", "/admin/compact", of_admin), ("GET", "/admin/backup", of_admin)):
+            *(
+                (method, "/kv/a", of_a_key)
+                for method in ("POST", "PATCH", "TRACE", "PROPFIND", "FOO")
+            ),
+            ("POST", "/kv?key=a", of_a_key),
+            ("POST", "/kv/range", of_a_key),
+            ("PATCH", "/kv/range", of_a_key),
+            ("PATCH", "/kv/batch", of_a_key | {"POST"}),
+            ("PATCH", "/health/live", read_only),
+            ("PATCH", "/health/ready", read_only),
+            *(
+                ("DELETE", path, read_only)
+                for path in ("/health", "/metrics", "/stats", "/version", "/openapi.json")
+            ),
+            ("DELETE", "/admin/flush", of_admin),
+            ("GET", "/admin/flush", of_admin),
+            ("GET", "/admin/compact", of_admin),
+            ("GET", "/admin/backup", of_admin),
+        ):
             allowed = self.allowed_methods(wrong_method, target) - {"OPTIONS"}
 
             self.assertEqual(allowed, expected, (wrong_method, target))
@@ -272,11 +285,17 @@ class Methods(Case):
     def test_a_parameter_that_only_another_method_has_is_refused_by_name(self):
         valid_bodies = {"PUT": {"value": ""}, "POST": {"ops": []}}
         for method, path, name, value in (
-                ("GET", "/kv/a", "sync", "true"), ("GET", "/kv/a", "ttl", "5"),
-                ("DELETE", "/kv/a", "encoding", "utf8"), ("DELETE", "/kv/a", "ttl", "5"),
-                ("PUT", "/kv/a", "limit", "1"), ("POST", "/kv/batch", "prefix", "a"),
-                ("PUT", "/kv/range", "prefix", "a"), ("POST", "/admin/flush", "sync", "true"),
-                ("GET", "/kv/batch", "limit", "1"), ("DELETE", "/kv/range", "limit", "1")):
+            ("GET", "/kv/a", "sync", "true"),
+            ("GET", "/kv/a", "ttl", "5"),
+            ("DELETE", "/kv/a", "encoding", "utf8"),
+            ("DELETE", "/kv/a", "ttl", "5"),
+            ("PUT", "/kv/a", "limit", "1"),
+            ("POST", "/kv/batch", "prefix", "a"),
+            ("PUT", "/kv/range", "prefix", "a"),
+            ("POST", "/admin/flush", "sync", "true"),
+            ("GET", "/kv/batch", "limit", "1"),
+            ("DELETE", "/kv/range", "limit", "1"),
+        ):
             body = valid_bodies.get(method) if path.startswith("/kv") else None
 
             self.assert_rejected(method, "%s?%s=%s" % (path, name, value), 400, body, names=name)
@@ -293,8 +312,12 @@ class Admin(Case):
         self.assertEqual(self.get(self.key()), b"v")
 
     def test_a_compaction_names_the_parameter_that_it_refuses(self):
-        for query, name in (("wait=2", "wait"), ("wait", "wait"), ("colour=1", "colour"),
-                            ("wait=true&wait=false", "wait")):
+        for query, name in (
+            ("wait=2", "wait"),
+            ("wait", "wait"),
+            ("colour=1", "colour"),
+            ("wait=true&wait=false", "wait"),
+        ):
             self.assert_rejected("POST", "/admin/compact?" + query, 400, names=name)
 
     def test_expired_and_deleted_keys_stay_absent_after_repeated_compactions(self):
@@ -328,14 +351,29 @@ class Documents(Case):
         self.assertEqual(answer.header("Content-Type").split(";")[0], "application/json")
         document = answer.json()
         self.assertTrue(document["openapi"].startswith("3.1"))
-        self.assertLessEqual({"/kv/{key}", "/kv/range", "/kv/batch", "/health", "/stats",
-                              "/metrics", "/version"}, set(document["paths"]))
+        self.assertLessEqual(
+            {"/kv/{key}", "/kv/range", "/kv/batch", "/health", "/stats", "/metrics", "/version"},
+            set(document["paths"]),
+        )
 
     def test_stats_has_each_main_section_and_all_three_kinds_of_amplification(self):
         document = self.request("GET", "/stats").json()
 
-        for member in ("server", "config", "ops", "memtable", "wal", "levels", "compaction",
-                       "amplification", "bloom", "index", "cache", "stalls", "disk"):
+        for member in (
+            "server",
+            "config",
+            "ops",
+            "memtable",
+            "wal",
+            "levels",
+            "compaction",
+            "amplification",
+            "bloom",
+            "index",
+            "cache",
+            "stalls",
+            "disk",
+        ):
             self.assertIn(member, document)
         for kind in ("write", "read", "space"):
             self.assertTrue(any(kind in member for member in document["amplification"]), kind)
@@ -343,13 +381,17 @@ class Documents(Case):
     def test_different_errors_share_a_problem_code_only_if_they_share_their_status(self):
         self.put(self.key(), b"v")
         failing_requests = (
-            ("GET", "/kv/none"), ("GET", "/kv/"), ("PATCH", "/kv/a"), ("PUT", "/kv/a"),
+            ("GET", "/kv/none"),
+            ("GET", "/kv/"),
+            ("PATCH", "/kv/a"),
+            ("PUT", "/kv/a"),
             ("GET", "/kv/a", None, [("Accept", "text/plain")]),
             ("PUT", "/kv/a", b"", [("Content-Type", "text/html")]),
             ("PUT", "/kv/a", None, [("Content-Length", 1024 * MIB)]),
             ("GET", "/kv/range?cursor=x"),
             ("PUT", "/kv/" + self.prefix, {"value": ""}, [("If-None-Match", "*")]),
-            ("POST", "/kv/batch", {"ops": [{"op": "check", "key": "a", "revision": 9}]}))
+            ("POST", "/kv/batch", {"ops": [{"op": "check", "key": "a", "revision": 9}]}),
+        )
 
         statuses_by_code = {}
         for request in failing_requests:
@@ -369,8 +411,10 @@ class DamagedBlock(DaemonPerClass, ProcessCase):
 
     @classmethod
     def prepare(cls):
-        cls.values = {"d%04d" % number: b64(random.randbytes(200))
-                      for number in range(budget_choose(500, 2000, 2000))}
+        cls.values = {
+            "d%04d" % number: b64(random.randbytes(200))
+            for number in range(budget_choose(500, 2000, 2000))
+        }
         ops = [{"op": "put", "key": key, "value": value} for key, value in cls.values.items()]
         cls.daemon.start()
         assert cls.daemon.request("POST", "/kv/batch", {"ops": ops}).status == 200
@@ -378,8 +422,9 @@ class DamagedBlock(DaemonPerClass, ProcessCase):
             assert cls.daemon.request("POST", "/admin/%s?wait=true" % step).status == 200
         cls.daemon.stop()
 
-        table = max(pathlib.Path(cls.daemon.data_dir).rglob("*.sst"),
-                    key=lambda path: path.stat().st_size)
+        table = max(
+            pathlib.Path(cls.daemon.data_dir).rglob("*.sst"), key=lambda path: path.stat().st_size
+        )
         content = bytearray(table.read_bytes())
         content[50000] ^= 0x10  # the values take at least the first 100,000 bytes
         table.write_bytes(content)
@@ -421,13 +466,25 @@ class DamagedBlock(DaemonPerClass, ProcessCase):
     def test_each_kind_of_scan_over_the_damaged_block_reports_it(self):
         first, last = self.damaged_keys[0], self.damaged_keys[-1]
 
-        for query in ("limit=1000&start=" + first, "reverse=true&end=%s0" % last,  # just after it
-                      "count_only=true", "keys_only=true&limit=1000&start=" + first):
+        for query in (
+            "limit=1000&start=" + first,
+            "reverse=true&end=%s0" % last,  # just after it
+            "count_only=true",
+            "keys_only=true&limit=1000&start=" + first,
+        ):
             self.assert_reports_corruption(self.daemon.request("GET", "/kv/range?" + query))
 
     def test_a_batch_that_reads_a_damaged_key_writes_nothing(self):
-        answer = self.daemon.request("POST", "/kv/batch", {"ops": [
-            {"op": "get", "key": self.damaged_keys[0]}, {"op": "put", "key": "new", "value": ""}]})
+        answer = self.daemon.request(
+            "POST",
+            "/kv/batch",
+            {
+                "ops": [
+                    {"op": "get", "key": self.damaged_keys[0]},
+                    {"op": "put", "key": "new", "value": ""},
+                ]
+            },
+        )
 
         self.assert_reports_corruption(answer)
         self.assertIsNone(self.get("new"))

@@ -20,17 +20,28 @@ pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 VALUE = random.Random(1).randbytes(6 * MIB)  # more than the kernel buffers for a stalled client
 LIMIT = 16 * MIB  # large responses get 14 MiB of it, which is room for two such values
-RANGES = ["/kv/range?prefix=big/", "/kv/range?prefix=big/&reverse=true",
-          "/kv/range?prefix=big/&skip_damaged=true"]
+RANGES = [
+    "/kv/range?prefix=big/",
+    "/kv/range?prefix=big/&reverse=true",
+    "/kv/range?prefix=big/&skip_damaged=true",
+]
 INITIAL_KEYS = "/changes?prefix=big/&initial=true"
 
 
 class SlowReaders(unittest.TestCase):
     def start(self, *args, limit=LIMIT):
         """Stores VALUE under big/0 and big/1. No client is ever cut off for being slow."""
-        self.daemon = Daemon(["--responses-in-flight-bytes=%d" % limit, "--body-min-rate=0",
-                              "--response-min-rate=0", "--stream-idle=1h", "--idle-timeout=1h",
-                              "--request-timeout=1h", *args])
+        self.daemon = Daemon(
+            [
+                "--responses-in-flight-bytes=%d" % limit,
+                "--body-min-rate=0",
+                "--response-min-rate=0",
+                "--stream-idle=1h",
+                "--idle-timeout=1h",
+                "--request-timeout=1h",
+                *args,
+            ]
+        )
         self.addCleanup(self.daemon.remove)
         self.daemon.start()
         for key in "big/0", "big/1":
@@ -45,15 +56,24 @@ class SlowReaders(unittest.TestCase):
 
     def figure(self, name):
         """A metric of the memory for responses."""
-        return sum(map(int, re.findall(r'(?m)^%s\{.*resource="response_bytes"\} (\d+)$' % name,
-                                       metrics_text(self.daemon))))
+        return sum(
+            map(
+                int,
+                re.findall(
+                    r'(?m)^%s\{.*resource="response_bytes"\} (\d+)$' % name,
+                    metrics_text(self.daemon),
+                ),
+            )
+        )
 
     def response_memory(self):
         return self.figure("varve_token_resource_used")
 
     def until_waiting(self, count):
-        self.daemon.until(lambda: self.figure("varve_token_requests_in_line") == count,
-                          "not %d requests wait for memory" % count)
+        self.daemon.until(
+            lambda: self.figure("varve_token_requests_in_line") == count,
+            "not %d requests wait for memory" % count,
+        )
 
     def stall_two_downloads(self):
         """They leave 2 MiB to large responses, and keep their memory until they end."""
@@ -106,8 +126,9 @@ class SlowReaders(unittest.TestCase):
         """A stream can read its value again later, so no client has to read for others to get
         memory."""
         self.start()
-        streams = [self.stall(target, ACCEPT_NDJSON) for target in [*RANGES, INITIAL_KEYS,
-                                                                    INITIAL_KEYS]]
+        streams = [
+            self.stall(target, ACCEPT_NDJSON) for target in [*RANGES, INITIAL_KEYS, INITIAL_KEYS]
+        ]
         for stream in streams:  # only two values fit, so the others need the memory of those
             self.daemon.until(lambda stream=stream: b'"value"' in stream.peek())
 
@@ -141,7 +162,7 @@ class SlowReaders(unittest.TestCase):
         it would wait for itself."""
         self.start(limit=MIB)
         self.daemon.stop()  # it flushes big/0 and big/1 into one table
-        table, = Path(self.daemon.data_dir).glob("*.sst")
+        (table,) = Path(self.daemon.data_dir).glob("*.sst")
         with table.open("r+b") as file:
             file.seek(len(VALUE) // 2)  # within the value of big/0
             file.write(b"damage")
@@ -171,9 +192,11 @@ class SlowReaders(unittest.TestCase):
         self.assertEqual(self.daemon.request("PUT", "/raw/text", text.encode()).status, 200)
         batch = {"ops": [{"op": "get", "key": "text", "encoding": "utf8"}]}
 
-        for request in (make_request("GET", "/kv/text?encoding=utf8"),
-                        make_request("GET", "/kv/range?prefix=text&encoding=utf8"),
-                        make_request("POST", "/kv/batch", batch)):
+        for request in (
+            make_request("GET", "/kv/text?encoding=utf8"),
+            make_request("GET", "/kv/range?prefix=text&encoding=utf8"),
+            make_request("POST", "/kv/batch", batch),
+        ):
             downloads = self.stall_two_downloads()
             conn = self.enterContext(self.daemon.connect())
             conn.send(request)

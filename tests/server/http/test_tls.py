@@ -18,9 +18,21 @@ import pytest
 from class_daemon import DaemonPerClass
 from constants import KIB, VALUE_BYTES_MAX
 from exit_status import VarvedExit
-from harness import (ACCEPT_NDJSON, RAW, STOP_TIMEOUT_S, Daemon, TlsCase, clean_env, client_context,
-                     free_port, make_certificate, require_ipv6, run_varved, socket_path,
-                     varved_path)
+from harness import (
+    ACCEPT_NDJSON,
+    RAW,
+    STOP_TIMEOUT_S,
+    Daemon,
+    TlsCase,
+    clean_env,
+    client_context,
+    free_port,
+    make_certificate,
+    require_ipv6,
+    run_varved,
+    socket_path,
+    varved_path,
+)
 from http_client import Connection, make_request
 from nemesis import Switches
 from probes import metric
@@ -62,9 +74,22 @@ class Sessions(DaemonPerClass, TlsCase):
 
     def s_client_with_groups(self, groups):
         """Makes a handshake of TLS 1.3 with openssl, which prints each message."""
-        return subprocess.run(["openssl", "s_client", "-msg", "-tls1_3", "-groups", groups,
-                               "-connect", "127.0.0.1:%d" % self.daemon.port],
-                              input="", capture_output=True, text=True, check=False)
+        return subprocess.run(
+            [
+                "openssl",
+                "s_client",
+                "-msg",
+                "-tls1_3",
+                "-groups",
+                groups,
+                "-connect",
+                "127.0.0.1:%d" % self.daemon.port,
+            ],
+            input="",
+            capture_output=True,
+            text=True,
+            check=False,
+        )
 
     def test_tls_1_0_and_1_1_are_refused(self):
         for version in (ssl.TLSVersion.TLSv1, ssl.TLSVersion.TLSv1_1):
@@ -80,9 +105,12 @@ class Sessions(DaemonPerClass, TlsCase):
             self.assertRegex(cipher, "ECDHE|^TLS_")  # the suites of 1.3 all begin with TLS_
 
     def test_weak_cipher_suites_are_refused(self):
-        for weakness, suite in (("no forward secrecy", "AES256-GCM-SHA384"),
-                                ("CBC", "ECDHE-ECDSA-AES256-SHA"),
-                                ("no encryption", "NULL"), ("no authentication", "aNULL")):
+        for weakness, suite in (
+            ("no forward secrecy", "AES256-GCM-SHA384"),
+            ("CBC", "ECDHE-ECDSA-AES256-SHA"),
+            ("no encryption", "NULL"),
+            ("no authentication", "aNULL"),
+        ):
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
@@ -137,12 +165,17 @@ class Sessions(DaemonPerClass, TlsCase):
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
 
     def test_the_expiry_of_the_certificate_is_in_the_metrics_and_the_log(self):
-        line = subprocess.run(["openssl", "x509", "-in", self.daemon.certificate, "-noout",
-                               "-enddate"], capture_output=True, text=True, check=True).stdout
+        line = subprocess.run(
+            ["openssl", "x509", "-in", self.daemon.certificate, "-noout", "-enddate"],
+            capture_output=True,
+            text=True,
+            check=True,
+        ).stdout
         expected = ssl.cert_time_to_seconds(line.strip().removeprefix("notAfter="))
 
-        shown = metric(self.daemon,
-                       'varve_tls_certificate_expiry_timestamp_seconds{certificate="server"}')
+        shown = metric(
+            self.daemon, 'varve_tls_certificate_expiry_timestamp_seconds{certificate="server"}'
+        )
 
         self.assertEqual(shown, expected)
         self.daemon.wait_for_log_lines(" is valid until ")
@@ -170,8 +203,10 @@ class RedisSessions(BothPortsCase):
 class Resumption(BothPortsCase):
     def connect(self, port, context, session=None):
         """Returns the session, and whether it was resumed. A ticket may follow the handshake."""
-        with socket.create_connection(("127.0.0.1", port)) as plain, \
-                context.wrap_socket(plain, server_hostname="127.0.0.1", session=session) as conn:
+        with (
+            socket.create_connection(("127.0.0.1", port)) as plain,
+            context.wrap_socket(plain, server_hostname="127.0.0.1", session=session) as conn,
+        ):
             conn.sendall(b"PING\r\n" if port == self.resp_port else make_request("GET", "/health"))
             self.assertTrue(conn.recv(100))
             return conn.session, conn.session_reused
@@ -183,8 +218,9 @@ class Resumption(BothPortsCase):
         self.daemon.start()
         hour_ms, uptime_gained_ms = 3_600_000, 0
 
-        for port, version in itertools.product((self.daemon.port, self.resp_port),
-                                               (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)):
+        for port, version in itertools.product(
+            (self.daemon.port, self.resp_port), (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
+        ):
             context = client_context(self.daemon.certificate)
             context.maximum_version = version
             session, _ = self.connect(port, context)
@@ -201,8 +237,10 @@ class Resumption(BothPortsCase):
 class RecordsThatArriveTogether(BothPortsCase):
     def test_a_hello_that_is_split_into_many_records_is_answered_on_both_ports(self):
         hello = self.client_hello()[RECORD_HEADER_BYTES:]
-        records = b"".join(tls_record(HANDSHAKE, hello[at:at + 8], version=b"\3\1")
-                           for at in range(0, len(hello), 8))
+        records = b"".join(
+            tls_record(HANDSHAKE, hello[at : at + 8], version=b"\3\1")
+            for at in range(0, len(hello), 8)
+        )
 
         for port in (self.daemon.port, self.resp_port):
             with Connection(port) as plain:
@@ -213,11 +251,24 @@ class RecordsThatArriveTogether(BothPortsCase):
     def test_a_request_that_arrives_together_with_key_updates_is_answered(self):
         """Key updates are records without data. The server must read on behind them, although no
         further input will wake it."""
-        command = ["timeout", "30", "openssl", "s_client", "-msg", "-connect",
-                   "127.0.0.1:%d" % self.daemon.port]
+        command = [
+            "timeout",
+            "30",
+            "openssl",
+            "s_client",
+            "-msg",
+            "-connect",
+            "127.0.0.1:%d" % self.daemon.port,
+        ]
         request = make_request("GET", "/health")
-        with subprocess.Popen(["stdbuf", "-oL", *command], bufsize=0, stdin=subprocess.PIPE,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as client:
+        with subprocess.Popen(
+            ["stdbuf", "-oL", *command],
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        ) as client:
+
             def wait_for_output(text):
                 self.assertTrue(any(text in line for line in client.stdout), text)
 
@@ -246,11 +297,15 @@ class EndlessHandshake(BothPortsCase):
         warning = tls_record(ALERT, b"\1\x64")  # "no renegotiation"
 
         for name, sent in (
-                ("huge hello", hello_of_16_mib + tls_record(HANDSHAKE, bytes(KIB)) * 200),
-                ("alerts", self.client_hello() + warning * 100)):
+            ("huge hello", hello_of_16_mib + tls_record(HANDSHAKE, bytes(KIB)) * 200),
+            ("alerts", self.client_hello() + warning * 100),
+        ):
             for port in (self.daemon.port, self.resp_port):
-                with self.subTest(name, port=port), Connection(port) as plain, \
-                        contextlib.suppress(ConnectionError):
+                with (
+                    self.subTest(name, port=port),
+                    Connection(port) as plain,
+                    contextlib.suppress(ConnectionError),
+                ):
                     plain.send(sent)
 
                     plain.read_to_end()  # raises TimeoutError if the connection stays open
@@ -274,8 +329,7 @@ class HandshakeDeadline(BothPortsCase):
 
 
 class StalledHandshake(TlsCase):
-    env = {"VARVE_HEADER_TIMEOUT": "10m", "VARVE_HTTP_THREADS": "1",
-           "VARVE_DRAIN_TIMEOUT": "100ms"}
+    env = {"VARVE_HEADER_TIMEOUT": "10m", "VARVE_HTTP_THREADS": "1", "VARVE_DRAIN_TIMEOUT": "100ms"}
 
     def stall_a_handshake(self):
         """Sends the first message of a handshake, and waits for the server's."""
@@ -333,8 +387,9 @@ class PublicAddress(StartCase):
 class Starting(StartCase):
     def assert_start_is_refused(self, args, in_error, listen="127.0.0.1"):
         """The error has each text of `in_error`, and no store is created."""
-        result = run_varved("--data-dir", self.path("none"), "--listen",
-                            "%s:%d" % (listen, free_port()), *args)
+        result = run_varved(
+            "--data-dir", self.path("none"), "--listen", "%s:%d" % (listen, free_port()), *args
+        )
         self.assertEqual(result.returncode, VarvedExit.BAD_SETTINGS, result)
         for text in in_error:
             self.assertIn(text, result.stderr)
@@ -352,11 +407,12 @@ class Starting(StartCase):
         write_private(nonsense, "-----BEGIN CERTIFICATE-----\nnonsense\n")
 
         for name, certificate, key, in_error in (
-                ("the key of another certificate", self.certificate, other_key, "other.key"),
-                ("both files swapped", self.key, self.certificate, "server.key"),
-                ("malformed certificate", nonsense, self.key, "nonsense"),
-                ("malformed key", self.certificate, nonsense, "nonsense"),
-                ("a folder", self.daemon.dir, self.key, "regular")):
+            ("the key of another certificate", self.certificate, other_key, "other.key"),
+            ("both files swapped", self.key, self.certificate, "server.key"),
+            ("malformed certificate", nonsense, self.key, "nonsense"),
+            ("malformed key", self.certificate, nonsense, "nonsense"),
+            ("a folder", self.daemon.dir, self.key, "regular"),
+        ):
             with self.subTest(name):
                 args = ("--tls-cert-file", certificate, "--tls-key-file", key)
 
@@ -370,8 +426,9 @@ class Starting(StartCase):
 
     def test_only_one_of_certificate_and_key_fails_the_start(self):
         for flag in ("--tls-cert-file", "--tls-key-file"):
-            self.assert_start_is_refused((flag, self.certificate),
-                                         in_error=["tls_cert_file", "tls_key_file"])
+            self.assert_start_is_refused(
+                (flag, self.certificate), in_error=["tls_cert_file", "tls_key_file"]
+            )
 
     def test_the_key_must_be_private_but_the_certificate_need_not(self):
         os.chmod(self.certificate, 0o644)
@@ -387,8 +444,9 @@ class Starting(StartCase):
     def test_listening_on_all_addresses_needs_both_tls_and_tokens_or_insecure(self):
         for address in ("0.0.0.0", "[::]"):
             for too_little in ((), self.tls_flags, self.token_flags):
-                self.assert_start_is_refused(too_little, listen=address,
-                                             in_error=["insecure", "token_file", "tls_cert_file"])
+                self.assert_start_is_refused(
+                    too_little, listen=address, in_error=["insecure", "token_file", "tls_cert_file"]
+                )
 
             for enough in (self.tls_flags + self.token_flags, ("--insecure",)):
                 result = run_varved("--check-config", "--listen", address + ":80", *enough)
@@ -396,11 +454,27 @@ class Starting(StartCase):
 
     def start_with_inherited(self, listener, *args, copies=1):
         """Starts varved like systemd does, which passes it the socket to listen on."""
-        process = self.enterContext(subprocess.Popen(
-            [sys.executable, "-c", HAND_OVER, str(listener.fileno()), str(copies), varved_path(),
-             "--data-dir", self.path("inherited"), *args],
-            env=clean_env(), pass_fds=[listener.fileno()], stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True))
+        process = self.enterContext(
+            subprocess.Popen(
+                [
+                    sys.executable,
+                    "-c",
+                    HAND_OVER,
+                    str(listener.fileno()),
+                    str(copies),
+                    varved_path(),
+                    "--data-dir",
+                    self.path("inherited"),
+                    *args,
+                ],
+                env=clean_env(),
+                pass_fds=[listener.fileno()],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+                text=True,
+            )
+        )
         self.addCleanup(process.kill)
         return process
 
@@ -460,8 +534,9 @@ class Starting(StartCase):
 
     def test_an_inherited_socket_on_all_addresses_needs_both_tls_and_tokens_or_insecure(self):
         for too_little in ((), self.tls_flags):
-            self.assert_inherited_is_refused(self.listen(socket.AF_INET, ("0.0.0.0", 0)),
-                                             *too_little)
+            self.assert_inherited_is_refused(
+                self.listen(socket.AF_INET, ("0.0.0.0", 0)), *too_little
+            )
 
         for enough in (self.tls_flags + self.token_flags, ("--insecure",)):
             self.assert_inherited_is_accepted(self.listen(socket.AF_INET, ("0.0.0.0", 0)), *enough)

@@ -30,8 +30,12 @@ class Deadlines(unittest.TestCase):
     def start(self, *settings):
         """Starts a daemon in which these settings are TIMEOUT_S, and stores VALUE under "big"."""
         self.resp_port = free_port()
-        self.daemon = Daemon(["--resp-listen=127.0.0.1:%d" % self.resp_port,
-                              *("--%s=%ds" % (name, TIMEOUT_S) for name in settings)])
+        self.daemon = Daemon(
+            [
+                "--resp-listen=127.0.0.1:%d" % self.resp_port,
+                *("--%s=%ds" % (name, TIMEOUT_S) for name in settings),
+            ]
+        )
         self.addCleanup(self.daemon.remove)
         if self.hides_counters:
             switches = Switches(self.daemon.dir)
@@ -53,9 +57,11 @@ class Deadlines(unittest.TestCase):
         """Asks for VALUE in three ways. Returns the connections, by their kind."""
         port = self.daemon.port
         stream = make_request("GET", "/kv/range", None, ACCEPT_NDJSON, "HTTP/1.0")  # no chunks
-        return {"raw": self.send(port, make_request("GET", "/raw/big", None, CLOSE)),
-                "stream": self.send(port, stream),
-                "redis": self.send(self.resp_port, pack("GET", "big") + pack("QUIT"))}
+        return {
+            "raw": self.send(port, make_request("GET", "/raw/big", None, CLOSE)),
+            "stream": self.send(port, stream),
+            "redis": self.send(self.resp_port, pack("GET", "big") + pack("QUIT")),
+        }
 
     def test_slow_downloads_may_take_longer_than_the_idle_timeouts(self):
         self.start("idle-timeout", "stream-idle")
@@ -74,8 +80,9 @@ class Deadlines(unittest.TestCase):
     def test_clients_that_read_nothing_are_disconnected(self):
         self.start("idle-timeout", "stream-idle")
 
-        subscriber = self.send(self.daemon.port,
-                               make_request("GET", "/changes?initial=true", None, ACCEPT_NDJSON))
+        subscriber = self.send(
+            self.daemon.port, make_request("GET", "/changes?initial=true", None, ACCEPT_NDJSON)
+        )
         for conn in (subscriber, *self.begin_downloads().values()):
             conn.read_exactly(1)  # its response has begun
 
@@ -83,8 +90,9 @@ class Deadlines(unittest.TestCase):
 
     def test_a_subscriber_may_wait_longer_than_stream_idle_for_a_change(self):
         self.start("stream-idle")
-        subscriber = self.send(self.daemon.port,
-                               make_request("GET", "/changes", None, ACCEPT_NDJSON))
+        subscriber = self.send(
+            self.daemon.port, make_request("GET", "/changes", None, ACCEPT_NDJSON)
+        )
         subscriber.read_until(b"\r\n\r\n")
 
         time.sleep(2 * TIMEOUT_S)
@@ -116,7 +124,7 @@ class Deadlines(unittest.TestCase):
 
         piece = SLOW_BYTES_PER_S // 8
         for at in range(0, len(request), piece):
-            conn.send(request[at:at + piece])
+            conn.send(request[at : at + piece])
             time.sleep(1 / 8)
 
         self.assertEqual(conn.response().status, 200)
@@ -133,8 +141,11 @@ class DeadlinesWithoutCountersOverTls(Deadlines):
         hello_of_16_mib = b"\1\xff\0\0".ljust(KIB, b"\0")  # its type, its length, its first bytes
 
         for port in (self.daemon.port, self.resp_port):
-            with self.subTest(port=port), Connection(port) as plain, \
-                    contextlib.suppress(ConnectionError):
+            with (
+                self.subTest(port=port),
+                Connection(port) as plain,
+                contextlib.suppress(ConnectionError),
+            ):
                 plain.send(record_of_1_kib + hello_of_16_mib)
                 for _ in range(200):  # the limit is 64 KiB
                     plain.send(record_of_1_kib + bytes(KIB))

@@ -16,23 +16,31 @@ SECURITY_FIELDS = {
     "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "
         "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
-        "require-trusted-types-for 'script'; trusted-types 'none'"),
+        "require-trusted-types-for 'script'; trusted-types 'none'"
+    ),
     "Referrer-Policy": "no-referrer",
-    "Cache-Control": "no-cache"}
+    "Cache-Control": "no-cache",
+}
 
 AS_BROWSER = [("Accept", "text/html,application/xhtml+xml,*/*;q=0.8")]
 
 
 def console_sources():
     """The content of each file in src/console, by its name."""
-    return {path.name: path.read_bytes() for path in (TOP / "src/console").glob("[!.]*")
-            if path.suffix != ".md"}
+    return {
+        path.name: path.read_bytes()
+        for path in (TOP / "src/console").glob("[!.]*")
+        if path.suffix != ".md"
+    }
 
 
 def from_other_site(mode, destination):
     """The fields with which a browser says how a page of another site fetches a resource."""
-    return [("Sec-Fetch-Site", "cross-site"), ("Sec-Fetch-Mode", mode),
-            ("Sec-Fetch-Dest", destination)]
+    return [
+        ("Sec-Fetch-Site", "cross-site"),
+        ("Sec-Fetch-Mode", mode),
+        ("Sec-Fetch-Dest", destination),
+    ]
 
 
 FOLLOWED_LINK = from_other_site("navigate", "document")
@@ -46,8 +54,9 @@ class Files(Case):
 
                 first = conn.request("GET", target)
                 # A proxy that compresses the file makes its tag weak.
-                same_tag = conn.request("GET", target, None,
-                                        [("If-None-Match", "W/" + first.header("ETag"))])
+                same_tag = conn.request(
+                    "GET", target, None, [("If-None-Match", "W/" + first.header("ETag"))]
+                )
                 other_tag = conn.request("GET", target, None, [("If-None-Match", '"1"')])
 
                 self.assertEqual((first.status, first.body), (200, content))
@@ -65,8 +74,10 @@ class Files(Case):
         for page in ("/ui", "/ui/"):
             links = re.findall(r'(?:src|href)="([^#"]+)"', self.request("GET", page).body.decode())
 
-            self.assertEqual({urljoin("/proxy" + page, link) for link in links},
-                             {"/proxy/ui/app.js", "/proxy/ui/icon.svg", "/proxy/ui/style.css"})
+            self.assertEqual(
+                {urljoin("/proxy" + page, link) for link in links},
+                {"/proxy/ui/app.js", "/proxy/ui/icon.svg", "/proxy/ui/style.css"},
+            )
 
     def test_the_root_leads_a_browser_to_the_page_also_behind_a_proxy(self):
         answer = self.request("GET", "/", None, AS_BROWSER + FOLLOWED_LINK)
@@ -108,20 +119,22 @@ class Origins(Case):
     def test_another_site_may_not_embed_fetch_or_post_to_the_page(self):
         for target in ("/ui", "/ui/"):
             for name, method, body, headers in (
-                    ("a frame", "GET", None, from_other_site("navigate", "iframe")),
-                    ("an object", "GET", None, from_other_site("navigate", "object")),
-                    ("a script", "GET", None, from_other_site("no-cors", "script")),
-                    ("a fetch", "GET", None, from_other_site("cors", "document")),
-                    ("no mode", "GET", None, [("Sec-Fetch-Site", "cross-site")]),
-                    ("Origin", "GET", None, FOLLOWED_LINK + [("Origin", "https://evil.example")]),
-                    ("a form", "POST", b"", FOLLOWED_LINK)):
+                ("a frame", "GET", None, from_other_site("navigate", "iframe")),
+                ("an object", "GET", None, from_other_site("navigate", "object")),
+                ("a script", "GET", None, from_other_site("no-cors", "script")),
+                ("a fetch", "GET", None, from_other_site("cors", "document")),
+                ("no mode", "GET", None, [("Sec-Fetch-Site", "cross-site")]),
+                ("Origin", "GET", None, FOLLOWED_LINK + [("Origin", "https://evil.example")]),
+                ("a form", "POST", b"", FOLLOWED_LINK),
+            ):
                 with self.subTest(name, target=target):
                     self.assert_rejected(method, target, 403, body, headers, code="foreign_origin")
 
     def test_a_link_to_the_page_under_an_unknown_host_name_is_refused(self):
         for target in ("/ui", "/ui/"):
-            self.assert_rejected("GET", target, 421, None,
-                                 FOLLOWED_LINK + [("Host", "evil.example")])
+            self.assert_rejected(
+                "GET", target, 421, None, FOLLOWED_LINK + [("Host", "evil.example")]
+            )
 
     def test_another_site_may_link_to_nothing_but_the_page(self):
         for target in ("/ui/icon.svg", "/kv/a?raw", "/health", "/token", "/ui/../kv/a"):
@@ -132,30 +145,50 @@ class Origins(Case):
         self.put(self.key(), b"alert(1)")
         key = "/kv/" + self.key().decode()
 
-        for target in (key, key + "?raw", key + "?encoding=utf8", key + "x", "/kv/range", "/ui",
-                       "/changes?wait=0", "/metrics", "/health", "/token", "/nowhere"):
-            self.assertEqual(self.request("GET", target).header("X-Content-Type-Options"),
-                             "nosniff", target)
+        for target in (
+            key,
+            key + "?raw",
+            key + "?encoding=utf8",
+            key + "x",
+            "/kv/range",
+            "/ui",
+            "/changes?wait=0",
+            "/metrics",
+            "/health",
+            "/token",
+            "/nowhere",
+        ):
+            self.assertEqual(
+                self.request("GET", target).header("X-Content-Type-Options"), "nosniff", target
+            )
 
 
 class Token(Case):
     def test_without_a_token_file_every_client_has_all_scopes_and_no_name(self):
-        self.assertEqual(self.request("GET", "/token").json(),
-                         {"name": "",
-                          "scopes": ["read", "write", "admin", "backup", "peer", "metrics"],
-                          "prefix64": ""})
+        self.assertEqual(
+            self.request("GET", "/token").json(),
+            {
+                "name": "",
+                "scopes": ["read", "write", "admin", "backup", "peer", "metrics"],
+                "prefix64": "",
+            },
+        )
 
     def test_each_token_learns_its_own_name_scopes_and_prefix(self):
         daemon = Daemon()
         self.addCleanup(daemon.remove)
-        use_token_file(daemon, "ops admin %s\n" % digest("ops-secret")
-                       + "shop read,write %s prefix=a%%FF/\n" % digest("shop-secret"))
+        use_token_file(
+            daemon,
+            "ops admin %s\n" % digest("ops-secret")
+            + "shop read,write %s prefix=a%%FF/\n" % digest("shop-secret"),
+        )
         daemon.start()
 
         ops = daemon.request("GET", "/token", None, bearer_token("ops-secret")).json()
         shop = daemon.request("GET", "/token", None, bearer_token("shop-secret")).json()
 
         self.assertEqual(ops, {"name": "ops", "scopes": ["admin"], "prefix64": ""})
-        self.assertEqual(shop, {"name": "shop", "scopes": ["read", "write"],
-                                "prefix64": url64(b"a\xff/")})
+        self.assertEqual(
+            shop, {"name": "shop", "scopes": ["read", "write"], "prefix64": url64(b"a\xff/")}
+        )
         daemon.stop()

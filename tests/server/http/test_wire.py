@@ -42,8 +42,9 @@ class SplitInTwo(Case):
         extension = b"" if self.has_libmicrohttpd_1() else b';x="y"'  # 1.0 refuses extensions
         first, second = b"\r\n0", b"\r\n"
         body = b"3%s\r\n%s\r\n" % (extension, first) + b"002\r\n%s\r\n" % second
-        request = make_request("PUT", "/kv/%s?sync=false" % self.prefix,
-                               body + b"0\r\nX: y\r\n\r\n", CHUNKED)  # with a trailer
+        request = make_request(
+            "PUT", "/kv/%s?sync=false" % self.prefix, body + b"0\r\nX: y\r\n\r\n", CHUNKED
+        )  # with a trailer
 
         for conn, at in self.send_split_at_each_byte(request):
             self.assertEqual(conn.response().status, 200, at)
@@ -52,8 +53,9 @@ class SplitInTwo(Case):
 
     def test_a_json_put_may_be_split_anywhere_even_within_an_escape(self):
         text = "\u00e9\U0001f600"
-        request = make_request("PUT", "/kv/%s?sync=false" % self.prefix,
-                               {"encoding": "utf8", "value": text})
+        request = make_request(
+            "PUT", "/kv/%s?sync=false" % self.prefix, {"encoding": "utf8", "value": text}
+        )
 
         for conn, at in self.send_split_at_each_byte(request):
             self.assertEqual(conn.response().status, 200, at)
@@ -101,11 +103,14 @@ class Truncated(ProcessCase):
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
 
     def test_a_truncated_put_or_batch_writes_nothing(self):
-        for request in (make_request("PUT", "/kv/a", b"some value", RAW),
-                        make_request("PUT", "/kv/a", {"value": "aGk="}),
-                        make_request("PUT", "/kv/a", chunked(b"some value", [3]), CHUNKED),
-                        make_request("POST", "/kv/batch",
-                                     {"ops": [{"op": "put", "key": "a", "value": b64(b"some")}]})):
+        for request in (
+            make_request("PUT", "/kv/a", b"some value", RAW),
+            make_request("PUT", "/kv/a", {"value": "aGk="}),
+            make_request("PUT", "/kv/a", chunked(b"some value", [3]), CHUNKED),
+            make_request(
+                "POST", "/kv/batch", {"ops": [{"op": "put", "key": "a", "value": b64(b"some")}]}
+            ),
+        ):
             self.assert_no_truncation_succeeds(request)
 
             self.assertIsNone(self.get("a"), request)
@@ -133,29 +138,46 @@ class HeaderForms(Case):
         self.assertEqual(self.get(self.key()), b"value")
 
     def test_field_names_may_have_any_case(self):
-        self.assert_put_succeeds_with(b"host: localhost", b"CONTENT-TYPE: application/octet-stream",
-                                      b"content-LENGTH: 5")
+        self.assert_put_succeeds_with(
+            b"host: localhost", b"CONTENT-TYPE: application/octet-stream", b"content-LENGTH: 5"
+        )
 
     def test_white_space_around_field_values_is_optional(self):
-        self.assert_put_succeeds_with(b"Host:localhost", b"Content-Type:application/octet-stream",
-                                      b"Content-Length:5")
-        self.assert_put_succeeds_with(b"Host: \t localhost \t",
-                                      b"Content-Type: \t application/octet-stream \t",
-                                      b"Content-Length: \t 5")
+        self.assert_put_succeeds_with(
+            b"Host:localhost", b"Content-Type:application/octet-stream", b"Content-Length:5"
+        )
+        self.assert_put_succeeds_with(
+            b"Host: \t localhost \t",
+            b"Content-Type: \t application/octet-stream \t",
+            b"Content-Length: \t 5",
+        )
 
     def test_the_length_may_have_leading_zeros(self):
-        self.assert_put_succeeds_with(b"Host: localhost", b"Content-Type: application/octet-stream",
-                                      b"Content-Length: 0005")
+        self.assert_put_succeeds_with(
+            b"Host: localhost", b"Content-Type: application/octet-stream", b"Content-Length: 0005"
+        )
 
     def test_unknown_fields_are_ignored(self):
-        self.assert_put_succeeds_with(b"Host: localhost", b"Content-Type: application/octet-stream",
-                                      b"X-Unknown: \xff\x80", b"X-Empty:", b"X-Colons: a:b:c",
-                                      b"X-Unknown: again", b"Content-Length: 5")
+        self.assert_put_succeeds_with(
+            b"Host: localhost",
+            b"Content-Type: application/octet-stream",
+            b"X-Unknown: \xff\x80",
+            b"X-Empty:",
+            b"X-Colons: a:b:c",
+            b"X-Unknown: again",
+            b"Content-Length: 5",
+        )
 
     def test_fields_that_do_not_affect_the_request_may_be_repeated(self):
-        self.assert_put_succeeds_with(b"Host: localhost", b"Content-Type: application/octet-stream",
-                                      b"User-Agent: a", b"User-Agent: b", b"Cookie: a=b",
-                                      b"Cookie: c=d", b"Content-Length: 5")
+        self.assert_put_succeeds_with(
+            b"Host: localhost",
+            b"Content-Type: application/octet-stream",
+            b"User-Agent: a",
+            b"User-Agent: b",
+            b"Cookie: a=b",
+            b"Cookie: c=d",
+            b"Content-Length: 5",
+        )
 
     def test_a_field_that_continues_on_the_next_line_is_refused(self):
         """Proxies disagree about such folded lines."""
@@ -169,9 +191,12 @@ class HeaderForms(Case):
 
     def test_nul_and_carriage_return_in_field_values_are_refused(self):
         for value in (b"a\0b", b"\0", b"a\rb", b"a\r"):
-            request = self.put_request(b"Host: localhost", b"X: " + value,
-                                       b"Content-Type: application/octet-stream",
-                                       b"Content-Length: 5")
+            request = self.put_request(
+                b"Host: localhost",
+                b"X: " + value,
+                b"Content-Type: application/octet-stream",
+                b"Content-Length: 5",
+            )
 
             self.assertNotIn(ANY_SUCCESS, send_and_read_all(self.daemon, request), value)
         self.assertIsNone(self.get(self.key()))
@@ -188,19 +213,23 @@ class HeaderForms(Case):
         hidden = make_request("PUT", b"/kv/" + self.key("hidden"), b"x", RAW)
         start = b"PUT /kv/%s HTTP/1.1\r\nContent-Type: application/octet-stream\r\n" % self.key()
 
-        for fields in (b"Host: localhost\nContent-Length: %d\r\n\r\n",
-                       b"Host: localhost\r\nContent-Length: %d\n\r\n",
-                       b"Host: localhost\r\nX: y\nContent-Length: %d\r\n\r\n",
-                       b"Host: localhost\r\nContent-Length: %d\r\nX: y\nContent-Length: 0\r\n\r\n"):
+        for fields in (
+            b"Host: localhost\nContent-Length: %d\r\n\r\n",
+            b"Host: localhost\r\nContent-Length: %d\n\r\n",
+            b"Host: localhost\r\nX: y\nContent-Length: %d\r\n\r\n",
+            b"Host: localhost\r\nContent-Length: %d\r\nX: y\nContent-Length: 0\r\n\r\n",
+        ):
             send_and_read_all(self.daemon, start + fields % len(hidden) + hidden)
 
             self.assertIsNone(self.get(self.key("hidden")), fields)
 
     def test_bare_line_feeds_in_the_header_are_refused(self):
-        for request in (b"GET /health HTTP/1.1\nHost: localhost\r\n\r\n",
-                        b"GET /health HTTP/1.1\r\nHost: localhost\n\r\n",
-                        b"GET /health HTTP/1.1\r\nHost: localhost\r\n\n",
-                        b"GET /health HTTP/1.1\nHost: localhost\n\n"):
+        for request in (
+            b"GET /health HTTP/1.1\nHost: localhost\r\n\r\n",
+            b"GET /health HTTP/1.1\r\nHost: localhost\n\r\n",
+            b"GET /health HTTP/1.1\r\nHost: localhost\r\n\n",
+            b"GET /health HTTP/1.1\nHost: localhost\n\n",
+        ):
             self.assertNotIn(b" 200 ", send_and_read_all(self.daemon, request), request)
 
     def test_chunks_with_a_bare_line_feed_store_the_right_value_or_nothing(self):
@@ -219,12 +248,15 @@ class Bodies(Case):
         hidden = make_request("PUT", "/kv/%shidden" % self.prefix, b"x", RAW)
         next_request = make_request("GET", "/health/live")
 
-        for framing, body in (([], hidden),
-                              ([("Transfer-Encoding", "chunked")], chunked(hidden, [7]))):
+        for framing, body in (
+            ([], hidden),
+            ([("Transfer-Encoding", "chunked")], chunked(hidden, [7])),
+        ):
             for method in ("GET", "DELETE", "HEAD"):
                 with self.subTest(method, framing=framing), self.connect() as conn:
-                    conn.send(make_request(method, "/kv/" + self.prefix, body, framing)
-                              + next_request)
+                    conn.send(
+                        make_request(method, "/kv/" + self.prefix, body, framing) + next_request
+                    )
                     if not conn.response(method).says_close():
                         self.assertEqual(conn.response().json(), {"status": "ok"})
 
@@ -251,8 +283,11 @@ class Bodies(Case):
 
     def test_100_continue_also_asks_for_a_chunked_body(self):
         with self.connect() as conn:
-            conn.send(make_request("PUT", "/kv/" + self.prefix, b"",
-                                   CHUNKED + [("Expect", "100-continue")]))
+            conn.send(
+                make_request(
+                    "PUT", "/kv/" + self.prefix, b"", CHUNKED + [("Expect", "100-continue")]
+                )
+            )
             self.assertEqual(conn.response(interim=True).status, 100)
 
             conn.send(chunked(b"value", [2]))
@@ -262,8 +297,14 @@ class Bodies(Case):
 
     def test_expect_and_100_continue_may_have_any_case(self):
         with self.connect() as conn:
-            conn.send(make_request("PUT", "/kv/" + self.prefix, None,
-                                   RAW + [("expect", "100-Continue"), ("Content-Length", 5)]))
+            conn.send(
+                make_request(
+                    "PUT",
+                    "/kv/" + self.prefix,
+                    None,
+                    RAW + [("expect", "100-Continue"), ("Content-Length", 5)],
+                )
+            )
             self.assertEqual(conn.response(interim=True).status, 100)
 
             conn.send(b"value")
@@ -276,8 +317,15 @@ class Bodies(Case):
 
     def test_a_client_of_http_1_0_gets_no_100_continue(self):
         with self.connect() as conn:
-            conn.send(make_request("PUT", "/kv/" + self.prefix, b"value",
-                                   RAW + [("Expect", "100-continue")], version="HTTP/1.0"))
+            conn.send(
+                make_request(
+                    "PUT",
+                    "/kv/" + self.prefix,
+                    b"value",
+                    RAW + [("Expect", "100-continue")],
+                    version="HTTP/1.0",
+                )
+            )
 
             self.assertEqual(conn.response(interim=True).status, 200)
 
@@ -298,8 +346,11 @@ class Versions(Case):
 
     def test_keep_alive_in_http_1_0_is_either_confirmed_and_honoured_or_neither(self):
         with self.connect() as conn:
-            conn.send(make_request("GET", "/health", headers=[("Connection", "keep-alive")],
-                                   version="HTTP/1.0"))
+            conn.send(
+                make_request(
+                    "GET", "/health", headers=[("Connection", "keep-alive")], version="HTTP/1.0"
+                )
+            )
             answer = conn.response()
 
             self.assertEqual(answer.status, 200)
@@ -322,8 +373,11 @@ class Versions(Case):
 
     def test_connections_stay_open_and_clients_that_say_keep_alive_learn_a_timeout(self):
         advice = "timeout=5"  # KEEP_ALIVE_S_MAX in src/service/http/response.c
-        for headers, expected in (([], None), ([("Connection", "keep-alive")], advice),
-                                  ([("Connection", "Keep-Alive")], advice)):
+        for headers, expected in (
+            ([], None),
+            ([("Connection", "keep-alive")], advice),
+            ([("Connection", "Keep-Alive")], advice),
+        ):
             with self.subTest(headers), self.connect() as conn:
                 for _ in range(3):
                     answer = conn.request("GET", "/health", None, headers)
@@ -386,8 +440,9 @@ class Floods(Case):
 
         for value in values:
             for name, conn in conns.items():
-                conn.send(make_request("PUT", "/kv/%s%s?sync=false" % (self.prefix, name), value,
-                                       RAW))
+                conn.send(
+                    make_request("PUT", "/kv/%s%s?sync=false" % (self.prefix, name), value, RAW)
+                )
             for conn in conns.values():
                 self.assertEqual(conn.response().status, 200)
 
@@ -400,12 +455,29 @@ class Heads(Case):
     def test_responses_repeat_no_field_and_state_the_true_length_of_their_body(self):
         """Each response is read to the close of its connection, which shows its true length."""
         self.put(self.key(), b"v")
-        at_most_once = {"content-length", "content-type", "etag", "date", "connection", "allow",
-                        "x-request-id", "x-varve-revision", "retry-after", "transfer-encoding"}
+        at_most_once = {
+            "content-length",
+            "content-type",
+            "etag",
+            "date",
+            "connection",
+            "allow",
+            "x-request-id",
+            "x-varve-revision",
+            "retry-after",
+            "transfer-encoding",
+        }
 
-        for method, target in (("GET", "/kv/" + self.prefix), ("GET", "/kv/none"),
-                               ("DELETE", "/kv/none"), ("PATCH", "/kv/a"), ("GET", "/metrics"),
-                               ("GET", "/kv/range?limit=1"), ("GET", "/stats"), ("HEAD", "/stats")):
+        for method, target in (
+            ("GET", "/kv/" + self.prefix),
+            ("GET", "/kv/none"),
+            ("DELETE", "/kv/none"),
+            ("PATCH", "/kv/a"),
+            ("GET", "/metrics"),
+            ("GET", "/kv/range?limit=1"),
+            ("GET", "/stats"),
+            ("HEAD", "/stats"),
+        ):
             with self.subTest(method + " " + target), self.connect() as conn:
                 conn.send(make_request(method, target, None, [("Connection", "close")]))
                 head, _, body = conn.read_to_end().partition(b"\r\n\r\n")

@@ -42,12 +42,15 @@ TERABYTE = 1 << 40
 HEALTHY_PAUSE_S = 0.02  # between two requests of the normal client
 SLICES = 20  # slow clients send at this many different times of a second
 
-LARGE_GETS = [make_request("GET", target)
-              for target in ("/kv/big?raw", "/kv/big", "/kv/range?prefix=big")]
+LARGE_GETS = [
+    make_request("GET", target) for target in ("/kv/big?raw", "/kv/big", "/kv/range?prefix=big")
+]
 # This request follows each malformed one. If it ever runs, the key "hidden" exists afterwards.
-HIDDEN = b"PUT /kv/hidden HTTP/1.1\r\nHost: localhost\r\n" \
-         b"Content-Type: application/octet-stream\r\n" \
-         b"Content-Length: 1\r\n\r\nx"
+HIDDEN = (
+    b"PUT /kv/hidden HTTP/1.1\r\nHost: localhost\r\n"
+    b"Content-Type: application/octet-stream\r\n"
+    b"Content-Length: 1\r\n\r\nx"
+)
 # Header fields and bodies for which a proxy and the server could disagree on the request's end.
 SMUGGLING = (
     (b"Content-Length: 4\r\nTransfer-Encoding: chunked\r\n", b"0\r\n\r\n"),
@@ -128,26 +131,32 @@ def trickle(peer, data):
 # Each kind of client is a function of an Attack and a number of connections. It returns a figure
 # for the report, and raises an error if the daemon has responded wrongly.
 
+
 def slow_senders(attack, count):
     """Sends a header that never ends. Returns how many connections the daemon has closed."""
+
     def poke(peer):
         return trickle(peer, attack.random.choice((b"G", b"x", b"a: b\r\n")))
+
     return attack.hold(count, attack.connect, poke)
 
 
 def slow_bodies(attack, count):
     """Announces a body, and sends one byte of it per second."""
+
     def open_one():
         peer = attack.connect()
         if peer:
             length = attack.random.choice((10, 100000, VALUE_BYTES_MAX))
             trickle(peer, make_request("PUT", "/kv/slow", None, RAW + [("Content-Length", length)]))
         return peer
+
     return attack.hold(count, open_one, lambda peer: trickle(peer, b"x"))
 
 
 def slow_readers(attack, count, requests=LARGE_GETS):
     """Asks for megabytes, and reads 512 bytes of them per second."""
+
     def open_one():
         peer = attack.connect(receive_bytes=4096)
         if peer:
@@ -161,6 +170,7 @@ def slow_readers(attack, count, requests=LARGE_GETS):
             return True
         except OSError:
             return False
+
     return attack.hold(count, open_one, poke)
 
 
@@ -216,15 +226,18 @@ def giants(attack, _):
     chunk = b"%x\r\n%s\r\n" % (256 * KIB, bytes(256 * KIB))
     too_many_chunks = (BODY_BYTES_MAX + 8 * MIB) // (256 * KIB)
     while attack.is_running():
-        data = attack.random.choice((
-            make_request("GET", "/health", None, [("X-Big", "x" * OVERLONG)]),
-            make_request("GET", "/health", None, [("X-%d" % n, "x") for n in range(20000)]),
-            make_request("GET", "/kv/" + "x" * OVERLONG),
-            make_request("PUT", "/kv/a", bytes(OVERLONG), RAW + [("Content-Length", TERABYTE)]),
-            make_request("PUT", "/kv/a", bytes(8 * MIB), JSON),
-            make_request("PUT", "/kv/a", "[" * (4 * MIB), JSON),
-            make_request("PUT", "/kv/a", chunk * too_many_chunks, CHUNKED),
-            make_request("POST", "/kv/batch", b'{"ops":[' + b"{}," * MIB)))
+        data = attack.random.choice(
+            (
+                make_request("GET", "/health", None, [("X-Big", "x" * OVERLONG)]),
+                make_request("GET", "/health", None, [("X-%d" % n, "x") for n in range(20000)]),
+                make_request("GET", "/kv/" + "x" * OVERLONG),
+                make_request("PUT", "/kv/a", bytes(OVERLONG), RAW + [("Content-Length", TERABYTE)]),
+                make_request("PUT", "/kv/a", bytes(8 * MIB), JSON),
+                make_request("PUT", "/kv/a", "[" * (4 * MIB), JSON),
+                make_request("PUT", "/kv/a", chunk * too_many_chunks, CHUNKED),
+                make_request("POST", "/kv/batch", b'{"ops":[' + b"{}," * MIB),
+            )
+        )
         try:
             with Connection(attack.port) as conn:
                 conn.send(data)
@@ -259,15 +272,27 @@ def healthy(attack, _):
 
 # The same kinds of clients on resp_listen.
 
+
 def slow_commands(attack, count):
     """Begins a command, and sends one more byte of it per second."""
+
     def open_one():
         peer = attack.connect()
         if peer:
-            trickle(peer, attack.random.choice((
-                b"GET ", b"PING ", b"PUT slow 100000\n", pack("multi") + b"*1\r\n$999\r\n",
-                b"*3\r\n$3\r\nSET\r\n$4\r\nslow\r\n$16000000\r\n")))
+            trickle(
+                peer,
+                attack.random.choice(
+                    (
+                        b"GET ",
+                        b"PING ",
+                        b"PUT slow 100000\n",
+                        pack("multi") + b"*1\r\n$999\r\n",
+                        b"*3\r\n$3\r\nSET\r\n$4\r\nslow\r\n$16000000\r\n",
+                    )
+                ),
+            )
         return peer
+
     return attack.hold(count, open_one, lambda peer: trickle(peer, b"x"))
 
 
@@ -285,11 +310,16 @@ def giant_commands(attack, _):
     """Sends far too large commands. The commands that are hidden in them must never run."""
     sent, hidden, line = 0, pack("set", "hidden", "x"), b"PUT hidden 1\nx"
     while attack.is_running():
-        data = attack.random.choice((
-            b"*2\r\n$3\r\nGET\r\n$%d\r\n" % TERABYTE + hidden * 9999, b"*99999999\r\n" + hidden,
-            b"PING " + b"x" * OVERLONG + b"\r\n" + hidden, b"PUT a %d\n" % TERABYTE + line * 99999,
-            b"GET " + b"k" * OVERLONG + line,
-            pack("multi") + hidden + b"*99999999\r\n" + pack("exec")))
+        data = attack.random.choice(
+            (
+                b"*2\r\n$3\r\nGET\r\n$%d\r\n" % TERABYTE + hidden * 9999,
+                b"*99999999\r\n" + hidden,
+                b"PING " + b"x" * OVERLONG + b"\r\n" + hidden,
+                b"PUT a %d\n" % TERABYTE + line * 99999,
+                b"GET " + b"k" * OVERLONG + line,
+                pack("multi") + hidden + b"*99999999\r\n" + pack("exec"),
+            )
+        )
         try:
             with Connection(attack.port) as conn:
                 conn.send(data)
@@ -319,16 +349,26 @@ def healthy_commands(attack, _):
 
 def http_clients(senders):
     """Returns {name: (function, number of connections)}. Those with 0 use one at a time."""
-    return {"healthy": (healthy, 0), "slow_senders": (slow_senders, senders),
-            "slow_bodies": (slow_bodies, SLOW_BODIES), "slow_readers": (slow_readers, SLOW_READERS),
-            "flood": (flood, FLOOD_CONNECTIONS), "smugglers": (smugglers, 0), "giants": (giants, 0)}
+    return {
+        "healthy": (healthy, 0),
+        "slow_senders": (slow_senders, senders),
+        "slow_bodies": (slow_bodies, SLOW_BODIES),
+        "slow_readers": (slow_readers, SLOW_READERS),
+        "flood": (flood, FLOOD_CONNECTIONS),
+        "smugglers": (smugglers, 0),
+        "giants": (giants, 0),
+    }
 
 
 def command_clients(senders):
     """The same for resp_listen."""
-    return {"healthy": (healthy_commands, 0), "slow_senders": (slow_commands, senders),
-            "slow_readers": (slow_reply_readers, SLOW_READERS),
-            "flood": (command_flood, FLOOD_CONNECTIONS), "giants": (giant_commands, 0)}
+    return {
+        "healthy": (healthy_commands, 0),
+        "slow_senders": (slow_commands, senders),
+        "slow_readers": (slow_reply_readers, SLOW_READERS),
+        "flood": (command_flood, FLOOD_CONNECTIONS),
+        "giants": (giant_commands, 0),
+    }
 
 
 def run_client(work, attack, count, pipe):
@@ -416,7 +456,10 @@ def attack_and_check(port, pid, seconds, slow_sender_count, lockstep, before, re
     Returns (a list of errors, the Round, the Usage after it)."""
     lockstep_process = subprocess.Popen(
         [*lockstep, "--address", "127.0.0.1:%d" % port, "--seconds", str(int(seconds))],
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
     clients = (command_clients if resp_port else http_clients)(slow_sender_count)
     attack = Round(resp_port or port, seconds, clients, SEED)
     attack.finish()
@@ -428,8 +471,7 @@ def attack_and_check(port, pid, seconds, slow_sender_count, lockstep, before, re
         errors.append("lockstep: " + output)
     after = usage_once_settled(port, pid, before)
     if after.leaked_since(before):
-        errors.append("descriptors before: %s, after: %s" % (before.descriptors,
-                                                             after.descriptors))
+        errors.append("descriptors before: %s, after: %s" % (before.descriptors, after.descriptors))
     with Connection(port) as conn:
         if conn.request("GET", "/health/ready").status != 200:
             errors.append("not ready afterwards")
@@ -471,8 +513,9 @@ def main():
 
     errors, usages = [], []
     for seconds in (WARM_UP_S, arguments.seconds):
-        more, attack, _ = attack_and_check(port, arguments.pid, seconds, arguments.senders,
-                                           lockstep, before, arguments.resp_port)
+        more, attack, _ = attack_and_check(
+            port, arguments.pid, seconds, arguments.senders, lockstep, before, arguments.resp_port
+        )
         errors += more
         time.sleep(TRIM_S)
         usages.append(Usage(arguments.pid))
@@ -484,15 +527,25 @@ def main():
     took = attack.results.pop("healthy", None)
     if took:
         p99 = percentile(took, 0.99)
-        print("healthy client: %d requests, p50 %.1f ms, p99 %.1f ms, longest %.1f ms"
-              % (len(took), percentile(took, 0.5), p99, took[-1]))
+        print(
+            "healthy client: %d requests, p50 %.1f ms, p99 %.1f ms, longest %.1f ms"
+            % (len(took), percentile(took, 0.5), p99, took[-1])
+        )
         if arguments.p99_ms_max and p99 > arguments.p99_ms_max:
             errors.append("p99 is %.1f ms" % p99)
     for name, result in attack.results.items():
         print("%s: %s" % (name, result))
-    print("memory: %.1f MiB at first, %.1f after %d s, %.1f after %d s more; descriptors: %d"
-          % (before.memory_bytes / MIB, base.memory_bytes / MIB, WARM_UP_S,
-             after.memory_bytes / MIB, arguments.seconds, len(after.descriptors)))
+    print(
+        "memory: %.1f MiB at first, %.1f after %d s, %.1f after %d s more; descriptors: %d"
+        % (
+            before.memory_bytes / MIB,
+            base.memory_bytes / MIB,
+            WARM_UP_S,
+            after.memory_bytes / MIB,
+            arguments.seconds,
+            len(after.descriptors),
+        )
+    )
     for error in errors:
         print("FAILED: " + error)
     return 1 if errors else 0

@@ -66,7 +66,8 @@ class CrowdedLoop(ProcessCase):
         # Those that have left are no longer counted, although no change has ever woken them.
         only_idle_and_staying = b"\nvarve_changes_followers %d\n" % (IDLE_FOLLOWERS + 1)
         self.daemon.until(
-            lambda: only_idle_and_staying in self.daemon.request("GET", "/metrics").body)
+            lambda: only_idle_and_staying in self.daemon.request("GET", "/metrics").body
+        )
         self.daemon.stop()
 
     @pytest.mark.races_timer
@@ -92,8 +93,9 @@ class HeaderFields(ProcessCase):
         # A batch above 8 KiB runs on a worker.
         ops = [{"op": "put", "key": "a", "value": b64(bytes(9000))}]
 
-        answer = self.daemon.request("POST", "/kv/batch", {"ops": ops},
-                                     [("Origin", self.ORIGIN), ("X-Next", "1")])
+        answer = self.daemon.request(
+            "POST", "/kv/batch", {"ops": ops}, [("Origin", self.ORIGIN), ("X-Next", "1")]
+        )
 
         self.assertEqual(answer.header("Access-Control-Allow-Origin"), self.ORIGIN)
 
@@ -117,6 +119,7 @@ class Cost(ProcessCase):
                 if follower:
                     follower.read_until(b'"followed"')
             return time.clock_gettime(cpu_clock) - before
+
         return measure
 
     def test_thousands_of_idle_followers_do_not_double_the_cost_of_a_request(self):
@@ -128,9 +131,9 @@ class Cost(ProcessCase):
         above_8_kib = {"ops": 3 * [{"op": "get", "key": "k" * 4000}]}
 
         for name, request in {
-                "page": make_request("GET", "/kv/range?prefix=k"),
-                "batch on a worker": make_request("POST", "/kv/batch", above_8_kib),
-                "change": make_request("PUT", "/kv/followed?sync=false", {"value": b64(b"1")}),
+            "page": make_request("GET", "/kv/range?prefix=k"),
+            "batch on a worker": make_request("POST", "/kv/batch", above_8_kib),
+            "change": make_request("PUT", "/kv/followed?sync=false", {"value": b64(b"1")}),
         }.items():
             with self.subTest(name):
                 crowded_cost = self.cpu_meter(crowded, request)
@@ -189,5 +192,6 @@ class LeavingFollowers(ProcessCase):
             follow(self, self.daemon, "/changes?key=b").close()
 
         # The store may open a few files meanwhile.
-        self.daemon.until(lambda: self.open_files() < files_before + followers // 2,
-                          "the sockets stay open")
+        self.daemon.until(
+            lambda: self.open_files() < files_before + followers // 2, "the sockets stay open"
+        )

@@ -20,8 +20,13 @@ def lockstep_command(clients):
 class Counters(ProcessCase):
     def test_concurrent_compare_and_set_loses_and_repeats_no_increment(self):
         """The program fails unless each counter equals its number of acknowledged increments."""
-        command = [require_built("COUNTERS"), "--address", "127.0.0.1:%d" % self.daemon.port,
-                   "--seconds", str(budget_choose(1, 2, 3))]
+        command = [
+            require_built("COUNTERS"),
+            "--address",
+            "127.0.0.1:%d" % self.daemon.port,
+            "--seconds",
+            str(budget_choose(1, 2, 3)),
+        ]
 
         result = subprocess.run(command, capture_output=True, text=True, check=False)
 
@@ -33,8 +38,11 @@ class Counters(ProcessCase):
 class Hostile(ProcessCase):
     """Caches and timeouts are small, so that all limits are reached in a short time."""
 
-    env = {"VARVE_MEMTABLE_BYTES": "8MiB", "VARVE_BLOCK_CACHE_BYTES": "16MiB",
-           "VARVE_HEADER_TIMEOUT": "2s"}
+    env = {
+        "VARVE_MEMTABLE_BYTES": "8MiB",
+        "VARVE_BLOCK_CACHE_BYTES": "16MiB",
+        "VARVE_HEADER_TIMEOUT": "2s",
+    }
 
     def test_under_hostile_http_traffic_a_normal_client_is_served_and_no_descriptor_leaks(self):
         """Slow, oversized, smuggled and flooding requests arrive at once; see hostile.py. The
@@ -46,16 +54,28 @@ class Hostile(ProcessCase):
         before = hostile.usage_once_settled(port, pid)
 
         errors, attack, after = hostile.attack_and_check(
-            port, pid, seconds=budget_choose(5, 9, 9),  # more than twice header_timeout
-            slow_sender_count=budget_choose(200, 1000, 1000), lockstep=lockstep, before=before)
+            port,
+            pid,
+            seconds=budget_choose(5, 9, 9),  # more than twice header_timeout
+            slow_sender_count=budget_choose(200, 1000, 1000),
+            lockstep=lockstep,
+            before=before,
+        )
 
         self.assertEqual(errors, [])  # a wrong response, a leak, or a daemon that is not ready
         latencies_ms = attack.results.pop("healthy")
         self.assertGreater(len(latencies_ms), 0)
         self.assertGreater(attack.results["slow_senders"], 0, "no slow sender was disconnected")
-        print("healthy client: %d requests, p99 %.1f ms; %s; memory %d to %d KiB"
-              % (len(latencies_ms), hostile.percentile(latencies_ms, 0.99), attack.results,
-                 before.memory_bytes // KIB, after.memory_bytes // KIB))
+        print(
+            "healthy client: %d requests, p99 %.1f ms; %s; memory %d to %d KiB"
+            % (
+                len(latencies_ms),
+                hostile.percentile(latencies_ms, 0.99),
+                attack.results,
+                before.memory_bytes // KIB,
+                after.memory_bytes // KIB,
+            )
+        )
         self.daemon.stop()
 
 
@@ -69,8 +89,14 @@ class HostileCommands(CommandCase):
         before = hostile.usage_once_settled(port, pid)
 
         errors, attack, _ = hostile.attack_and_check(
-            port, pid, seconds=3, slow_sender_count=100, lockstep=lockstep, before=before,
-            resp_port=self.resp_port)
+            port,
+            pid,
+            seconds=3,
+            slow_sender_count=100,
+            lockstep=lockstep,
+            before=before,
+            resp_port=self.resp_port,
+        )
 
         self.assertEqual(errors, [])  # a wrong reply, a leak, or a daemon that is not ready
         self.assertGreater(len(attack.results["healthy"]), 0)  # it has a latency for each request

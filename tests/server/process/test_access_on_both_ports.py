@@ -27,9 +27,12 @@ class BothPortsCase(AccessCase):
     @classmethod
     def env_with_redis_port(cls):
         cls.resp_port = free_port()
-        return {"VARVE_RESP_LISTEN": "127.0.0.1:%d" % cls.resp_port,
-                "VARVE_HTTP_THREADS": "1", "VARVE_DRAIN_TIMEOUT": "100ms",
-                **{"VARVE_" + name.upper(): text for name, text in cls.settings.items()}}
+        return {
+            "VARVE_RESP_LISTEN": "127.0.0.1:%d" % cls.resp_port,
+            "VARVE_HTTP_THREADS": "1",
+            "VARVE_DRAIN_TIMEOUT": "100ms",
+            **{"VARVE_" + name.upper(): text for name, text in cls.settings.items()},
+        }
 
     def setUp(self):
         self.env = self.env_with_redis_port()
@@ -50,21 +53,25 @@ class BothPortsCase(AccessCase):
 
     def store(self, key, size):
         """Tries again if the upload has taken longer than a short request timeout."""
+
         def attempt():
             try:
                 return self.request("root", "PUT", "/kv/" + key, bytes(size), RAW)
             except CONNECTION_CLOSED:
                 return None
+
         self.assertEqual(self.daemon.until(attempt, "the value is stored").status, 200)
 
     def repeat_until_closed(self, attempt):
         """Repeats `attempt` until it fails because the server has closed the connection."""
+
         def fails():
             try:
                 attempt()
             except CONNECTION_CLOSED:
                 return True
             return False
+
         self.daemon.until(fails, "the connection stays open")
 
 
@@ -99,7 +106,7 @@ class Tries(DaemonPerClass, BothPortsCase):
 
         replies = conn.pipeline(tries + [("ping",)] * pings)
 
-        self.assertEqual(replies[len(tries):], ["PONG"] * pings)
+        self.assertEqual(replies[len(tries) :], ["PONG"] * pings)
 
     def test_the_http_port_closes_after_ten_requests_without_a_valid_token(self):
         for headers in ((), bearer_token("guess")):
@@ -153,8 +160,11 @@ class Deadline(BothPortsCase):
 class FewConnections(BothPortsCase):
     max_connections = 4
     tokens = {"reader": TOKENS["reader"]}  # one of several would get only half
-    settings = {"max_connections": str(max_connections), "header_timeout": NEVER,
-                "idle_timeout": NEVER}
+    settings = {
+        "max_connections": str(max_connections),
+        "header_timeout": NEVER,
+        "idle_timeout": NEVER,
+    }
 
     def test_a_flood_of_connections_without_a_token_keeps_no_client_out(self):
         """Such connections get 32 sockets beyond max_connections, which is 4. After that each new
@@ -188,8 +198,13 @@ class FewConnections(BothPortsCase):
 
 
 class Shares(BothPortsCase):
-    settings = {"responses_in_flight_bytes": "64MiB", "bodies_in_flight_bytes": "8MiB",
-                "max_body_bytes": "8MiB", "response_min_rate": "0", "body_min_rate": "0"}
+    settings = {
+        "responses_in_flight_bytes": "64MiB",
+        "bodies_in_flight_bytes": "8MiB",
+        "max_body_bytes": "8MiB",
+        "response_min_rate": "0",
+        "body_min_rate": "0",
+    }
 
     def test_a_redis_pipeline_pauses_when_its_unread_replies_take_a_quarter_of_the_budget(self):
         quarter = 64 * MIB // 4  # of responses_in_flight_bytes
@@ -261,8 +276,9 @@ class SharesHaveDeadlines(BothPortsCase):
 
 
 class Revocation(BothPortsCase):
-    settings = {name: NEVER for name in ("header_timeout", "request_timeout", "idle_timeout",
-                                         "stream_idle")}
+    settings = {
+        name: NEVER for name in ("header_timeout", "request_timeout", "idle_timeout", "stream_idle")
+    }
     settings |= {"response_min_rate": "0", "body_min_rate": "0"}
 
     def revoke_all_but_root(self, **replacements):
@@ -325,8 +341,9 @@ class Revocation(BothPortsCase):
         self.revoke_all_but_root()
 
         self.assertRaisesRegex(ReplyError, "NOAUTH", conn.call, "set", "a", "b")
-        self.assertEqual(conn.pipeline([("auth", TOKENS["root"][1]), ("set", "a", "b")]),
-                         ["OK", "OK"])
+        self.assertEqual(
+            conn.pipeline([("auth", TOKENS["root"][1]), ("set", "a", "b")]), ["OK", "OK"]
+        )
 
 
 class LastToken(BothPortsCase):
@@ -348,8 +365,10 @@ class LastToken(BothPortsCase):
 
         # A reload removes the last token.
         self.reload_tokens("# none\n")
-        self.assertIn("has no token, so every client is refused",
-                      self.daemon.wait_for_log_lines(" warning " + self.token_path)[0])
+        self.assertIn(
+            "has no token, so every client is refused",
+            self.daemon.wait_for_log_lines(" warning " + self.token_path)[0],
+        )
         self.daemon.until(lambda: isinstance(session.pipeline([("get", "a")])[0], ReplyError))
         self.daemon.until(lambda: self.request("root", "GET", "/kv/a").status == 401)
         self.assert_only_health_is_served()
@@ -372,13 +391,14 @@ class AuditOfCommands(BothPortsCase):
     def test_each_refused_or_administrative_command_gets_one_audit_line_without_secrets(self):
         """The line has the outcome and the status that such a request would get over HTTP."""
         for token, sent, method, outcome, status in (
-                (None, pack("auth", "SECRET-GUESS"), "auth", "invalid_token", 401),
-                (None, pack("hello", 3, "auth", "a", "SECRET"), "auth", "invalid_token", 401),
-                (None, pack("flushall"), "flushall", "unauthorized", 401),
-                ("reader", pack("del", "a"), "del", "insufficient_scope", 403),
-                ("writer", pack("set", "a", 1, "get"), "set", "insufficient_scope", 403),  # a read
-                ("root", pack("flushdb"), "flushdb", "ok", 200),
-                (None, b"POST / HTTP/1.1\r\n", "HTTP", "foreign_origin", 403)):  # from a web page
+            (None, pack("auth", "SECRET-GUESS"), "auth", "invalid_token", 401),
+            (None, pack("hello", 3, "auth", "a", "SECRET"), "auth", "invalid_token", 401),
+            (None, pack("flushall"), "flushall", "unauthorized", 401),
+            ("reader", pack("del", "a"), "del", "insufficient_scope", 403),
+            ("writer", pack("set", "a", 1, "get"), "set", "insufficient_scope", 403),  # a read
+            ("root", pack("flushdb"), "flushdb", "ok", 200),
+            (None, b"POST / HTTP/1.1\r\n", "HTTP", "foreign_origin", 403),
+        ):  # from a web page
             with self.subTest(sent=sent):
                 conn = self.resp(token)
                 peer = "peer=127.0.0.1:%d " % conn.socket.getsockname()[1]
@@ -387,8 +407,11 @@ class AuditOfCommands(BothPortsCase):
 
                 lines = self.daemon.wait_for_log_lines(peer)
                 self.assertEqual(len(lines), 1)
-                self.assertIn(" audit method=%s target=resp_listen token=%s %soutcome=%s status=%d"
-                              % (method, token or "-", peer, outcome, status), lines[0])
+                self.assertIn(
+                    " audit method=%s target=resp_listen token=%s %soutcome=%s status=%d"
+                    % (method, token or "-", peer, outcome, status),
+                    lines[0],
+                )
         self.assertNotIn("SECRET", self.daemon.log())
 
     def test_refusals_beyond_the_rate_limit_of_the_log_are_counted_in_it(self):
@@ -412,8 +435,11 @@ class AuditOfDeletions(BothPortsCase):
 
     def stop_and_read_deletions(self, *members):
         """These members of each audit line about range deletions."""
-        return [tuple(line[name] for name in members)
-                for line in self.stop_and_read_log() if "ranges" in line]
+        return [
+            tuple(line[name] for name in members)
+            for line in self.stop_and_read_log()
+            if "ranges" in line
+        ]
 
     def batch_status(self, *ops):
         return self.request("both", "POST", "/kv/batch", {"ops": list(ops)}).status
@@ -426,24 +452,37 @@ class AuditOfDeletions(BothPortsCase):
         self.request("writer", "DELETE", "/kv?prefix=jobs/")
         self.request("writer", "DELETE", "/kv?start=id/1SECRET&end=id/2SECRET")
         self.request("writer", "DELETE", "/kv?prefix=" + quote(shown + "SECRET"))
-        self.assertEqual(self.batch_status({"op": "delete_range", "prefix": "a/b/"},
-                                           {"op": "delete_range", "start": "a/c", "end": "a/d"}),
-                         200)
+        self.assertEqual(
+            self.batch_status(
+                {"op": "delete_range", "prefix": "a/b/"},
+                {"op": "delete_range", "start": "a/c", "end": "a/d"},
+            ),
+            200,
+        )
         redis.pipeline([("set", "k", 1), ("flushall",), ("get", "k"), ("set", "k", 2)])
         redis.pipeline([("multi",), ("flushdb",), ("set", "k", 1), ("flushdb",), ("exec",)])
         # These get no line: a single key, a failed batch, a discarded and a malformed FLUSHDB.
         self.request("writer", "DELETE", "/kv/k")
-        self.assertEqual(self.batch_status({"op": "check", "key": "k", "revision": 1},
-                                           {"op": "delete_range", "prefix": "k"}), 412)
+        self.assertEqual(
+            self.batch_status(
+                {"op": "check", "key": "k", "revision": 1}, {"op": "delete_range", "prefix": "k"}
+            ),
+            412,
+        )
         redis.pipeline([("multi",), ("flushdb",), ("discard",), ("flushdb", "x"), ("set", "k", 1)])
 
         lines = self.stop_and_read_deletions("method", "target", "token", "ranges", "prefix")
-        self.assertEqual(lines, [("DELETE", "/kv", "writer", 1, "jobs/"),
-                                 ("DELETE", "/kv", "writer", 1, "id/"),
-                                 ("DELETE", "/kv", "writer", 1, shown),
-                                 ("POST", "/kv/batch", "both", 2, "a/"),
-                                 ("flushall", "resp_listen", "root", 1, ""),
-                                 ("exec", "resp_listen", "root", 2, "")])
+        self.assertEqual(
+            lines,
+            [
+                ("DELETE", "/kv", "writer", 1, "jobs/"),
+                ("DELETE", "/kv", "writer", 1, "id/"),
+                ("DELETE", "/kv", "writer", 1, shown),
+                ("POST", "/kv/batch", "both", 2, "a/"),
+                ("flushall", "resp_listen", "root", 1, ""),
+                ("exec", "resp_listen", "root", 2, ""),
+            ],
+        )
         self.assertNotIn("SECRET", self.daemon.log())
 
     def test_the_audit_line_has_the_revision_that_is_needed_to_undo_the_deletion(self):
@@ -465,7 +504,7 @@ class AuditOfDeletions(BothPortsCase):
                 reset_on_close(conn)
                 conn.send(make_request("DELETE", "/kv?prefix=" + key, None, bearer("writer")))
 
-        audited = [prefix for prefix, in self.stop_and_read_deletions("prefix")]
+        audited = [prefix for (prefix,) in self.stop_and_read_deletions("prefix")]
         self.daemon.start()
         deleted = [key for key in keys if self.request("root", "GET", "/kv/" + key).status == 404]
         self.assertCountEqual(audited, deleted)
@@ -474,8 +513,9 @@ class AuditOfDeletions(BothPortsCase):
         deletions = 300  # the log takes 20 in 10 s for each token
         http, redis = self.http(), self.resp("root")
         for number in range(deletions):
-            answer = http.request("DELETE", "/kv?start=q/&end=q/%04d&sync=false" % number, None,
-                                  bearer("writer"))
+            answer = http.request(
+                "DELETE", "/kv?start=q/&end=q/%04d&sync=false" % number, None, bearer("writer")
+            )
             self.assertEqual(answer.status, 204, answer)
         self.assertEqual(redis.pipeline([("flushdb",)] * deletions), ["OK"] * deletions)
 
@@ -486,6 +526,7 @@ class AuditOfDeletions(BothPortsCase):
         self.assertEqual((tokens.count("both"), tokens.count("ops")), (1, 1))
         for busy_token in ("writer", "root"):
             unlogged = count_unlogged(
-                self.daemon, "requests that deleted ranges were not logged: token=" + busy_token)
+                self.daemon, "requests that deleted ranges were not logged: token=" + busy_token
+            )
             self.assertGreater(unlogged, 0)
             self.assertEqual(tokens.count(busy_token) + unlogged, deletions)

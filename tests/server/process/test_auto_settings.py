@@ -14,9 +14,11 @@ from probes import metric
 pytestmark = pytest.mark.quick
 
 # Each setting with the metric of its effect, and with what `auto` gives in 256 MiB and in 2 GiB.
-SIZES_MIB = {"block_cache_bytes": ("varve_cache_limit_bytes", 32, 256),
-             "bodies_in_flight_bytes": ('varve_resource_limit{resource="body_bytes"}', 32, 256),
-             "responses_in_flight_bytes": ("varve_http_response_bytes_in_flight_limit", 32, 256)}
+SIZES_MIB = {
+    "block_cache_bytes": ("varve_cache_limit_bytes", 32, 256),
+    "bodies_in_flight_bytes": ('varve_resource_limit{resource="body_bytes"}', 32, 256),
+    "responses_in_flight_bytes": ("varve_http_response_bytes_in_flight_limit", 32, 256),
+}
 WARNING = "exceeds the limit of 256 MiB"
 
 

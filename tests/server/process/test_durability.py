@@ -19,9 +19,14 @@ from tokens import bearer_token, digest, use_token_file
 pytestmark = pytest.mark.quick
 
 # Each write begins with these keys, and changes something. The key `new` is absent.
-SET_UP = {"ops": [{"op": "put", "key": "k", "value": b64(b"1"), "ttl": 86400},
-                  {"op": "put", "key": "k.lock", "value": b64(b'{"ID":"me"}')},
-                  {"op": "delete", "key": "new"}, {"op": "delete", "key": "new.lock"}]}
+SET_UP = {
+    "ops": [
+        {"op": "put", "key": "k", "value": b64(b"1"), "ttl": 86400},
+        {"op": "put", "key": "k.lock", "value": b64(b'{"ID":"me"}')},
+        {"op": "delete", "key": "new"},
+        {"op": "delete", "key": "new.lock"},
+    ]
+}
 LARGE = bytes(2 * MIB)  # a worker commits this, instead of the event loop
 
 
@@ -31,15 +36,21 @@ def batch(**op):
 
 # Requests for each route with the scope write, by its name in src/service/routes.
 REQUESTS = {
-    "kv_put_route": [("PUT", "/kv/k", {"value": ""}), ("PUT", "/kv/k", {"value": b64(LARGE)}),
-                     ("PUT", "/kv/k", b"v", [*RAW, ("If-Match", "*")])],
+    "kv_put_route": [
+        ("PUT", "/kv/k", {"value": ""}),
+        ("PUT", "/kv/k", {"value": b64(LARGE)}),
+        ("PUT", "/kv/k", b"v", [*RAW, ("If-Match", "*")]),
+    ],
     "kv_delete_route": [("DELETE", "/kv/k")],
     "kv_delete_range_route": [("DELETE", "/kv?prefix=k")],
     "raw_put_route": [("PUT", "/raw/k", b"v"), ("POST", "/raw/k?ID=me", b"v")],
     "raw_delete_route": [("DELETE", "/raw/k")],
     "raw_lock_route": [("LOCK", "/raw/new", {"ID": "me"}), ("UNLOCK", "/raw/k", {"ID": "me"})],
-    "batch_route": [batch(op="put", key="k", value=""), batch(op="add", key="k"),
-                    batch(op="put", key="k", value=b64(LARGE))],
+    "batch_route": [
+        batch(op="put", key="k", value=""),
+        batch(op="add", key="k"),
+        batch(op="put", key="k", value=b64(LARGE)),
+    ],
     "set_route": [("POST", "/set", {"key": "k", "value": "v"})],  # it takes no parameters
 }
 
@@ -53,19 +64,48 @@ ADMIN_REQUESTS = {
     "tokens_revoke_route": ("DELETE", "/admin/tokens/old", None),
 }
 # The first four write no file. The engine's crash tests cover the next two, which only call it.
-OTHER_ADMIN_ROUTES = {"backup_list_route", "backup_file_route", "offsite_route",
-                      "tokens_read_route", "backup_named_route", "admin_discard_route"}
+OTHER_ADMIN_ROUTES = {
+    "backup_list_route",
+    "backup_file_route",
+    "offsite_route",
+    "tokens_read_route",
+    "backup_named_route",
+    "admin_discard_route",
+}
 
-COMMANDS = ["set k v", "setnx new v", "setex k 9999 v", "psetex k 9999999 v", "getset k v",
-            "mset k v new v", "msetnx new v", "append k v", "setrange k 0 v",
-            "incr k", "incrby k 2", "decr k", "decrby k 2",
-            "expire k 9999", "pexpire k 9999999", "expireat k 1", "pexpireat k 1", "persist k",
-            "getex k persist", "del k", "unlink k", "getdel k", "flushdb", "flushall"]
+COMMANDS = [
+    "set k v",
+    "setnx new v",
+    "setex k 9999 v",
+    "psetex k 9999999 v",
+    "getset k v",
+    "mset k v new v",
+    "msetnx new v",
+    "append k v",
+    "setrange k 0 v",
+    "incr k",
+    "incrby k 2",
+    "decr k",
+    "decrby k 2",
+    "expire k 9999",
+    "pexpire k 9999999",
+    "expireat k 1",
+    "pexpireat k 1",
+    "persist k",
+    "getex k persist",
+    "del k",
+    "unlink k",
+    "getdel k",
+    "flushdb",
+    "flushall",
+]
 # The bytes to send, and how many lines come before the reply that acknowledges the write.
 CONVERSATIONS = {command.split()[0]: (pack(*command.split()), 0) for command in COMMANDS} | {
-    "put": (b"PUT k 1\nv", 0), "delete": (b"DELETE k\n", 0),  # of the line protocol
+    "put": (b"PUT k 1\nv", 0),
+    "delete": (b"DELETE k\n", 0),  # of the line protocol
     "exec": (pack("multi") + pack("set", "k", "v") + pack("exec"), 2),
-    "a large set": (pack("set", "k", LARGE), 0)}
+    "a large set": (pack("set", "k", LARGE), 0),
+}
 
 
 class Completeness(unittest.TestCase):
@@ -73,8 +113,11 @@ class Completeness(unittest.TestCase):
 
     def routes_with(self, scope):
         sources = "".join(path.read_text() for path in TOP.glob("src/service/routes/*.c"))
-        return {name for name, members in re.findall(r"(?s)struct route (\w+) = {(.*?)};", sources)
-                if scope in members}
+        return {
+            name
+            for name, members in re.findall(r"(?s)struct route (\w+) = {(.*?)};", sources)
+            if scope in members
+        }
 
     def test_each_route_that_may_write_keys_has_a_request(self):
         self.assertEqual(self.routes_with("TOKEN_WRITE"), set(REQUESTS))

@@ -50,8 +50,16 @@ class Flags(unittest.TestCase):
         result = run_varved("--help")
 
         self.assertEqual(result.returncode, VarvedExit.OK)
-        for flag in ("--config", "--listen", "--data-dir", "--log-level", "--version", "--help",
-                     "--print-config", "--check-config"):
+        for flag in (
+            "--config",
+            "--listen",
+            "--data-dir",
+            "--log-level",
+            "--version",
+            "--help",
+            "--print-config",
+            "--check-config",
+        ):
             self.assertIn(flag, result.stdout)
         self.assertEqual(run_varved("-h").stdout, result.stdout)
 
@@ -89,32 +97,53 @@ class Flags(unittest.TestCase):
         path = self.write_config(self.print_config() + "\ncolour = blue\n")
 
         self.assert_refused("--check-config", "--config", path, in_error="colour")
-        self.assert_refused("--config", path, "--data-dir", self.dir + "/data", "--listen",
-                            "127.0.0.1:%d" % free_port(), in_error="colour")
+        self.assert_refused(
+            "--config",
+            path,
+            "--data-dir",
+            self.dir + "/data",
+            "--listen",
+            "127.0.0.1:%d" % free_port(),
+            in_error="colour",
+        )
 
         self.assertFalse(os.path.exists(self.dir + "/data"))
 
     def test_a_bad_value_in_the_file_is_refused_with_the_name_of_its_setting(self):
         defaults = self.print_config()
-        for name, value in (("http_threads", "many"), ("http_threads", "-1"), ("http_threads", "0"),
-                            ("http_threads", "2x"), ("http_threads", "99999999999999999999"),
-                            ("listen", "nowhere"), ("listen", "127.0.0.1:99999"),
-                            ("log_level", "loud"), ("max_connections", "x"),
-                            ("recovery_mode", "hope")):
+        for name, value in (
+            ("http_threads", "many"),
+            ("http_threads", "-1"),
+            ("http_threads", "0"),
+            ("http_threads", "2x"),
+            ("http_threads", "99999999999999999999"),
+            ("listen", "nowhere"),
+            ("listen", "127.0.0.1:99999"),
+            ("log_level", "loud"),
+            ("max_connections", "x"),
+            ("recovery_mode", "hope"),
+        ):
             text, replaced = re.subn(r"(?m)^%s\s*=.*$" % name, "%s = %s" % (name, value), defaults)
             self.assertEqual(replaced, 1, "%s is no setting" % name)
 
-            self.assert_refused("--check-config", "--config", self.write_config(text),
-                                in_error=name)
+            self.assert_refused(
+                "--check-config", "--config", self.write_config(text), in_error=name
+            )
 
     def test_a_bad_value_of_a_flag_is_refused_with_the_name_of_that_flag(self):
-        for flag, value in (("--listen", "x"), ("--listen", "127.0.0.1:0x50"), ("--listen", ":"),
-                            ("--listen", "127.0.0.1:65536"), ("--log-level", "loud")):
+        for flag, value in (
+            ("--listen", "x"),
+            ("--listen", "127.0.0.1:0x50"),
+            ("--listen", ":"),
+            ("--listen", "127.0.0.1:65536"),
+            ("--log-level", "loud"),
+        ):
             self.assert_refused("--check-config", flag, value, in_error=flag)
 
     def test_missing_configuration_file_is_named(self):
-        self.assert_refused("--check-config", "--config", self.dir + "/absent.conf",
-                            in_error="absent.conf")
+        self.assert_refused(
+            "--check-config", "--config", self.dir + "/absent.conf", in_error="absent.conf"
+        )
 
     def test_an_error_shows_control_characters_as_escapes_and_stays_on_one_line(self):
         result = run_varved("--config", "/nowhere/\x1b[2J\x9b\u202e\nforged")
@@ -146,8 +175,9 @@ class Flags(unittest.TestCase):
         for value in ("~/data", "$HOME/data", '"data', "data\\", "data #1"):
             path = self.write_config("data_dir = " + value)
 
-            self.assert_refused("--check-config", "--config", path,
-                                in_error="varved.conf: line 1: data_dir: ")
+            self.assert_refused(
+                "--check-config", "--config", path, in_error="varved.conf: line 1: data_dir: "
+            )
 
     def test_quotes_around_a_data_dir_protect_it_and_are_not_part_of_it(self):
         path = self.write_config('data_dir = "/srv/a #1"  # on the ssd\n')
@@ -186,13 +216,14 @@ class Flags(unittest.TestCase):
         marked = unit | {"VARVED_ANY_LISTEN_WINS": "1"}
 
         for name, env, in_file, expected in (
-                ("nothing in the file", marked, None, wildcard),
-                ("address added later", marked, lan, lan),
-                ("loopback added later", marked, loopback, loopback),
-                ("older address", unit, lan, lan),
-                ("older loopback", unit, loopback, wildcard),
-                ("own address", marked | {"VARVE_LISTEN": "10.0.0.3:7070"}, lan, "10.0.0.3:7070"),
-                ("own secret", marked | {"VARVE_SECRET_FILE": "own"}, lan, wildcard)):
+            ("nothing in the file", marked, None, wildcard),
+            ("address added later", marked, lan, lan),
+            ("loopback added later", marked, loopback, loopback),
+            ("older address", unit, lan, lan),
+            ("older loopback", unit, loopback, wildcard),
+            ("own address", marked | {"VARVE_LISTEN": "10.0.0.3:7070"}, lan, "10.0.0.3:7070"),
+            ("own secret", marked | {"VARVE_SECRET_FILE": "own"}, lan, wildcard),
+        ):
             with self.subTest(name):
                 path = self.write_config("listen = %s\n" % in_file if in_file else "")
 
@@ -206,8 +237,10 @@ class Flags(unittest.TestCase):
         check, reload = re.findall(r"(?m)^ExecReload=(.*)$", unit)
         self.assertEqual(reload, "/bin/sh -c 'kill -HUP ${MAINPID}'")
 
-        for text, status in (("log_level = debug\n", VarvedExit.OK),
-                             ("log_level = loud\n", VarvedExit.BAD_SETTINGS)):
+        for text, status in (
+            ("log_level = debug\n", VarvedExit.OK),
+            ("log_level = loud\n", VarvedExit.BAD_SETTINGS),
+        ):
             command = check.replace("/etc/varve/varved.conf", shlex.quote(self.write_config(text)))
             _, *args = shlex.split(command.replace("%S", "/data"))  # as systemd would expand it
 
@@ -217,17 +250,28 @@ class Flags(unittest.TestCase):
 
     def run_as_nobody(self, *args, env=None):
         nobody = {"user": NOBODY, "group": NOBODY, "extra_groups": [], "cwd": "/"}
-        require(os.geteuid() == 0 and succeeds(lambda: subprocess.check_call(["true"], **nobody)),
-                "there is no right to become another user")
+        require(
+            os.geteuid() == 0 and succeeds(lambda: subprocess.check_call(["true"], **nobody)),
+            "there is no right to become another user",
+        )
 
         # It runs a copy, because the build may be in a home directory that is closed to others.
         program = shutil.copy(varved_path(), self.dir)
         for path in (self.dir, program):
             os.chmod(path, 0o755)
-        require(succeeds(lambda: subprocess.check_call(["test", "-x", program], **nobody)),
-                "other users cannot run a program in the temporary directory")
-        return subprocess.run([program, *args], env=clean_env(env), timeout=60,
-                              capture_output=True, text=True, check=False, **nobody)
+        require(
+            succeeds(lambda: subprocess.check_call(["test", "-x", program], **nobody)),
+            "other users cannot run a program in the temporary directory",
+        )
+        return subprocess.run(
+            [program, *args],
+            env=clean_env(env),
+            timeout=60,
+            capture_output=True,
+            text=True,
+            check=False,
+            **nobody,
+        )
 
     def test_the_error_for_a_store_of_another_user_names_both_users(self):
         data = self.dir + "/data"
@@ -237,13 +281,16 @@ class Flags(unittest.TestCase):
 
         self.assertEqual(result.returncode, VarvedExit.FAILURE, result)
         self.assertIn("Permission denied", result.stderr)
-        self.assertIn("%s belongs to user 0, but varved runs as user %d" % (data, NOBODY),
-                      result.stderr)
+        self.assertIn(
+            "%s belongs to user 0, but varved runs as user %d" % (data, NOBODY), result.stderr
+        )
 
     def test_no_chown_is_advised_for_a_path_that_is_no_store(self):
         """Following such advice for /etc would break the machine."""
-        for path, text in (("/etc", "Permission denied; check its owner"),
-                           ("/etc/passwd", "is not a directory")):
+        for path, text in (
+            ("/etc", "Permission denied; check its owner"),
+            ("/etc/passwd", "is not a directory"),
+        ):
             result = self.run_as_nobody("--data-dir", path, "--listen=127.0.0.1:%d" % free_port())
 
             self.assertIn(text, result.stderr)
@@ -254,8 +301,9 @@ class Flags(unittest.TestCase):
 
         # The port is opened first, so the directory is the error only if the port is free.
         for port, advice in ((taken_port, "ss -ltnp"), (free_port(), "its parent")):
-            result = run_varved("--data-dir", self.dir + "/missing/data",
-                                "--listen=127.0.0.1:%d" % port)
+            result = run_varved(
+                "--data-dir", self.dir + "/missing/data", "--listen=127.0.0.1:%d" % port
+            )
 
             self.assertIn(advice, result.stderr)
 
@@ -263,12 +311,21 @@ class Flags(unittest.TestCase):
         """systemd gives credentials to the service, but not to the commands of ExecReload."""
         unreadable = self.dir + "/credentials"
         os.mkdir(unreadable, 0o700)
-        args = ("--check-config", "--token-file", unreadable + "/tokens", "--tls-cert-file",
-                unreadable + "/cert", "--tls-key-file", unreadable + "/key")
+        args = (
+            "--check-config",
+            "--token-file",
+            unreadable + "/tokens",
+            "--tls-cert-file",
+            unreadable + "/cert",
+            "--tls-key-file",
+            unreadable + "/key",
+        )
 
-        for directory, status in ((unreadable, VarvedExit.OK),
-                                  (self.dir + "/other", VarvedExit.BAD_SETTINGS),
-                                  (None, VarvedExit.BAD_SETTINGS)):
+        for directory, status in (
+            (unreadable, VarvedExit.OK),
+            (self.dir + "/other", VarvedExit.BAD_SETTINGS),
+            (None, VarvedExit.BAD_SETTINGS),
+        ):
             result = self.run_as_nobody(*args, env={"CREDENTIALS_DIRECTORY": directory})
 
             self.assertEqual(result.returncode, status, result)

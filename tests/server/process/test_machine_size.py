@@ -30,12 +30,16 @@ class MachineSize(unittest.TestCase):
 
     def write_and_read_480_mb(self, daemon):
         """The values are large, so they go through the workers. Refused requests are repeated."""
+
         def work(client):
             with daemon.connect() as conn:
                 for number in range(10):
                     target = "/kv/%d/%d" % (number, client)
-                    until(lambda target=target:
-                          conn.request("PUT", target + "?sync=false", body).status == 200)
+                    until(
+                        lambda target=target: (
+                            conn.request("PUT", target + "?sync=false", body).status == 200
+                        )
+                    )
                     until(lambda target=target: conn.request("GET", target).status == 200)
 
         body = ('{"value":"%s"}' % b64(VALUE)).encode()
@@ -56,8 +60,12 @@ class MachineSize(unittest.TestCase):
     def test_a_small_memory_budget_holds_on_a_large_machine(self):
         """The budget is that of the store. The test allows the rest of the server as much again."""
         budget_mib = 64
-        daemon = self.start("--memory-budget=%dMiB" % budget_mib, "--memtable-bytes=8MiB",
-                            cores=64, machine_mib=256 * 1024)
+        daemon = self.start(
+            "--memory-budget=%dMiB" % budget_mib,
+            "--memtable-bytes=8MiB",
+            cores=64,
+            machine_mib=256 * 1024,
+        )
 
         self.write_and_read_480_mb(daemon)
 
@@ -67,6 +75,7 @@ class MachineSize(unittest.TestCase):
 
     def test_large_buffers_are_reused_without_page_faults_if_memory_is_ample(self):
         """A response of over 1 MB in fresh memory would take over 240 faults, one for each page."""
+
         def page_faults():
             fields = Path("/proc/%d/stat" % daemon.process.pid).read_text().split()
             return int(fields[9])  # minflt in proc(5)

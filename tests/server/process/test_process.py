@@ -12,8 +12,17 @@ import pytest
 
 from constants import MIB, VALUE_BYTES_MAX
 from exit_status import VarvedExit
-from harness import (RAW, Daemon, ProcessCase, b64, budget_choose, free_port, percent,
-                     require_built, run_varved)
+from harness import (
+    RAW,
+    Daemon,
+    ProcessCase,
+    b64,
+    budget_choose,
+    free_port,
+    percent,
+    require_built,
+    run_varved,
+)
 from http_client import ClosedError, Connection, ProtocolError, make_request
 from nemesis import ALWAYS, Switches
 
@@ -146,8 +155,9 @@ class Lock(ProcessCase):
     def test_a_second_start_on_the_directory_is_refused_and_does_not_harm_the_first(self):
         self.put("a", b"before")
 
-        second = run_varved("--data-dir", self.daemon.data_dir, "--listen",
-                            "127.0.0.1:%d" % free_port())
+        second = run_varved(
+            "--data-dir", self.daemon.data_dir, "--listen", "127.0.0.1:%d" % free_port()
+        )
 
         self.assertEqual(second.returncode, VarvedExit.IN_USE, second)
         self.assertIn(self.daemon.data_dir, second.stderr)
@@ -159,15 +169,21 @@ class Lock(ProcessCase):
         self.assertEqual(self.get("a"), b"after")
 
     def test_a_second_start_on_the_address_is_refused_and_does_not_harm_the_first(self):
-        second = run_varved("--data-dir", self.daemon.dir + "/second", "--listen",
-                            "127.0.0.1:%d" % self.daemon.port, timeout=10)
+        second = run_varved(
+            "--data-dir",
+            self.daemon.dir + "/second",
+            "--listen",
+            "127.0.0.1:%d" % self.daemon.port,
+            timeout=10,
+        )
 
         self.assertEqual(second.returncode, VarvedExit.IN_USE, second)
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
 
     def test_a_data_directory_that_cannot_be_created_is_named_in_the_error(self):
-        result = run_varved("--data-dir", "/proc/none/data", "--listen",
-                            "127.0.0.1:%d" % free_port())
+        result = run_varved(
+            "--data-dir", "/proc/none/data", "--listen", "127.0.0.1:%d" % free_port()
+        )
 
         self.assertEqual(result.returncode, VarvedExit.FAILURE, result)
         self.assertIn("/proc/none/data", result.stderr)
@@ -182,8 +198,9 @@ class Directory(ProcessCase):
         self.put("a", b"1")
         os.unlink(os.path.join(self.daemon.data_dir, "LOCK"))
 
-        second = run_varved("--listen", "127.0.0.1:%d" % free_port(), "--data-dir",
-                            self.daemon.data_dir)
+        second = run_varved(
+            "--listen", "127.0.0.1:%d" % free_port(), "--data-dir", self.daemon.data_dir
+        )
 
         self.assertIn("another process has this store open", second.stderr)
         self.assertEqual(second.returncode, VarvedExit.IN_USE)
@@ -268,8 +285,10 @@ class Signals(ExitCase):
         acknowledged = [{} for _ in range(8)]  # for each writer, the last number of each key
         pool = self.enterContext(concurrent.futures.ThreadPoolExecutor(len(acknowledged)))
         self.addCleanup(self.daemon.kill)  # ends the writers if the test fails
-        writers = [pool.submit(self.write_until_shutdown, writer, numbers)
-                   for writer, numbers in enumerate(acknowledged)]
+        writers = [
+            pool.submit(self.write_until_shutdown, writer, numbers)
+            for writer, numbers in enumerate(acknowledged)
+        ]
         self.daemon.until(lambda: all(acknowledged) or any(writer.done() for writer in writers))
 
         self.daemon.stop()
@@ -360,9 +379,11 @@ class Drain(ExitCase):
     def wait_for_503_of_health(self):
         """Returns that response. Each request uses a new connection. If the drain starts while a
         response is created, that is a 200 that closes the connection."""
+
         def unhealthy():
             answer = self.daemon.request("GET", "/health")
             return answer if answer.status == 503 else None
+
         return self.daemon.until(unhealthy, "no 503 after SIGTERM")
 
     def test_during_drain_delay_health_says_draining_while_new_clients_are_still_served(self):
@@ -456,8 +477,11 @@ class Logs(ProcessCase):
         self.daemon.request("PUT", "/kv/a", b"SECRET-RAW", RAW)
         self.daemon.request("PUT", "/kv/a", '{"value":"SECRET-BAD', [("X-Request-Id", "id-bad")])
         self.daemon.request("PUT", "/kv/a", {"value": "SECRET-JSON", "encoding": "utf8"})
-        self.daemon.request("GET", "/kv/a?raw", headers=[("Authorization", "Bearer SECRET-TOKEN"),
-                                                         ("X-Request-Id", "id-end")])
+        self.daemon.request(
+            "GET",
+            "/kv/a?raw",
+            headers=[("Authorization", "Bearer SECRET-TOKEN"), ("X-Request-Id", "id-end")],
+        )
 
         self.daemon.wait_for_log_lines("id-end")
         self.assertNotIn("SECRET", self.daemon.log())
@@ -480,9 +504,11 @@ class ConnectionLimit(ProcessCase):
 
     def wait_for_a_served_connection(self):
         """A connection that was closed, as that of the readiness check, may count for a moment."""
+
         def connect():
             conn = self.enterContext(self.daemon.connect())
             return conn if conn.request("GET", "/kv/a").status == 404 else None
+
         return self.daemon.until(connect, "no connection is served")
 
     def test_a_connection_beyond_max_connections_gets_health_and_stats_but_503_for_keys(self):
@@ -540,6 +566,7 @@ class ManyClients(ProcessCase):
                     put = conn.request("PUT", target, value, RAW)
                     get = conn.request("GET", target + "?raw")
                     self.assertEqual((put.status, get.body), (200, value), (put, get))
+
         in_parallel(write_and_read, clients)
 
         page = self.daemon.request("GET", "/kv/range?prefix=m&limit=1000&keys_only=true").json()
@@ -555,6 +582,7 @@ class ManyClients(ProcessCase):
                     value = b"%d.%d" % (client, turn)
                     answer = conn.request("PUT", "/kv/same", value, RAW)
                     acknowledged.append((answer.json()["revision"], value))
+
         in_parallel(overwrite, clients)
 
         self.assertEqual(len(acknowledged), clients * turns)

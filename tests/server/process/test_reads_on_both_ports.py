@@ -17,24 +17,61 @@ SCOPES = {"root": "read,write,admin", "all-but-read": "write,admin,metrics"}
 
 
 def batch(**op):
-    return "POST", "/kv/batch", {"ops": [{"op": "put", "key": "other", "value": ""},
-                                         {"key": "k", **op}]}, []
+    return (
+        "POST",
+        "/kv/batch",
+        {"ops": [{"op": "put", "key": "other", "value": ""}, {"key": "k", **op}]},
+        [],
+    )
 
 
 # These tell the client something about a value. Each has method, target, body and header fields.
-REQUESTS = [("GET", "/kv/k", None, []), ("GET", "/raw/k", None, []),
-            ("GET", "/get?key=k", None, []), ("GET", "/kv/range", None, []),
-            ("GET", "/kv/range", None, ACCEPT_NDJSON),
-            ("LOCK", "/raw/k", b"{}", []), ("UNLOCK", "/raw/k", b'{"ID":"a"}', []),
-            batch(op="get"), batch(op="add"), batch(op="check", value=b64(VALUE))]
-COMMANDS = ["get k", "mget k other", "getrange k 0 1", "strlen k", "getex k", "getdel k",
-            "getset k v", "set k v get", "append k v", "setrange k 0 v", "incr k", "incrby k 2",
-            "decr k", "decrby k 2", "exists k", "type k", "ttl k", "pttl k", "expiretime k",
-            "pexpiretime k", "watch k", "scan 0", "keys *", "dbsize", "randomkey"]
+REQUESTS = [
+    ("GET", "/kv/k", None, []),
+    ("GET", "/raw/k", None, []),
+    ("GET", "/get?key=k", None, []),
+    ("GET", "/kv/range", None, []),
+    ("GET", "/kv/range", None, ACCEPT_NDJSON),
+    ("LOCK", "/raw/k", b"{}", []),
+    ("UNLOCK", "/raw/k", b'{"ID":"a"}', []),
+    batch(op="get"),
+    batch(op="add"),
+    batch(op="check", value=b64(VALUE)),
+]
+COMMANDS = [
+    "get k",
+    "mget k other",
+    "getrange k 0 1",
+    "strlen k",
+    "getex k",
+    "getdel k",
+    "getset k v",
+    "set k v get",
+    "append k v",
+    "setrange k 0 v",
+    "incr k",
+    "incrby k 2",
+    "decr k",
+    "decrby k 2",
+    "exists k",
+    "type k",
+    "ttl k",
+    "pttl k",
+    "expiretime k",
+    "pexpiretime k",
+    "watch k",
+    "scan 0",
+    "keys *",
+    "dbsize",
+    "randomkey",
+]
 
 # These depend only on whether the key exists, which the scope write may learn.
-CONDITIONAL_REQUESTS = [("PUT", "/raw/k", b"v", [("If-None-Match", "*")]),
-                        batch(op="check", revision=0), batch(op="touch", ttl=60)]
+CONDITIONAL_REQUESTS = [
+    ("PUT", "/raw/k", b"v", [("If-None-Match", "*")]),
+    batch(op="check", revision=0),
+    batch(op="touch", ttl=60),
+]
 CONDITIONAL_COMMANDS = ["setnx k v", "set k v nx", "msetnx k v", "expire k 60", "persist k"]
 
 
@@ -43,8 +80,10 @@ class Reads(unittest.TestCase):
         self.resp_port = free_port()
         self.daemon = Daemon(["--simple-paths", "--resp-listen=127.0.0.1:%d" % self.resp_port])
         self.addCleanup(self.daemon.remove)
-        use_token_file(self.daemon, "".join("%s %s %s\n" % (name, scopes, digest(name))
-                                            for name, scopes in SCOPES.items()))
+        use_token_file(
+            self.daemon,
+            "".join("%s %s %s\n" % (name, scopes, digest(name)) for name, scopes in SCOPES.items()),
+        )
         self.daemon.start()
         for key in "k", "k.lock":
             self.assertEqual(self.request("root", "PUT", "/raw/" + key, VALUE).status, 200)
@@ -75,7 +114,7 @@ class Reads(unittest.TestCase):
     def test_a_damaged_key_never_passes_for_an_absent_one(self):
         self.assertEqual(self.request("root", "POST", "/admin/flush?wait=true").status, 200)
         self.daemon.stop()  # so that no cache has the intact block
-        table, = pathlib.Path(self.daemon.data_dir).glob("*.sst")
+        (table,) = pathlib.Path(self.daemon.data_dir).glob("*.sst")
 
         table.write_bytes(table.read_bytes().replace(VALUE, VALUE[::-1]))
         self.daemon.start()

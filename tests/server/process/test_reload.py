@@ -18,8 +18,16 @@ import pytest
 
 from constants import KIB
 from exit_status import VarvedExit
-from harness import (DEFAULTS, RAW, Daemon, ProcessCase, client_context, free_port,
-                     make_certificate, socket_path)
+from harness import (
+    DEFAULTS,
+    RAW,
+    Daemon,
+    ProcessCase,
+    client_context,
+    free_port,
+    make_certificate,
+    socket_path,
+)
 from http_client import ClosedError, Connection, make_request
 from probes import metric, server_stats
 from resp import ReplyError, Resp
@@ -67,8 +75,9 @@ class ReloadCase(ProcessCase):
 
     def configure(self, **settings):
         """Writes the file, with the settings of the class and these."""
-        self.write_config("".join("%s = %s\n" % pair
-                                  for pair in {**self.settings, **settings}.items()))
+        self.write_config(
+            "".join("%s = %s\n" % pair for pair in {**self.settings, **settings}.items())
+        )
 
     def write_config(self, text):
         with open(self.config_path, "w", encoding="utf-8") as file:
@@ -81,6 +90,7 @@ class ReloadCase(ProcessCase):
         def has_ended():
             self.assertTrue(self.daemon.alive(), self.daemon.log_tail())
             return END_OF_RELOAD.search(self.daemon.log()[before:])
+
         self.daemon.until(has_ended, "the reload does not end")
         return self.daemon.log()[before:]
 
@@ -103,9 +113,13 @@ class ReloadCase(ProcessCase):
 class Settings(ReloadCase):
     max_connections = 8
     # With a low limit of open files, the tables would take all that 8 connections leave over.
-    settings = {"max_body_bytes": "1MiB", "max_connections": max_connections,
-                "header_timeout": "60m", "max_open_tables": "100",
-                "slow_request": "1h"}  # a slow request is logged at any log level
+    settings = {
+        "max_body_bytes": "1MiB",
+        "max_connections": max_connections,
+        "header_timeout": "60m",
+        "max_open_tables": "100",
+        "slow_request": "1h",
+    }  # a slow request is logged at any log level
 
     def connect(self):
         return self.enterContext(self.daemon.connect())
@@ -197,22 +211,31 @@ class Settings(ReloadCase):
 
     def test_a_reload_warns_of_settings_that_need_a_restart_and_applies_the_others(self):
         threads = self.stats()["server"]["http_threads"]
-        need_restart = (("http_threads", "7", "auto"),  # the name, the new value and the default
-                        ("memtable_bytes", "1MiB", "auto"), ("max_value_bytes", "1KiB", "16MiB"),
-                        ("token_file", "/nowhere", "none"), ("log_format", "json", "text"))
+        need_restart = (
+            ("http_threads", "7", "auto"),  # the name, the new value and the default
+            ("memtable_bytes", "1MiB", "auto"),
+            ("max_value_bytes", "1KiB", "16MiB"),
+            ("token_file", "/nowhere", "none"),
+            ("log_format", "json", "text"),
+        )
 
-        self.configure(**{name: new for name, new, _ in need_restart}, drain_delay="10ms",
-                       data_dir="elsewhere")
+        self.configure(
+            **{name: new for name, new, _ in need_restart}, drain_delay="10ms", data_dir="elsewhere"
+        )
         log = self.reload()
 
         for setting in need_restart:
-            self.assertIn(" warning reload: %s = %s needs a restart; until then it stays %s\n"
-                          % setting, log)
+            self.assertIn(
+                " warning reload: %s = %s needs a restart; until then it stays %s\n" % setting, log
+            )
         self.assertIn("reload: drain_delay = 10ms (was 1s)", log)
         # A restart would not change data_dir either, since the daemon has the flag --data-dir.
         self.assertNotIn("reload: data_dir", log)
-        self.assertIn(" info data_dir is %s: a flag or environment variable overrides the "
-                      "configuration file\n" % self.daemon.data_dir, log)
+        self.assertIn(
+            " info data_dir is %s: a flag or environment variable overrides the "
+            "configuration file\n" % self.daemon.data_dir,
+            log,
+        )
 
         # The old values still apply, and each later reload warns again.
         self.assertEqual(self.stats()["server"]["http_threads"], threads)
@@ -222,12 +245,13 @@ class Settings(ReloadCase):
 
     def test_a_file_with_any_error_changes_nothing_and_is_counted_as_a_failed_reload(self):
         valid_line = "max_body_bytes = 4KiB\n"  # it was 1MiB
-        errors = (("colour = blue\n", "varved.conf: line 2: colour"),
-                  ("log_level = loud\n", "line 2: log_level"),
-                  ("nonsense\n", "varved.conf: line 2"),
-                  # bodies_in_flight_bytes must not be less than max_body_bytes.
-                  ("listen = 0.0.0.0:80\nbodies_in_flight_bytes = 1KiB\n",
-                   "bodies_in_flight_bytes"))
+        errors = (
+            ("colour = blue\n", "varved.conf: line 2: colour"),
+            ("log_level = loud\n", "line 2: log_level"),
+            ("nonsense\n", "varved.conf: line 2"),
+            # bodies_in_flight_bytes must not be less than max_body_bytes.
+            ("listen = 0.0.0.0:80\nbodies_in_flight_bytes = 1KiB\n", "bodies_in_flight_bytes"),
+        )
 
         for lines, in_error in errors:
             self.write_config(valid_line + lines)
@@ -244,8 +268,9 @@ class Settings(ReloadCase):
         self.configure()
         self.reload()
         self.assertEqual(metric(self.daemon, 'varve_config_reloads_total{result="ok"}'), 1)
-        self.assertEqual(metric(self.daemon, 'varve_config_reloads_total{result="failed"}'),
-                         failures)
+        self.assertEqual(
+            metric(self.daemon, 'varve_config_reloads_total{result="failed"}'), failures
+        )
 
     def test_settings_from_a_pipe_stay_because_a_reload_refuses_to_read_it_again(self):
         self.restart_with_a_pipe_as_config()
@@ -330,8 +355,9 @@ class Tokens(ReloadCase):
         self.assertEqual((status_with(old), status_with(new)), (accepted, refused))
 
         # First both tokens are valid.
-        write_private(self.token_path,
-                      "reader read %s\nnext read %s\n" % (digest(old), digest(new)))
+        write_private(
+            self.token_path, "reader read %s\nnext read %s\n" % (digest(old), digest(new))
+        )
         self.assertIn(" 2 tokens in ", self.reload())
         self.daemon.until(lambda: status_with(new) == accepted)
         self.assertEqual(status_with(old), accepted)
@@ -346,8 +372,9 @@ class Tokens(ReloadCase):
         self.configure(max_body_bytes="2MiB")  # the default is 32MiB
 
         for name, text, mode, in_error in (
-                ("malformed", "x", 0o600, "tokens: line 1"),
-                ("others can read it", token_lines(TOKENS), 0o644, "0600")):
+            ("malformed", "x", 0o600, "tokens: line 1"),
+            ("others can read it", token_lines(TOKENS), 0o644, "0600"),
+        ):
             with self.subTest(name):
                 write_private(self.token_path, text, mode)
 
@@ -380,13 +407,30 @@ class Certificates(ReloadCase):
         make_certificate(self.daemon.dir, name)  # for its key
         write_private(self.path("ca.conf"), CA_CONFIG)
         write_private(self.path("index"), "")
-        for command in (("req", "-new", "-key", name + ".key", "-subj", "/CN=" + name,
-                         "-out", "request.csr"),
-                        ("ca", "-batch", "-selfsign", "-config", "ca.conf", "-keyfile",
-                         name + ".key", "-in", "request.csr", "-startdate", "20200101000000Z",
-                         "-enddate", not_after, "-notext", "-out", name + ".pem")):
-            subprocess.run(["openssl", *command], cwd=self.daemon.dir, check=True,
-                           capture_output=True)
+        for command in (
+            ("req", "-new", "-key", name + ".key", "-subj", "/CN=" + name, "-out", "request.csr"),
+            (
+                "ca",
+                "-batch",
+                "-selfsign",
+                "-config",
+                "ca.conf",
+                "-keyfile",
+                name + ".key",
+                "-in",
+                "request.csr",
+                "-startdate",
+                "20200101000000Z",
+                "-enddate",
+                not_after,
+                "-notext",
+                "-out",
+                name + ".pem",
+            ),
+        ):
+            subprocess.run(
+                ["openssl", *command], cwd=self.daemon.dir, check=True, capture_output=True
+            )
 
     def test_new_connections_get_a_reloaded_certificate_while_old_ones_keep_working(self):
         first = self.served_certificate()

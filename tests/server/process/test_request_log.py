@@ -29,8 +29,12 @@ class LogCase(ProcessCase):
         self.switches = Switches(daemon.dir)
         use_token_file(daemon, token_lines(TOKENS))
         daemon.env = self.switches.env()
-        daemon.args += ["--config", self.config, "--resp-listen=127.0.0.1:%d" % self.resp_port,
-                        "--http-threads=1"]
+        daemon.args += [
+            "--config",
+            self.config,
+            "--resp-listen=127.0.0.1:%d" % self.resp_port,
+            "--http-threads=1",
+        ]
 
     def start(self, **settings):
         self.configure(**{"log_format": "json"} | settings)
@@ -51,8 +55,11 @@ class LogCase(ProcessCase):
         """Those members of each request line, without the polls of the start."""
         self.daemon.stop()
         lines = map(json.loads, self.daemon.log().splitlines())
-        return [tuple(line.get(name) for name in members) for line in lines
-                if line["message"] == "request" and "/health" not in line["target"]]
+        return [
+            tuple(line.get(name) for name in members)
+            for line in lines
+            if line["message"] == "request" and "/health" not in line["target"]
+        ]
 
     def metric(self, series):
         return metric(self.daemon, series, bearer("both"))
@@ -73,12 +80,17 @@ class Writes(LogCase):
 
         # The revisions of a new store begin at 1. A refused write has none.
         lines = self.stop_and_read_log("method", "token", "status", "revision", "key", "more_keys")
-        self.assertEqual(lines, [("PUT", "both", 200, 1, "a b", None),
-                                 ("POST", "both", 200, 2, "x", ["y", "z"]),
-                                 ("POST", "both", 200, 3, "s", None),
-                                 ("DELETE", "both", 204, 4, "jobs/", None),
-                                 ("PUT", "both", 400, None, "c", None),  # an unknown parameter
-                                 ("DELETE", "reader", 403, None, "d", None)])
+        self.assertEqual(
+            lines,
+            [
+                ("PUT", "both", 200, 1, "a b", None),
+                ("POST", "both", 200, 2, "x", ["y", "z"]),
+                ("POST", "both", 200, 3, "s", None),
+                ("DELETE", "both", 204, 4, "jobs/", None),
+                ("PUT", "both", 400, None, "c", None),  # an unknown parameter
+                ("DELETE", "reader", 403, None, "d", None),
+            ],
+        )
         self.assertNotIn("hidden", self.daemon.log())
 
     def test_each_redis_write_is_logged_with_its_keys_but_no_value_and_no_read_is(self):
@@ -92,13 +104,19 @@ class Writes(LogCase):
         conn.call("set", "large", b"hidden" * 400000)  # so large that it commits on a worker
 
         lines = self.stop_and_read_log("method", "outcome", "revision", "key", "more_keys")
-        self.assertEqual(lines, [
-            ("set", "ok", 1, "a", None), ("set", "ok", 1, "a", None),  # they share a commit
-            ("mset", "ok", 2, "b", ["c"]),
-            ("incr", "ERR", None, "a", None),  # the value is no number
-            ("set", "ERR", None, None, None),  # its one argument may be a value
-            ("del", "queued", None, "a", ["b"]), ("exec", "ok", 3, None, None),
-            ("set", "ok", 4, "large", None)])
+        self.assertEqual(
+            lines,
+            [
+                ("set", "ok", 1, "a", None),
+                ("set", "ok", 1, "a", None),  # they share a commit
+                ("mset", "ok", 2, "b", ["c"]),
+                ("incr", "ERR", None, "a", None),  # the value is no number
+                ("set", "ERR", None, None, None),  # its one argument may be a value
+                ("del", "queued", None, "a", ["b"]),
+                ("exec", "ok", 3, None, None),
+                ("set", "ok", 4, "large", None),
+            ],
+        )
         self.assertNotIn("hidden", self.daemon.log())
 
     def test_the_text_format_names_every_key_of_a_request_that_needs_several_lines(self):
@@ -112,8 +130,10 @@ class Writes(LogCase):
         lines = [line for line in self.daemon.log().splitlines() if " request method=del " in line]
         for line in lines:
             self.assertRegex(line, r" token=both peer=127\.0\.0\.1:\d+ outcome=ok status=200 ")
-        self.assertEqual(re.findall(r" key=(\S+)", " ".join(lines)),
-                         [r"key\x20%d\x0a" % number for number in numbers])  # with escapes
+        self.assertEqual(
+            re.findall(r" key=(\S+)", " ".join(lines)),
+            [r"key\x20%d\x0a" % number for number in numbers],
+        )  # with escapes
 
     def test_a_write_is_logged_even_if_its_client_disconnects_before_the_commit(self):
         self.start(request_log="writes")
@@ -126,28 +146,33 @@ class Writes(LogCase):
         self.switches.clear()
 
         self.daemon.wait_for_log_lines('"key":"a"')
-        self.assertEqual(self.stop_and_read_log("method", "token", "revision"),
-                         [("DELETE", "both", 1)])  # the first commit of the store
+        self.assertEqual(
+            self.stop_and_read_log("method", "token", "revision"), [("DELETE", "both", 1)]
+        )  # the first commit of the store
 
 
 class All(LogCase):
     def test_the_debug_log_has_every_request_with_the_name_of_its_token_but_no_secret(self):
         self.start(request_log="none", log_level="debug")
         # Each command, and the method, token and status of its line. A dash stands for none.
-        commands = ((("get", "k"), ("get", "-", 401)),
-                    (("auth", SECRET + "x"), ("auth", "-", 401)),
-                    (("hello", "2", "auth", "both", SECRET), ("hello", "both", 200)),
-                    (("get", "k"), ("get", "both", 200)),
-                    ((SECRET,), ("-", "both", 400)),  # an unknown command's name is not logged
-                    (("auth", TOKENS["root"][1]), ("auth", "root", 200)),
-                    (("echo", SECRET), ("echo", "root", 200)))
+        commands = (
+            (("get", "k"), ("get", "-", 401)),
+            (("auth", SECRET + "x"), ("auth", "-", 401)),
+            (("hello", "2", "auth", "both", SECRET), ("hello", "both", 200)),
+            (("get", "k"), ("get", "both", 200)),
+            ((SECRET,), ("-", "both", 400)),  # an unknown command's name is not logged
+            (("auth", TOKENS["root"][1]), ("auth", "root", 200)),
+            (("echo", SECRET), ("echo", "root", 200)),
+        )
 
         self.daemon.request("GET", "/raw/k?access_token=" + TOKENS["reader"][1])
         with Resp(self.resp_port, self.daemon.tls) as conn:
             conn.pipeline([command for command, _ in commands])
 
-        self.assertEqual(self.stop_and_read_log("method", "token", "status"),
-                         [("GET", "reader", 404), *(line for _, line in commands)])
+        self.assertEqual(
+            self.stop_and_read_log("method", "token", "status"),
+            [("GET", "reader", 404), *(line for _, line in commands)],
+        )
         self.assertNotIn("-secret-", self.daemon.log())  # each secret of TOKENS has this
 
     def test_a_reload_can_turn_on_the_log_of_all_requests(self):
@@ -178,12 +203,16 @@ class Slow(LogCase):
         self.assertGreater(self.metric("varve_command_duration_seconds_sum"), 0.1)  # one slow sync
         lines = self.stop_and_read_log("target", "token", "slow", "key")
         with_a_key = [line for line in lines if line[-1]]  # others may be slow on a busy machine
-        self.assertEqual(with_a_key, [
-            ("/raw/:key", "both", True, "session/*"),
-            ("/raw/:key", "both", True, "*"),  # so long a folder may be an id itself
-            ("/raw/:key", "both", True, "*"),  # that folder is the whole key
-            ("/kv/:key", "both", True, "s/*"),
-            ("resp_listen", "both", True, "user:*")])
+        self.assertEqual(
+            with_a_key,
+            [
+                ("/raw/:key", "both", True, "session/*"),
+                ("/raw/:key", "both", True, "*"),  # so long a folder may be an id itself
+                ("/raw/:key", "both", True, "*"),  # that folder is the whole key
+                ("/kv/:key", "both", True, "s/*"),
+                ("resp_listen", "both", True, "user:*"),
+            ],
+        )
         self.assertNotIn("hidden", "".join(self.daemon.wait_for_log_lines('"message":"request"')))
 
     @pytest.mark.full_only

@@ -31,8 +31,12 @@ class Questions(ProcessCase):
         write_private(daemon.dir + "/varved.conf", "slow_request = 50ms\n")
         use_token_file(daemon, token_lines(TOKENS))
         daemon.env = self.switches.env()
-        daemon.args += ["--config", daemon.dir + "/varved.conf",
-                        "--backup-dir", daemon.data_dir + "-backups"]
+        daemon.args += [
+            "--config",
+            daemon.dir + "/varved.conf",
+            "--backup-dir",
+            daemon.data_dir + "-backups",
+        ]
         daemon.start()
 
     def request(self, token, method, target, body=None):
@@ -50,23 +54,34 @@ class Questions(ProcessCase):
         daemon = self.daemon
         command = command.replace("/etc/varve", daemon.dir)
         command = command.replace("/var/lib/private/varve", daemon.data_dir)
-        env = {"LOG": daemon.log_path, "PID": str(daemon.process.pid), "PROGRAM": varve_path(),
-               "VARVE_URL": daemon.url,
-               "VARVE_CLIENT_TOKEN": TOKENS["root"][1]}
-        return subprocess.run(["sh", "-c", STAND_INS + command], env=clean_env(env), text=True,
-                              stdout=subprocess.PIPE, check=False).stdout
+        env = {
+            "LOG": daemon.log_path,
+            "PID": str(daemon.process.pid),
+            "PROGRAM": varve_path(),
+            "VARVE_URL": daemon.url,
+            "VARVE_CLIENT_TOKEN": TOKENS["root"][1],
+        }
+        return subprocess.run(
+            ["sh", "-c", STAND_INS + command],
+            env=clean_env(env),
+            text=True,
+            stdout=subprocess.PIPE,
+            check=False,
+        ).stdout
 
     def repeat_until_output_matches(self, command, pattern):
         self.daemon.until(lambda: re.search(pattern, self.run_command(command)), command)
 
     def test_the_commands_of_the_guide_find_who_deleted_a_range_or_a_key(self):
         find_range, log_writes, reload, find_key = self.commands_in_guide(
-            "Who changed or deleted a key")
+            "Who changed or deleted a key"
+        )
 
         # Range deletions are always logged.
         self.request("both", "DELETE", "/kv?prefix=invoice/")
-        self.repeat_until_output_matches(find_range,
-                                         r"token=both peer=127\.0\.0\.1:.* prefix=invoice/")
+        self.repeat_until_output_matches(
+            find_range, r"token=both peer=127\.0\.0\.1:.* prefix=invoice/"
+        )
 
         # Single keys are logged once that is turned on. The guide looks for invoice/7, so it must
         # print the third commit and nothing else.
@@ -75,7 +90,8 @@ class Questions(ProcessCase):
         self.request("both", "DELETE", "/kv/invoice/77")
         self.request("writer", "DELETE", "/kv/invoice/7")
         self.repeat_until_output_matches(
-            find_key, r"\A.* method=DELETE .* token=writer peer=127.* revision=3 .*\n\Z")
+            find_key, r"\A.* method=DELETE .* token=writer peer=127.* revision=3 .*\n\Z"
+        )
 
     def test_the_commands_of_the_guide_count_and_show_slow_requests(self):
         count_by_token, show_last = self.commands_in_guide("Why is it slow")
@@ -83,8 +99,9 @@ class Questions(ProcessCase):
 
         self.request("writer", "PUT", "/raw/reports/1", b"")
 
-        self.repeat_until_output_matches(count_by_token,
-                                         "1 method=PUT target=/raw/:key token=writer\n")
+        self.repeat_until_output_matches(
+            count_by_token, "1 method=PUT target=/raw/:key token=writer\n"
+        )
         self.repeat_until_output_matches(show_last, r"duration_us=\d{6,} .* key=reports/\*\n")
 
     def test_the_commands_of_the_guide_show_what_fills_the_disk(self):

@@ -28,9 +28,16 @@ class StallCase(unittest.TestCase):
         """Starts a server that syncs each write, with the key "setting". Clients use the first of
         `tokens`. No wait ends by a timeout."""
         self.resp_port = free_port()
-        self.daemon = Daemon(["--resp-listen=127.0.0.1:%d" % self.resp_port, "--sync=true",
-                              "--max-connections=%d" % MAX_CONNECTIONS, "--request-timeout=1h",
-                              "--idle-timeout=1h", *args])
+        self.daemon = Daemon(
+            [
+                "--resp-listen=127.0.0.1:%d" % self.resp_port,
+                "--sync=true",
+                "--max-connections=%d" % MAX_CONNECTIONS,
+                "--request-timeout=1h",
+                "--idle-timeout=1h",
+                *args,
+            ]
+        )
         self.addCleanup(self.daemon.remove)
         self.switches = Switches(self.daemon.dir)
         self.daemon.env = self.switches.env()
@@ -79,8 +86,10 @@ class StallCase(unittest.TestCase):
 
     def wait_for_long_stall(self):
         """A stall is long after 5 s. From then on /health reports it, and writes are refused."""
-        self.daemon.until(lambda: self.request("GET", "/health").json()["status"] == "stalled",
-                          "the stall is reported")
+        self.daemon.until(
+            lambda: self.request("GET", "/health").json()["status"] == "stalled",
+            "the stall is reported",
+        )
 
     def stored_keys(self, prefix):
         page = self.request("GET", "/kv/range?limit=1000&keys_only=true&prefix=" + prefix).json()
@@ -94,19 +103,27 @@ class LongStall(StallCase):
         self.wait_for_long_stall()
         batch = {"ops": [{"op": "put", "key": "new/batch", "value": ""}]}
         busy = "BUSY %s; try again later" % STALLED
-        commands_and_replies = ((("set", "new/set", "v"), busy), (("incr", "new/incr"), busy),
-                                (("del", "setting"), busy), (("multi",), "OK"),
-                                (("set", "new/exec", "v"), "QUEUED"), (("exec",), busy))
+        commands_and_replies = (
+            (("set", "new/set", "v"), busy),
+            (("incr", "new/incr"), busy),
+            (("del", "setting"), busy),
+            (("multi",), "OK"),
+            (("set", "new/exec", "v"), "QUEUED"),
+            (("exec",), busy),
+        )
 
         http, redis = self.connect(), self.resp()
-        answers = [http.request("PUT", "/raw/new/small", b"v"),
-                   http.request("PUT", "/raw/new/large", bytes(2 * MIB)),
-                   http.request("POST", "/kv/batch", batch),
-                   http.request("LOCK", "/raw/new/lock", b"v"),
-                   http.request("DELETE", "/raw/setting"),
-                   http.request("DELETE", "/kv?prefix=set")]
-        *replies, redis_read = redis.pipeline([*(command for command, _ in commands_and_replies),
-                                               ("get", "setting")])
+        answers = [
+            http.request("PUT", "/raw/new/small", b"v"),
+            http.request("PUT", "/raw/new/large", bytes(2 * MIB)),
+            http.request("POST", "/kv/batch", batch),
+            http.request("LOCK", "/raw/new/lock", b"v"),
+            http.request("DELETE", "/raw/setting"),
+            http.request("DELETE", "/kv?prefix=set"),
+        ]
+        *replies, redis_read = redis.pipeline(
+            [*(command for command, _ in commands_and_replies), ("get", "setting")]
+        )
         http_read = http.request("GET", "/raw/setting").body
         self.switches.clear()
 
@@ -168,8 +185,9 @@ class PausedProcess(StallCase):
         self.wait_for_long_stall()  # the server has certainly read the write by then
         self.switches.set("sync_hangs", 0)
 
-        self.assertEqual((before_pause.response().status, after_pause.response().status),
-                         (200, 200))
+        self.assertEqual(
+            (before_pause.response().status, after_pause.response().status), (200, 200)
+        )
 
 
 class CrowdedServer(StallCase):
@@ -181,15 +199,22 @@ class CrowdedServer(StallCase):
 
     def wait_until_refused(self, conns, count):
         """Waits until `count` of the connections have a response."""
-        self.daemon.until(lambda: sum(bool(conn.peek()) for conn in conns.values()) >= count,
-                          "%d writes are refused" % count)
+        self.daemon.until(
+            lambda: sum(bool(conn.peek()) for conn in conns.values()) >= count,
+            "%d writes are refused" % count,
+        )
 
     def assert_new_readers_are_served(self):
         def read():
-            with contextlib.suppress(OSError, ProtocolError, ReplyError), \
-                    self.daemon.connect() as http, self.resp() as redis:
-                return (http.request("GET", "/raw/setting", None, self.headers).body == b"on" and
-                        redis.call("get", "setting") == b"on")
+            with (
+                contextlib.suppress(OSError, ProtocolError, ReplyError),
+                self.daemon.connect() as http,
+                self.resp() as redis,
+            ):
+                return (
+                    http.request("GET", "/raw/setting", None, self.headers).body == b"on"
+                    and redis.call("get", "setting") == b"on"
+                )
             return False
 
         self.daemon.until(read, "new readers are served on both ports")
@@ -305,8 +330,9 @@ class OtherWaits(StallCase):
         self.hang_in_sync()
 
         conns = self.send_many(sent, "POST", "/admin/flush?wait=true")
-        self.daemon.until(lambda: sum(not conn.peek() for conn in conns) == may_wait,
-                          "all others have a response")
+        self.daemon.until(
+            lambda: sum(not conn.peek() for conn in conns) == may_wait, "all others have a response"
+        )
         self.switches.clear()
 
         statuses = sorted(conn.response().status for conn in conns)

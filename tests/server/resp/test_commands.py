@@ -19,13 +19,25 @@ pytestmark = pytest.mark.concurrent
 
 ALMOST_9000 = range(8700, 9001)  # what is left of 9,000 seconds, also on a slow machine
 NO_EXPIRY, NO_SUCH_KEY = -1, -2  # replies of TTL
-INT64_MIN, INT64_MAX = -2**63, 2**63 - 1
+INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
 TTL_MAX_MS = 10 * 365 * 86400 * 1000  # LIMIT_TTL_MS
 
 # The reply to COMMAND has these fields for each command.
-CommandInfo = collections.namedtuple("CommandInfo", [
-    "name", "arity", "flags", "first_key", "last_key", "key_step", "categories", "tips",
-    "key_specs", "subcommands"])
+CommandInfo = collections.namedtuple(
+    "CommandInfo",
+    [
+        "name",
+        "arity",
+        "flags",
+        "first_key",
+        "last_key",
+        "key_step",
+        "categories",
+        "tips",
+        "key_specs",
+        "subcommands",
+    ],
+)
 
 
 def in_transaction(*calls):
@@ -71,7 +83,8 @@ class Commands(CommandCase):
             ("get a", b"2"),
             ("getset a 3", b"2"),
             ("get a", b"3"),
-            ("set a 1 nx xx", ReplyError))
+            ("set a 1 nx xx", ReplyError),
+        )
 
     def test_counters_change_by_their_amount_and_refuse_text_or_an_overflow(self):
         self.assert_replies(
@@ -84,7 +97,8 @@ class Commands(CommandCase):
             ("append a x", len("-7x")),
             ("incr a", ReplyError),
             ("set a %d" % INT64_MAX, "OK"),
-            ("incr a", ReplyError))
+            ("incr a", ReplyError),
+        )
 
     def test_getrange_has_inclusive_offsets_which_count_from_the_end_if_negative(self):
         self.assert_replies(
@@ -94,7 +108,8 @@ class Commands(CommandCase):
             ("getrange a 0 -2", b"xy"),
             ("getrange a -9 0", b"x"),  # a start before the value is its first byte
             ("getrange a 2 1", b""),
-            ("getrange absent 0 -1", b""))
+            ("getrange absent 0 -1", b""),
+        )
 
     def test_setrange_pads_with_nul_bytes_and_replies_with_the_new_length(self):
         self.assert_replies(
@@ -103,7 +118,8 @@ class Commands(CommandCase):
             ("setrange r 0 a", 4),
             ("getdel r", b"a\0xy"),
             ("setrange r -1 a", ReplyError),
-            ("setrange r 99999999 a", ReplyError))  # beyond max_value_bytes
+            ("setrange r 99999999 a", ReplyError),
+        )  # beyond max_value_bytes
 
     def test_getdel_removes_a_key_and_append_creates_it_again(self):
         self.assert_replies(
@@ -111,7 +127,8 @@ class Commands(CommandCase):
             ("set a xyz", "OK"),
             ("getdel a", b"xyz"),
             ("getdel a", None),
-            ("append a y", len("y")))
+            ("append a y", len("y")),
+        )
 
     def test_commands_for_several_keys_take_each_argument_in_turn(self):
         self.assert_replies(
@@ -122,7 +139,8 @@ class Commands(CommandCase):
             ("type a", "string"),
             ("type absent", "none"),
             ("del a b absent", 2),
-            ("unlink a", 0))
+            ("unlink a", 0),
+        )
 
     def test_msetnx_and_setnx_set_nothing_if_any_of_their_keys_exists(self):
         self.assert_replies(
@@ -131,7 +149,8 @@ class Commands(CommandCase):
             ("msetnx c 1 a 1", 0),
             ("msetnx c 1 d 1", 1),  # so the first one has not set "c"
             ("setnx c 2", 0),
-            ("del a c d absent", 3))
+            ("del a c d absent", 3),
+        )
 
     def test_wrong_arguments_and_commands_for_other_types_get_errors(self):
         self.assert_replies(
@@ -139,7 +158,8 @@ class Commands(CommandCase):
             ("mset a", ReplyError),
             ("get", ReplyError),
             ("lpush a 1", ReplyError),
-            ("set %s 1" % ("k" * (KEY_BYTES_MAX + 1)), ReplyError))
+            ("set %s 1" % ("k" * (KEY_BYTES_MAX + 1)), ReplyError),
+        )
 
     # Expiry.
 
@@ -147,12 +167,17 @@ class Commands(CommandCase):
     def test_keepttl_and_incr_keep_an_expiry_and_persist_removes_it(self):
         self.assert_replies(
             self.resp(),
-            ("set a 1 ex 9000", "OK"), ("ttl a", ALMOST_9000),
-            ("set a 2 keepttl", "OK"), ("ttl a", ALMOST_9000),
-            ("incr a", 3), ("ttl a", ALMOST_9000),
-            ("persist a", 1), ("ttl a", NO_EXPIRY),
+            ("set a 1 ex 9000", "OK"),
+            ("ttl a", ALMOST_9000),
+            ("set a 2 keepttl", "OK"),
+            ("ttl a", ALMOST_9000),
+            ("incr a", 3),
+            ("ttl a", ALMOST_9000),
+            ("persist a", 1),
+            ("ttl a", NO_EXPIRY),
             ("persist a", 0),  # there is nothing left to remove
-            ("ttl absent", NO_SUCH_KEY))
+            ("ttl absent", NO_SUCH_KEY),
+        )
 
     @pytest.mark.full_only
     def test_expire_replies_1_only_if_the_key_exists_and_its_conditions_hold(self):
@@ -164,7 +189,8 @@ class Commands(CommandCase):
             ("expire a 6000 nx", 0),  # nx: only if it has no expiry
             ("expire a 4000 gt", 0),  # gt: only to a later time
             ("expire a 4000 xx lt", 1),  # xx: only if it has one; lt: only to an earlier time
-            ("expire a 9 nx lt", ReplyError))  # they exclude each other
+            ("expire a 9 nx lt", ReplyError),
+        )  # they exclude each other
 
     @pytest.mark.full_only
     def test_getex_persist_and_a_plain_set_remove_an_expiry(self):
@@ -173,14 +199,19 @@ class Commands(CommandCase):
         self.assert_replies(
             self.resp(),
             ("set a 3 ex 4000", "OK"),
-            ("getex a persist", b"3"), ("ttl a", NO_EXPIRY),
-            ("set a 1 exat %d" % at, "OK"), ("expiretime a", at),
-            ("set a 1", "OK"), ("ttl a", NO_EXPIRY))
+            ("getex a persist", b"3"),
+            ("ttl a", NO_EXPIRY),
+            ("set a 1 exat %d" % at, "OK"),
+            ("expiretime a", at),
+            ("set a 1", "OK"),
+            ("ttl a", NO_EXPIRY),
+        )
 
     @pytest.mark.full_only
     def test_expire_with_zero_seconds_deletes_the_key(self):
         self.assert_replies(
-            self.resp(), ("psetex a 900500 1", "OK"), ("expire a 0", 1), ("get a", None))
+            self.resp(), ("psetex a 900500 1", "OK"), ("expire a 0", 1), ("get a", None)
+        )
 
     @pytest.mark.full_only
     def test_a_time_to_live_that_is_out_of_range_or_given_twice_is_refused(self):
@@ -192,7 +223,8 @@ class Commands(CommandCase):
             ("set a 1 ex 5 px 5", ReplyError),
             ("pexpire a %d" % (TTL_MAX_MS + 1), ReplyError),
             ("expire a %d" % INT64_MIN, ReplyError),  # these two overflow as milliseconds
-            ("expire a %d" % INT64_MAX, ReplyError))
+            ("expire a %d" % INT64_MAX, ReplyError),
+        )
 
     @pytest.mark.full_only
     def test_an_expiry_time_is_kept_and_compared_to_the_millisecond(self):
@@ -202,22 +234,33 @@ class Commands(CommandCase):
 
         self.assert_replies(
             self.resp(),
-            ("set a 1 pxat %d" % ms, "OK"), ("pexpiretime a", ms), ("expiretime a", second),
+            ("set a 1 pxat %d" % ms, "OK"),
+            ("pexpiretime a", ms),
+            ("expiretime a", second),
             # Each of these writes keeps the expiry.
-            ("incr a", 2), ("append a 0", len("20")), ("setrange a 0 1", len("10")),
-            ("set a 1 keepttl", "OK"), ("pexpiretime a", ms),
+            ("incr a", 2),
+            ("append a 0", len("20")),
+            ("setrange a 0 1", len("10")),
+            ("set a 1 keepttl", "OK"),
+            ("pexpiretime a", ms),
             # With gt, the new time must be later, and one millisecond is enough.
-            ("pexpireat a %d gt" % ms, 0), ("pexpireat a %d gt" % (ms + 1), 1),
+            ("pexpireat a %d gt" % ms, 0),
+            ("pexpireat a %d gt" % (ms + 1), 1),
             ("expiretime a", second + 1),
-            ("getex a pxat %d" % ms, b"1"), ("pexpiretime a", ms))
+            ("getex a pxat %d" % ms, b"1"),
+            ("pexpiretime a", ms),
+        )
 
     @pytest.mark.full_only
     def test_a_ttl_in_milliseconds_is_never_rounded_up(self):
         conn, ttl_ms = self.resp(), 900_001
         slow_machine_ms = 100_000
 
-        for call in (("set", "a", 1, "px", ttl_ms), ("psetex", "a", ttl_ms, 1),
-                     ("pexpire", "a", ttl_ms)):
+        for call in (
+            ("set", "a", 1, "px", ttl_ms),
+            ("psetex", "a", ttl_ms, 1),
+            ("pexpire", "a", ttl_ms),
+        ):
             _, left_at_once = conn.pipeline(in_transaction(call, ("pttl", "a")))[-1]
             left_later = conn.call("pttl", "a")
 
@@ -239,8 +282,9 @@ class Commands(CommandCase):
 
         conn.call("set", key, "1", "ex", "1000")
         item = self.request("GET", "/kv/" + percent(key)).json()
-        self.assertEqual(item.get("expires_at_ms", item["expires_at"] * 1000),
-                         conn.call("pexpiretime", key))
+        self.assertEqual(
+            item.get("expires_at_ms", item["expires_at"] * 1000), conn.call("pexpiretime", key)
+        )
 
         self.assertGreater(self.put(key, b"2"), item["revision"])
         self.assertEqual(conn.call("get", key), b"2")
@@ -330,8 +374,9 @@ class Commands(CommandCase):
         self.resp().call("set", "on-disk", 1)
         self.flush_memtable()
 
-        replies = self.resp().pipeline(in_transaction(
-            ("client", "getname"), ("client", "setname", "new"), ("get", "on-disk")))[-1]
+        replies = self.resp().pipeline(
+            in_transaction(("client", "getname"), ("client", "setname", "new"), ("get", "on-disk"))
+        )[-1]
 
         self.assertEqual(replies, [None, "OK", b"1"])
 
@@ -360,10 +405,17 @@ class Commands(CommandCase):
         conn, size = self.resp(), 300 * KIB
         conn.call("mset", "a", b"v" * size, "b", b"v" * size)
         self.flush_memtable()
-        dialogue = [(("get", "a"), b"v" * size), (("append", "a", "x"), size + 1),
-                    (("strlen", "a"), size + 1),
-                    (("watch", "b"), "OK"), (("multi",), "OK"), (("append", "b", "y"), "QUEUED"),
-                    (("exec",), [size + 1]), (("strlen", "b"), size + 1), (("del", "a", "b"), 2)]
+        dialogue = [
+            (("get", "a"), b"v" * size),
+            (("append", "a", "x"), size + 1),
+            (("strlen", "a"), size + 1),
+            (("watch", "b"), "OK"),
+            (("multi",), "OK"),
+            (("append", "b", "y"), "QUEUED"),
+            (("exec",), [size + 1]),
+            (("strlen", "b"), size + 1),
+            (("del", "a", "b"), 2),
+        ]
 
         replies = conn.pipeline([call for call, _ in dialogue])
 
@@ -375,16 +427,24 @@ class Commands(CommandCase):
         """Each pipeline increments the key "counter" twice."""
         conn = self.resp()
         for _ in range(pipelines):
-            first, _, second = conn.pipeline([("incr", "counter"), ("set", "own%d" % client, "1"),
-                                              ("incr", "counter")])
+            first, _, second = conn.pipeline(
+                [("incr", "counter"), ("set", "own%d" % client, "1"), ("incr", "counter")]
+            )
             self.assertGreater(second, first)
 
     def increment_by_http(self, times):
         done = 0
         while done < times:
             old = self.request("GET", "/kv/counter?raw")
-            done += self.request("PUT", "/kv/counter", b"%d" % (int(old.body) + 1),
-                                 RAW + [("If-Match", old.header("ETag"))]).status == 200
+            done += (
+                self.request(
+                    "PUT",
+                    "/kv/counter",
+                    b"%d" % (int(old.body) + 1),
+                    RAW + [("If-Match", old.header("ETag"))],
+                ).status
+                == 200
+            )
 
     def send_puts_followed_by_invalid_input(self):
         """A PUT may share its commit with increments that conflict. Its input is then parsed again,
@@ -400,16 +460,20 @@ class Commands(CommandCase):
         self.resp().call("set", "counter", "0")
 
         with concurrent.futures.ThreadPoolExecutor(clients + 2) as pool:
-            runs = [pool.submit(self.increment_by_pipelines, client, pipelines_each)
-                    for client in range(clients)]
+            runs = [
+                pool.submit(self.increment_by_pipelines, client, pipelines_each)
+                for client in range(clients)
+            ]
             runs.append(pool.submit(self.increment_by_http, http_increments))
             runs.append(pool.submit(self.send_puts_followed_by_invalid_input))
 
         for run in runs:
             run.result()  # raises its failure
         incrs_per_pipeline = 2
-        self.assertEqual(int(self.resp().call("get", "counter")),
-                         clients * pipelines_each * incrs_per_pipeline + http_increments)
+        self.assertEqual(
+            int(self.resp().call("get", "counter")),
+            clients * pipelines_each * incrs_per_pipeline + http_increments,
+        )
 
     def test_each_incr_counts_once_when_many_pipelines_on_shared_keys_arrive_together(self):
         """The server commits such pipelines in parts, of which some depend on others and some
@@ -418,8 +482,9 @@ class Commands(CommandCase):
         replies_by_key = collections.defaultdict(list)
 
         for key_count in (1000, 2000, 4000, 8000, 16000, 32000) * 2:
-            keys_by_conn = {conn: ["k%d" % source.randrange(key_count) for _ in range(16)]
-                            for conn in conns}
+            keys_by_conn = {
+                conn: ["k%d" % source.randrange(key_count) for _ in range(16)] for conn in conns
+            }
             self.daemon.signal(signal.SIGSTOP)  # so that all pipelines arrive together
             for conn, keys in keys_by_conn.items():
                 conn.send(b"".join(pack("incr", key) for key in keys))
@@ -436,6 +501,7 @@ class Commands(CommandCase):
     def test_a_read_after_a_write_without_effect_never_sees_half_of_a_batch(self):
         """The DEL puts the EXISTS into a transaction that has nothing to commit. Its reads must be
         validated all the same."""
+
         def delete_and_put_both_keys():
             with Connection(self.daemon.port) as http:
                 for op in [{"op": "delete"}, {"op": "put", "value": ""}] * 150:
@@ -481,8 +547,9 @@ class Commands(CommandCase):
         first_ten = self.put_1000_keys_and_a_neighbour(conn)[:10]
         in_one_page, last_cursor = ("count", "9999"), b"0"
 
-        self.assertEqual(conn.call("scan", "0", "match", "sc[ac]n/000?", *in_one_page),
-                         [last_cursor, first_ten])
+        self.assertEqual(
+            conn.call("scan", "0", "match", "sc[ac]n/000?", *in_one_page), [last_cursor, first_ten]
+        )
         self.assertEqual(conn.call("keys", "sc[ac]n/000?"), first_ten)
         self.assertEqual(conn.call("scan", "0", "match", "", *in_one_page), [last_cursor, []])
 
@@ -523,9 +590,14 @@ class Commands(CommandCase):
         conn.call("mset", "a", 1, "b", 1)
         revision = self.scan("")["revision"]
 
-        *_, result, keys = conn.pipeline([
-            *in_transaction(("set", "c", 1), ("flushdb",), ("incr", "b"), ("mget", "a", "b", "c")),
-            ("keys", "*")])
+        *_, result, keys = conn.pipeline(
+            [
+                *in_transaction(
+                    ("set", "c", 1), ("flushdb",), ("incr", "b"), ("mget", "a", "b", "c")
+                ),
+                ("keys", "*"),
+            ]
+        )
 
         self.assertEqual(result, ["OK", "OK", 1, [None, b"1", None]])  # "b" has begun at 0 again
         self.assertEqual(keys, [b"b"])
@@ -533,9 +605,12 @@ class Commands(CommandCase):
 
     def test_deleting_a_range_aborts_a_transaction_that_watches_one_of_its_keys(self):
         conn, watcher = self.resp(), self.resp()
-        deletions = {"FLUSHDB": lambda: conn.pipeline(in_transaction(("flushdb",))),
-                     "HTTP": lambda: self.assertEqual(
-                         self.request("DELETE", "/kv?prefix=watched").status, 204)}
+        deletions = {
+            "FLUSHDB": lambda: conn.pipeline(in_transaction(("flushdb",))),
+            "HTTP": lambda: self.assertEqual(
+                self.request("DELETE", "/kv?prefix=watched").status, 204
+            ),
+        }
 
         for way, delete_range in deletions.items():
             conn.call("set", "watched", 1)
@@ -556,8 +631,11 @@ class Commands(CommandCase):
     def commands_on_data(self, conn):
         """Returns a call of each command that reads or writes keys, with "1" for each argument."""
         infos = [CommandInfo(*entry) for entry in conn.call("command")]
-        return [[info.name] + ["1"] * (abs(info.arity) - 1) for info in infos
-                if {"write", "readonly"} & set(info.flags)]
+        return [
+            [info.name] + ["1"] * (abs(info.arity) - 1)
+            for info in infos
+            if {"write", "readonly"} & set(info.flags)
+        ]
 
     def test_after_selecting_another_database_all_commands_on_data_are_refused(self):
         """There is only database 0. A client that ignores the error of its SELECT must not change
@@ -565,14 +643,20 @@ class Commands(CommandCase):
         conn = self.resp()
         on_data = self.commands_on_data(conn)
         self.assertIn([b"flushall"], on_data)
-        no_return = [("hello", 2), ("auth", "default", "a"),
-                     ("multi",), ("select", 0), ("discard",)]
+        no_return = [
+            ("hello", 2),
+            ("auth", "default", "a"),
+            ("multi",),
+            ("select", 0),
+            ("discard",),
+        ]
 
         for case, leave, come_back in (
-                ("database 1", [("select", 1)], ("select", 0)),
-                ("an empty number", [("select", "")], ("reset",)),
-                ("no number", [("select",)], ("select", 0)),
-                ("discarded", [("multi",), ("select", 1), ("discard",)], ("select", 0))):
+            ("database 1", [("select", 1)], ("select", 0)),
+            ("an empty number", [("select", "")], ("reset",)),
+            ("no number", [("select",)], ("select", 0)),
+            ("discarded", [("multi",), ("select", 1), ("discard",)], ("select", 0)),
+        ):
             with self.subTest(case):
                 self.assertEqual(conn.pipeline([("set", "1", "kept"), *leave, *no_return])[0], "OK")
 
@@ -607,8 +691,13 @@ class Commands(CommandCase):
     def test_the_commands_that_set_up_and_end_a_connection_succeed(self):
         conn = self.resp()
 
-        self.assert_replies(conn, ("client setinfo lib-name x", "OK"), ("select 0", "OK"),
-                            ("reset", "RESET"), ("quit", "OK"))
+        self.assert_replies(
+            conn,
+            ("client setinfo lib-name x", "OK"),
+            ("select 0", "OK"),
+            ("reset", "RESET"),
+            ("quit", "OK"),
+        )
 
         self.assertTrue(conn.wait_closed())
 
@@ -618,8 +707,13 @@ class Commands(CommandCase):
 
         self.assertEqual(conn.call("auth", "default", "secret"), "OK")
         self.assertEqual(conn.call("hello", 3, "auth", "default", "secret")[b"proto"], 3)
-        self.assertRaisesRegex(ReplyError, "without any password configured for the default user",
-                               conn.call, "auth", "secret")
+        self.assertRaisesRegex(
+            ReplyError,
+            "without any password configured for the default user",
+            conn.call,
+            "auth",
+            "secret",
+        )
         self.assertRaisesRegex(ReplyError, "WRONGPASS", conn.call, "auth", "other", "secret")
 
     def test_a_client_may_have_a_long_name_such_as_that_of_a_pod(self):
@@ -632,8 +726,11 @@ class Commands(CommandCase):
     def test_a_client_may_ask_for_the_default_modes_but_not_for_others(self):
         self.assert_replies(
             self.resp(),
-            ("client reply on", "OK"), ("client reply off", ReplyError),
-            ("client tracking off", "OK"), ("client tracking on", ReplyError))
+            ("client reply on", "OK"),
+            ("client reply off", ReplyError),
+            ("client tracking off", "OK"),
+            ("client tracking on", ReplyError),
+        )
 
     def test_role_and_config_describe_a_master_without_replicas_timeout_or_eviction(self):
         conn = self.resp()
@@ -643,20 +740,31 @@ class Commands(CommandCase):
             conn,
             ("role", [b"master", 0, []]),
             ("config get TIMEOUT", {b"timeout": b"0"}),
-            ("config get maxmemory*", {b"maxmemory": b"0", b"maxmemory-policy": b"noeviction"}))
+            ("config get maxmemory*", {b"maxmemory": b"0", b"maxmemory-policy": b"noeviction"}),
+        )
 
     def test_info_has_only_the_sections_that_are_asked_for_in_its_own_order(self):
         conn = self.resp()
 
-        for asked, titles in ((["MEMORY"], [b"Memory"]), (["unknown"], []), ([""], []),
-                              (["cluster", "server"], [b"Server", b"Cluster"])):
+        for asked, titles in (
+            (["MEMORY"], [b"Memory"]),
+            (["unknown"], []),
+            ([""], []),
+            (["cluster", "server"], [b"Server", b"Cluster"]),
+        ):
             self.assertEqual(re.findall(rb"# (\w+)", conn.call("info", *asked)), titles)
 
     def test_info_has_the_fields_that_libraries_check(self):
         lines = self.resp().call("info", "all").split()
 
-        for line in (b"maxmemory_policy:noeviction", b"maxmemory_human:0B", b"cluster_enabled:0",
-                     b"role:master", b"loading:0", b"redis_version:7.0.0"):
+        for line in (
+            b"maxmemory_policy:noeviction",
+            b"maxmemory_human:0B",
+            b"cluster_enabled:0",
+            b"role:master",
+            b"loading:0",
+            b"redis_version:7.0.0",
+        ):
             self.assertIn(line, lines)
 
     # COMMAND, by which libraries learn the commands and where their keys are.
@@ -690,8 +798,10 @@ class Commands(CommandCase):
         # MSET has three words or more, and every second one up to the end (-1) is a key.
         self.assertEqual((mset.name, mset.arity), (b"mset", -3))
         self.assertEqual((mset.first_key, mset.last_key, mset.key_step), (1, -1, 2))
-        self.assertEqual(mset.key_specs[0][b"find_keys"],
-                         {b"type": b"range", b"spec": {b"lastkey": -1, b"keystep": 2, b"limit": 0}})
+        self.assertEqual(
+            mset.key_specs[0][b"find_keys"],
+            {b"type": b"range", b"spec": {b"lastkey": -1, b"keystep": 2, b"limit": 0}},
+        )
         self.assertIn("write", flushdb.flags)
         self.assertFalse({"write", "readonly"} & set(ping.flags))
         self.assertIsNone(unknown)
@@ -706,7 +816,8 @@ class Commands(CommandCase):
             ("command getkeysandflags get a", [[b"a", ["RO", "access"]]]),
             ("command getkeys get", ReplyError),
             ("command getkeys echo a", ReplyError),
-            ("command getkeys unknown a", ReplyError))
+            ("command getkeys unknown a", ReplyError),
+        )
 
     def test_command_list_filters_by_pattern_category_or_module(self):
         conn = self.resp()
@@ -717,7 +828,8 @@ class Commands(CommandCase):
             ("command list filterby pattern getr*", [b"getrange"]),
             ("command list filterby aclcat dangerous", [b"flushdb", b"flushall"]),
             ("command list filterby module a", []),
-            ("command list filterby", ReplyError))
+            ("command list filterby", ReplyError),
+        )
         self.assertEqual(conn.call("command", "list", "filterby", "pattern", ""), [])
 
     def test_the_guide_lists_exactly_the_commands_that_are_served(self):
@@ -754,8 +866,13 @@ class Clients(CommandCase):
 
     def run_program(self, name, *args):
         """Runs a program of Redis against the daemon, and returns its output."""
-        return subprocess.run([require_program(name), "-p", str(self.resp_port), *args], check=True,
-                              capture_output=True, text=True, timeout=120).stdout.strip()
+        return subprocess.run(
+            [require_program(name), "-p", str(self.resp_port), *args],
+            check=True,
+            capture_output=True,
+            text=True,
+            timeout=120,
+        ).stdout.strip()
 
     def redis_py(self):
         client = require_module("redis").Redis(port=self.resp_port, decode_responses=True)
@@ -768,12 +885,16 @@ class Clients(CommandCase):
         self.assertEqual(self.run_program("redis-cli", "--scan", "--pattern", "cli*"), "cli")
 
     def test_redis_benchmark_completes_its_tests_of_strings(self):
-        csv = self.run_program("redis-benchmark", "-n", "2000", "-P", "4", "--csv",
-                               "-t", "ping,set,get,incr,mset")
+        csv = self.run_program(
+            "redis-benchmark", "-n", "2000", "-P", "4", "--csv", "-t", "ping,set,get,incr,mset"
+        )
 
         # It runs PING twice: as an inline command, and as an array.
-        self.assertEqual(re.findall(r'(?m)^"(PING|SET|GET|INCR|MSET)', csv),
-                         ["PING", "PING", "SET", "GET", "INCR", "MSET"], csv)
+        self.assertEqual(
+            re.findall(r'(?m)^"(PING|SET|GET|INCR|MSET)', csv),
+            ["PING", "PING", "SET", "GET", "INCR", "MSET"],
+            csv,
+        )
 
     def test_redis_py_reads_values_expiries_scans_and_info(self):
         client = self.redis_py()

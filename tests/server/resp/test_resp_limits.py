@@ -44,8 +44,14 @@ class Access(CommandCase):
         conn = self.resp()
         token_with_wrong_user = ("auth", "writer", SECRET_OF["reader"])
 
-        for call in (("get", "absent"), ("ping",), ("hello", "3"), ("auth", "wrong"), ("nonsense",),
-                     token_with_wrong_user):
+        for call in (
+            ("get", "absent"),
+            ("ping",),
+            ("hello", "3"),
+            ("auth", "wrong"),
+            ("nonsense",),
+            token_with_wrong_user,
+        ):
             self.assertRaises(ReplyError, conn.call, *call)
 
         self.assertEqual(conn.call("auth", SECRET_OF["reader"]), "OK")
@@ -61,10 +67,11 @@ class Access(CommandCase):
         conn = self.connect_as("reader")
         hello_as_writer = ("hello", "2", "auth", "default", SECRET_OF["writer"])
 
-        for mistake, more in {"an unknown option": ("nonsense",),
-                              "a name with a blank": ("setname", "a b"),
-                              "a wrong token later": ("setname", "a", "auth", "default", "no"),
-                              }.items():
+        for mistake, more in {
+            "an unknown option": ("nonsense",),
+            "a name with a blank": ("setname", "a b"),
+            "a wrong token later": ("setname", "a", "auth", "default", "no"),
+        }.items():
             with self.subTest(mistake):
                 self.assertRaises(ReplyError, conn.call, *hello_as_writer, *more)
 
@@ -86,8 +93,9 @@ class Access(CommandCase):
 
     def test_a_select_of_another_database_counts_even_if_it_comes_before_auth(self):
         """Otherwise a FLUSHDB that is meant for database 1 would delete all keys."""
-        *_, flushdb = self.resp().pipeline([("select", 1), ("auth", SECRET_OF["root"]),
-                                            ("flushdb",)])
+        *_, flushdb = self.resp().pipeline(
+            [("select", 1), ("auth", SECRET_OF["root"]), ("flushdb",)]
+        )
 
         self.assertIn("SELECT 0", str(flushdb))
 
@@ -136,15 +144,22 @@ class NoRoomForReplies(CommandCase):
         self.resp().pipeline([("set", "k", large), ("set", "small", small)])
         self.restart_with_request_timeout("2s")
         self.stall_download_of("k")
-        return_old_value = [("getdel", "k"), ("getset", "k", ""), ("set", "k", "", "get"),
-                            ("getex", "k", "ex", 1000)]
+        return_old_value = [
+            ("getdel", "k"),
+            ("getset", "k", ""),
+            ("set", "k", "", "get"),
+            ("getex", "k", "ex", 1000),
+        ]
         pipelines = [[call] for call in return_old_value]
-        pipelines += [[("multi",), ("set", "other", 1), call, ("exec",)]
-                      for call in return_old_value]
+        pipelines += [
+            [("multi",), ("set", "other", 1), call, ("exec",)] for call in return_old_value
+        ]
         # These replies are large in other ways. Up to 1.5 MB, a reply would pass the download.
         pipelines += [[("mget", *["small"] * 2000)], [("ping", bytes(2000000))]]
-        pipelines += [[("multi",), ("getrange", "k", 0, 1400000), *[(name,)] * 500, ("exec",)]
-                      for name in ("command", "info")]
+        pipelines += [
+            [("multi",), ("getrange", "k", 0, 1400000), *[(name,)] * 500, ("exec",)]
+            for name in ("command", "info")
+        ]
 
         conns = [self.resp() for _ in pipelines]
         for conn, calls in zip(conns, pipelines):
@@ -169,8 +184,9 @@ class HugeReplies(CommandCase):
         for value in (bytes(8 * KIB), bytes(MIB)):
             conn.call("set", "k", value)
 
-            self.assertRaisesRegex(ReplyError, "OOM", conn.call,
-                                   "mget", *["k"] * (34 * MIB // len(value)))
+            self.assertRaisesRegex(
+                ReplyError, "OOM", conn.call, "mget", *["k"] * (34 * MIB // len(value))
+            )
 
             self.assertEqual(conn.call("mget", "k", "k"), [value, value])
 
@@ -250,12 +266,17 @@ class HeldSync(FaultCase):
 
 class Limits(CommandCase):
     MAX_CONNECTIONS, IDLE_TIMEOUT_S = 8, 1
-    env = {"VARVE_MAX_CONNECTIONS": str(MAX_CONNECTIONS), "VARVE_REQUEST_TIMEOUT": "500ms",
-           "VARVE_HEADER_TIMEOUT": "500ms", "VARVE_IDLE_TIMEOUT": "%ds" % IDLE_TIMEOUT_S,
-           "VARVE_RESPONSES_IN_FLIGHT_BYTES": "1MiB"}
+    env = {
+        "VARVE_MAX_CONNECTIONS": str(MAX_CONNECTIONS),
+        "VARVE_REQUEST_TIMEOUT": "500ms",
+        "VARVE_HEADER_TIMEOUT": "500ms",
+        "VARVE_IDLE_TIMEOUT": "%ds" % IDLE_TIMEOUT_S,
+        "VARVE_RESPONSES_IN_FLIGHT_BYTES": "1MiB",
+    }
 
     def connect_until_served(self):
         """Returns a connection that has got a reply, after as many attempts as that takes."""
+
         def try_once():
             conn = self.resp()
             try:
@@ -264,6 +285,7 @@ class Limits(CommandCase):
             except (ReplyError, ProtocolError, OSError):
                 conn.close()
                 return None
+
         return self.daemon.until(try_once, "no new client is served")
 
     def test_a_client_that_stops_within_a_command_times_out_but_an_idle_one_does_not(self):

@@ -38,8 +38,9 @@ class RouteCase(Case):
 
     def export_own_keys(self, query=""):
         """Returns the NDJSON stream of the keys with this test's prefix, as bytes."""
-        answer = self.request("GET", "/kv/range?prefix=" + self.prefix + query,
-                              headers=ACCEPT_NDJSON)
+        answer = self.request(
+            "GET", "/kv/range?prefix=" + self.prefix + query, headers=ACCEPT_NDJSON
+        )
         self.assertEqual(answer.status, 200, answer)
         return answer.body
 
@@ -49,8 +50,9 @@ class RouteCase(Case):
 
     def assert_batch_rejected(self, ops, status, code=None, names=None):
         """Sends a batch that must be refused, and returns the problem document."""
-        return self.assert_rejected("POST", "/kv/batch", status, {"ops": ops}, code=code,
-                                    names=names)
+        return self.assert_rejected(
+            "POST", "/kv/batch", status, {"ops": ops}, code=code, names=names
+        )
 
     def stats(self):
         return self.request("GET", "/stats").json()

@@ -13,7 +13,7 @@ from route_case import TABLE_HEADER_BYTES, RouteCase, start_own_daemon
 
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
-PROMETHEUS_SAMPLE_LINE = re.compile(r'[a-zA-Z_:][a-zA-Z0-9_:]*(\{[^{}]*\})? [-+0-9.eEinfNa]+\Z')
+PROMETHEUS_SAMPLE_LINE = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*(\{[^{}]*\})? [-+0-9.eEinfNa]+\Z")
 PROMETHEUS_TEXT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -44,8 +44,14 @@ class Service(RouteCase):
                 self.assertEqual(answer.status, 200, (target, accept))
 
     def test_an_unknown_parameter_is_refused_and_named(self):
-        for target in ("/health", "/health/live", "/health/ready", "/metrics", "/version",
-                       "/stats"):
+        for target in (
+            "/health",
+            "/health/live",
+            "/health/ready",
+            "/metrics",
+            "/version",
+            "/stats",
+        ):
             self.assert_rejected_but_open("GET", target + "?colour=1", 400, names="colour")
 
     # Statistics and metrics.
@@ -92,8 +98,10 @@ class Service(RouteCase):
         self.assertEqual(sum(row["bytes_written"] for row in rows), totals["bytes_written"])
         self.assertGreaterEqual(totals["tables_merged"], 2)  # one table for each put
         for row in rows:
-            self.assertIn('varve_compactions_total{level="%d",reason="%s"} '
-                          % (row["level"], row["reason"]), metrics)
+            self.assertIn(
+                'varve_compactions_total{level="%d",reason="%s"} ' % (row["level"], row["reason"]),
+                metrics,
+            )
 
     def test_stats_show_amplification_and_bloom_filters_after_a_compaction(self):
         self.put_and_compact_twice()
@@ -147,26 +155,38 @@ class Service(RouteCase):
     def test_promtool_has_no_complaint_about_the_metrics(self):
         promtool = require_program("promtool")
 
-        result = subprocess.run([promtool, "check", "metrics"], input=self.metrics_text(),
-                                capture_output=True, text=True, check=False)
+        result = subprocess.run(
+            [promtool, "check", "metrics"],
+            input=self.metrics_text(),
+            capture_output=True,
+            text=True,
+            check=False,
+        )
 
         self.assertEqual((result.returncode, (result.stdout + result.stderr).strip()), (0, ""))
 
     def test_a_scraper_that_prefers_openmetrics_gets_prometheus_text(self):
-        accept = ("application/openmetrics-text;version=1.0.0,application/openmetrics-text;"
-                  "version=0.0.1;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1")
+        accept = (
+            "application/openmetrics-text;version=1.0.0,application/openmetrics-text;"
+            "version=0.0.1;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1"
+        )
 
         answer = self.request("GET", "/metrics", headers=[("Accept", accept)])
 
-        self.assertEqual((answer.status, answer.header("Content-Type")),
-                         (200, PROMETHEUS_TEXT_TYPE))
+        self.assertEqual(
+            (answer.status, answer.header("Content-Type")), (200, PROMETHEUS_TEXT_TYPE)
+        )
 
     def read_counters(self):
         """Returns {series: value} for the metrics with "_total" in their names."""
-        samples = (line.rpartition(" ") for line in self.metrics_text().splitlines()
-                   if not line.startswith("#"))
-        return {series: float(value) for series, _, value in samples
-                if "_total" in series.split("{")[0]}
+        samples = (
+            line.rpartition(" ")
+            for line in self.metrics_text().splitlines()
+            if not line.startswith("#")
+        )
+        return {
+            series: float(value) for series, _, value in samples if "_total" in series.split("{")[0]
+        }
 
     def test_counters_grow_with_requests_and_never_fall(self):
         rounds = 10
@@ -178,8 +198,9 @@ class Service(RouteCase):
             self.get(self.key())
 
         after = self.read_counters()
-        self.assertTrue(any(after[name] >= before[name] + rounds for name in before),
-                        (before, after))
+        self.assertTrue(
+            any(after[name] >= before[name] + rounds for name in before), (before, after)
+        )
         for name in before:
             self.assertGreaterEqual(after[name], before[name], name)
 
@@ -199,8 +220,12 @@ class Service(RouteCase):
         self.assertEqual(self.request("POST", "/admin/flush?wait=false", b"").status, 202)
 
     def test_a_flush_refuses_and_names_an_invalid_parameter(self):
-        for query, parameter in (("wait=yes", "wait"), ("wait=", "wait"), ("colour=1", "colour"),
-                                 ("wait=true&wait=true", "wait")):
+        for query, parameter in (
+            ("wait=yes", "wait"),
+            ("wait=", "wait"),
+            ("colour=1", "colour"),
+            ("wait=true&wait=true", "wait"),
+        ):
             self.assert_rejected("POST", "/admin/flush?" + query, 400, names=parameter)
 
     def test_a_flush_refuses_the_bounds_that_a_compaction_takes(self):
@@ -230,8 +255,9 @@ class Service(RouteCase):
         ops = [{"op": "put", "key": "x" * 100 + str(i), "value": ""} for i in range(1000)]
 
         def table_bytes(restart_interval):
-            daemon = start_own_daemon(self, "--block-restart-interval=%d" % restart_interval,
-                                      "--compression=none")
+            daemon = start_own_daemon(
+                self, "--block-restart-interval=%d" % restart_interval, "--compression=none"
+            )
             daemon.request("POST", "/kv/batch", {"ops": ops})
             daemon.request("POST", "/admin/flush?wait=true")
             return sum(map(os.path.getsize, glob.glob(daemon.data_dir + "/*.sst")))
@@ -268,15 +294,16 @@ class Service(RouteCase):
     def test_a_compaction_refuses_and_names_an_invalid_parameter(self):
         too_long = "k" * (KEY_BYTES_MAX + 1)
         for mistake, query, parameter in (
-                ("not a boolean", "wait=yes", "wait"),
-                ("start above end", "start=b&end=a", "start"),
-                ("an empty range", "start=a&end=a", "start"),
-                ("a bound in both forms", "start=a&start64=YQ", "start"),
-                ("not base64", "end64=*", "end64"),
-                ("start is too long", "start=" + too_long, "start"),
-                ("end is too long", "end=" + too_long, "end"),
-                ("this route has no prefix", "prefix=a", "prefix"),
-                ("a repeated bound", "end=a&end=b", "end")):
+            ("not a boolean", "wait=yes", "wait"),
+            ("start above end", "start=b&end=a", "start"),
+            ("an empty range", "start=a&end=a", "start"),
+            ("a bound in both forms", "start=a&start64=YQ", "start"),
+            ("not base64", "end64=*", "end64"),
+            ("start is too long", "start=" + too_long, "start"),
+            ("end is too long", "end=" + too_long, "end"),
+            ("this route has no prefix", "prefix=a", "prefix"),
+            ("a repeated bound", "end=a&end=b", "end"),
+        ):
             with self.subTest(mistake):
                 self.assert_rejected("POST", "/admin/compact?" + query, 400, names=parameter)
 
@@ -287,7 +314,7 @@ class DamagedTable(ProcessCase):
         for key in keys:
             self.put(key, b"v" * 100)
         self.assertEqual(self.daemon.request("POST", "/admin/flush?wait=true").status, 200)
-        table, = glob.glob(os.path.join(self.daemon.data_dir, "*.sst"))
+        (table,) = glob.glob(os.path.join(self.daemon.data_dir, "*.sst"))
         with open(table, "r+b") as file:
             file.seek(TABLE_HEADER_BYTES)
             file.write(b"\xff")

@@ -17,8 +17,8 @@ from constants import KIB, MIB
 from disks import SmallDisk
 from exit_status import ToolExit, VarveExit
 from harness import ACCEPT_NDJSON, JSON, RAW, Case, Daemon, b64, clean_env, require, require_built
-from programs import run_varve, run_varve_tool, varve_path
 from probes import metric
+from programs import run_varve, run_varve_tool, varve_path
 from route_case import TABLE_HEADER_BYTES, RouteCase, start_own_daemon
 from tokens import bearer_token, token_lines, write_private
 
@@ -129,8 +129,12 @@ class Backup(RouteCase):
         restored_etag = restored.request("PUT", path, b"text", RAW).header("ETag")
 
         self.assertNotEqual(original_etag, restored_etag)
-        self.assertNotEqual(*(daemon.request("GET", "/stats").json()["store"]["history"]
-                              for daemon in (original, restored)))
+        self.assertNotEqual(
+            *(
+                daemon.request("GET", "/stats").json()["store"]["history"]
+                for daemon in (original, restored)
+            )
+        )
         for daemon, foreign_etag in ((original, restored_etag), (restored, original_etag)):
             read = daemon.request("GET", path + "?raw", headers=[("If-None-Match", foreign_etag)])
             write = daemon.request("PUT", path, b"old client", RAW + [("If-Match", foreign_etag)])
@@ -153,8 +157,9 @@ class Backup(RouteCase):
         backup = self.back_up("twice")
         files = sorted(os.listdir(backup))
 
-        problem = self.assert_rejected_but_open("POST", "/admin/backup", 409, {"name": "twice"},
-                                                code="conflict")
+        problem = self.assert_rejected_but_open(
+            "POST", "/admin/backup", 409, {"name": "twice"}, code="conflict"
+        )
 
         self.assertIn("name", problem["detail"])
         self.assertEqual(sorted(os.listdir(backup)), files)
@@ -166,15 +171,21 @@ class Backup(RouteCase):
             "a path": [".", "..", "a/b", "../a"],
             "a hidden file": [".hidden"],
             "a forbidden character": ["a b", "a\n", "ä", "a\0"],
-            "the suffix of unfinished backups": ["a.partial", ".partial"]}
+            "the suffix of unfinished backups": ["a.partial", ".partial"],
+        }
         before = sorted(os.listdir(self.backup_dir))
 
         for mistake, names in invalid_names.items():
             for name in names:
                 with self.subTest(mistake, name=name):
                     problem = self.assert_rejected_but_open(
-                        "POST", "/admin/backup", 400, {"name": name}, code="invalid_body",
-                        names="name")
+                        "POST",
+                        "/admin/backup",
+                        400,
+                        {"name": name},
+                        code="invalid_body",
+                        names="name",
+                    )
                     self.assertEqual([error["pointer"] for error in problem["errors"]], ["/name"])
 
         self.assertEqual(sorted(os.listdir(self.backup_dir)), before)
@@ -186,13 +197,15 @@ class Backup(RouteCase):
 
     def test_a_body_that_is_not_one_json_object_gets_invalid_json(self):
         for body in ("", "[]", "{", '{"name":"a","name":"b"}', '{"name":"a"} x'):
-            self.assert_rejected_but_open("POST", "/admin/backup", 400, body, JSON,
-                                          code="invalid_json")
+            self.assert_rejected_but_open(
+                "POST", "/admin/backup", 400, body, JSON, code="invalid_json"
+            )
 
     def test_a_body_without_a_name_or_with_an_unknown_member_gets_invalid_body(self):
         for body in ("{}", '{"name":1}', '{"name":null}', '{"name":"a","colour":"blue"}'):
-            self.assert_rejected_but_open("POST", "/admin/backup", 400, body, JSON,
-                                          code="invalid_body")
+            self.assert_rejected_but_open(
+                "POST", "/admin/backup", 400, body, JSON, code="invalid_body"
+            )
 
     def test_salvage_may_be_null(self):
         answer = create_backup(self.daemon, "with-null", salvage=None)
@@ -257,7 +270,7 @@ class DamagedStore(unittest.TestCase):
         self.daemon = start_own_daemon(self, "--backup-dir", temporary_dir(self))
         self.assertEqual(self.daemon.request("PUT", "/raw/lost", b"1").status, 200)
         self.assertEqual(self.daemon.request("POST", "/admin/flush?wait=true").status, 200)
-        self.damaged_table, = pathlib.Path(self.daemon.data_dir).glob("*.sst")
+        (self.damaged_table,) = pathlib.Path(self.daemon.data_dir).glob("*.sst")
         with open(self.damaged_table, "r+b") as file:
             file.seek(TABLE_HEADER_BYTES)
             file.write(bytes(8))
@@ -328,8 +341,9 @@ class Offsite(unittest.TestCase):
         self.daemon = Daemon()
         self.addCleanup(self.daemon.remove)
         tokens = os.path.join(self.daemon.dir, "tokens")
-        write_private(tokens, token_lines({"backup": ("backup", "backup"),
-                                           "admin": ("read,admin", "admin")}))
+        write_private(
+            tokens, token_lines({"backup": ("backup", "backup"), "admin": ("read,admin", "admin")})
+        )
         self.daemon.args += ["--token-file", tokens, "--backup-dir", self.daemon.dir]
         self.daemon.start()
 
@@ -345,21 +359,27 @@ class Offsite(unittest.TestCase):
         self.assertEqual(created.status, 200)
 
         for status, *request in (
-                (200, "GET", "/changes?wait=0"),
-                (200, "POST", "/admin/backup", {"name": "offsite-1"}),
-                (200, "GET", "/admin/backups/offsite-1"),
-                (200, "GET", "/admin/backups/offsite-1/CURRENT"),
-                (204, "DELETE", "/admin/backups/offsite-1"),
-                (200, "POST", "/offsite?history=0&age_ms=0"),
-                # Other backups are closed to it, also by a path that begins with offsite-.
-                (403, "POST", "/admin/backup", {"name": "other"}),
-                (403, "GET", "/admin/backups"), (403, "GET", "/admin/backups/mine"),
-                (403, "GET", "/admin/backups/mine/CURRENT"), (403, "DELETE", "/admin/backups/mine"),
-                (404, "DELETE", "/admin/backups/offsite-1%2F..%2Fmine"),
-                # So are administration, metrics and keys.
-                (403, "POST", "/admin/compact"), (403, "GET", "/metrics"), (403, "GET", "/raw/k"),
-                (403, "PUT", "/raw/k", b""), (403, "DELETE", "/kv?prefix=k"),
-                (403, "POST", "/kv/batch", {"ops": [{"op": "delete", "key": "k"}]})):
+            (200, "GET", "/changes?wait=0"),
+            (200, "POST", "/admin/backup", {"name": "offsite-1"}),
+            (200, "GET", "/admin/backups/offsite-1"),
+            (200, "GET", "/admin/backups/offsite-1/CURRENT"),
+            (204, "DELETE", "/admin/backups/offsite-1"),
+            (200, "POST", "/offsite?history=0&age_ms=0"),
+            # Other backups are closed to it, also by a path that begins with offsite-.
+            (403, "POST", "/admin/backup", {"name": "other"}),
+            (403, "GET", "/admin/backups"),
+            (403, "GET", "/admin/backups/mine"),
+            (403, "GET", "/admin/backups/mine/CURRENT"),
+            (403, "DELETE", "/admin/backups/mine"),
+            (404, "DELETE", "/admin/backups/offsite-1%2F..%2Fmine"),
+            # So are administration, metrics and keys.
+            (403, "POST", "/admin/compact"),
+            (403, "GET", "/metrics"),
+            (403, "GET", "/raw/k"),
+            (403, "PUT", "/raw/k", b""),
+            (403, "DELETE", "/kv?prefix=k"),
+            (403, "POST", "/kv/batch", {"ops": [{"op": "delete", "key": "k"}]}),
+        ):
             self.assertEqual(self.request(*request, token="backup").status, status, request)
 
     @pytest.mark.full_only
@@ -420,11 +440,15 @@ class SeparateMounts(unittest.TestCase):
     def back_up_to_bucket(self):
         """Sends a base to a bucket on another disk, and returns the bucket's folder."""
         url, bucket = self.daemon.url, self.daemon.dir + "/bucket"
-        with subprocess.Popen([varve_path(), "--url", url, "backup", "to", bucket, "--keep=14d"],
-                              env=clean_env(), stderr=subprocess.DEVNULL) as sender:
+        with subprocess.Popen(
+            [varve_path(), "--url", url, "backup", "to", bucket, "--keep=14d"],
+            env=clean_env(),
+            stderr=subprocess.DEVNULL,
+        ) as sender:
             try:
                 self.daemon.until(
-                    lambda: self.varve("backup", "ls", bucket).returncode == VarveExit.OK)
+                    lambda: self.varve("backup", "ls", bucket).returncode == VarveExit.OK
+                )
             finally:
                 sender.terminate()
         return bucket
@@ -432,8 +456,9 @@ class SeparateMounts(unittest.TestCase):
     def run_with_tmpdir_on_disk(self, *command):
         """Runs a command whose temporary files go to the server's disk."""
         env = {"TMPDIR": self.disk.path, "VARVE_URL": self.daemon.url}
-        return subprocess.run([*self.disk.launcher, *command], env=clean_env(env),
-                              capture_output=True, check=False)
+        return subprocess.run(
+            [*self.disk.launcher, *command], env=clean_env(env), capture_output=True, check=False
+        )
 
     def test_a_backup_that_cannot_use_hard_links_says_so_and_leaves_a_tenth_of_the_disk_free(self):
         store_mib = 10
@@ -461,12 +486,19 @@ class SeparateMounts(unittest.TestCase):
         bucket, local = self.back_up_to_bucket(), self.disk.path + "/backups/first"
         self.assertEqual(create_backup(self.daemon, "first").status, 200)
         drill, backup = (require_built("VARVE_TOOL"), "drill"), (varve_path(), "backup")
-        need_all_keys = [(*drill, bucket), (*drill, local),
-                         (*drill, bucket, self.disk.path + "/named"),
-                         (*backup, "undo", bucket, "--all", "--until=%d" % store_mib),
-                         (*backup, "undo", local, "--all"), (*backup, "undo", "first", "--all")]
-        need_one_key = [(*backup, "versions", bucket, "3"), (*backup, "undo", "first", "3"),
-                        (*backup, "undo", local, "3")]
+        need_all_keys = [
+            (*drill, bucket),
+            (*drill, local),
+            (*drill, bucket, self.disk.path + "/named"),
+            (*backup, "undo", bucket, "--all", "--until=%d" % store_mib),
+            (*backup, "undo", local, "--all"),
+            (*backup, "undo", "first", "--all"),
+        ]
+        need_one_key = [
+            (*backup, "versions", bucket, "3"),
+            (*backup, "undo", "first", "3"),
+            (*backup, "undo", local, "3"),
+        ]
         for command in need_all_keys:
             self.assertEqual(self.run_with_tmpdir_on_disk(*command).returncode, 0, command)
 
@@ -489,8 +521,9 @@ class SeparateMounts(unittest.TestCase):
 
         least_free_mib = self.DISK_MIB
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            drill = pool.submit(self.run_with_tmpdir_on_disk, require_built("VARVE_TOOL"), "drill",
-                                bucket)
+            drill = pool.submit(
+                self.run_with_tmpdir_on_disk, require_built("VARVE_TOOL"), "drill", bucket
+            )
             while not concurrent.futures.wait([drill], timeout=0.001).done:
                 least_free_mib = min(least_free_mib, self.disk.free_mib())
 
@@ -503,7 +536,8 @@ class SeparateMounts(unittest.TestCase):
         bucket = self.back_up_to_bucket()  # of an empty store
         left_bytes = 64 * KIB  # enough for the base, but not for the WAL of an open store
         (self.disk.dir / "other").write_bytes(
-            bytes(shutil.disk_usage(self.disk.dir).free - left_bytes))
+            bytes(shutil.disk_usage(self.disk.dir).free - left_bytes)
+        )
 
         drill = self.run_with_tmpdir_on_disk(require_built("VARVE_TOOL"), "drill", bucket)
 
@@ -547,8 +581,10 @@ class Interrupted(unittest.TestCase):
     def test_a_start_removes_an_interrupted_backup_but_no_folder_that_only_looks_like_one(self):
         """Only the marker file STAGED proves that varved has created a folder named *.partial."""
         backup_dir = pathlib.Path(temporary_dir(self))
-        for folder, files in {"interrupted.partial": ("LOCK", "STAGED", "000007.sst"),
-                              "foreign.partial": ("000007.sst",)}.items():
+        for folder, files in {
+            "interrupted.partial": ("LOCK", "STAGED", "000007.sst"),
+            "foreign.partial": ("000007.sst",),
+        }.items():
             (backup_dir / folder).mkdir()
             for file in files:
                 (backup_dir / folder / file).touch()

@@ -51,8 +51,9 @@ class Largest(BatchCase):
         self.addCleanup(self.delete, self.key("big"))
         get_big = self.op("get", "big")
 
-        problem = self.assert_batch_rejected([self.put_op("new", b""), get_big, get_big], 413,
-                                             code="result_too_large")
+        problem = self.assert_batch_rejected(
+            [self.put_op("new", b""), get_big, get_big], 413, code="result_too_large"
+        )
 
         self.assertEqual(problem["limit"], RESPONSE_BYTES_MAX)
         self.assertIsNone(self.get(self.key("new")))
@@ -64,8 +65,10 @@ class Largest(BatchCase):
         self.daemon = start_own_daemon(self, "--block-bytes=1MiB", "--block-cache-bytes=1MiB")
         value = bytes(3 * MIB)
         names = ["r%d" % number for number in range(READ_BYTES_MAX // len(value) + 2)]
-        checks = [self.op("check", name, revision=self.put(self.key(name), value, "?sync=false"))
-                  for name in names]
+        checks = [
+            self.op("check", name, revision=self.put(self.key(name), value, "?sync=false"))
+            for name in names
+        ]
         self.flush()
 
         for case, writes in (("only checks", []), ("with a put", [self.put_op("new", b"")])):
@@ -85,8 +88,9 @@ class Batch(BatchCase):
     def test_puts_and_deletes_are_applied_and_each_has_a_result(self):
         self.put(self.key("old"), b"x")
 
-        answer = self.batch([self.put_op("a", b"1"), self.put_op("b", b"\0\xff"),
-                             self.op("delete", "old")])
+        answer = self.batch(
+            [self.put_op("a", b"1"), self.put_op("b", b"\0\xff"), self.op("delete", "old")]
+        )
 
         self.assertEqual(answer["results"], [{"op": "put"}, {"op": "put"}, {"op": "delete"}])
         self.assertEqual(self.get(self.key("a")), b"1")
@@ -96,8 +100,9 @@ class Batch(BatchCase):
     def test_all_writes_of_a_batch_share_one_new_revision(self):
         earlier = self.put(self.key("other"), b"")
 
-        revision = self.batch([self.put_op("a", b"1"), self.put_op("b", b"2"),
-                               self.op("delete", "c")])["revision"]
+        revision = self.batch(
+            [self.put_op("a", b"1"), self.put_op("b", b"2"), self.op("delete", "c")]
+        )["revision"]
 
         later = self.put(self.key("other"), b"")
         self.assertTrue(earlier < revision < later, (earlier, revision, later))
@@ -108,34 +113,64 @@ class Batch(BatchCase):
 
         found, absent = self.batch([self.op("get", "a"), self.op("get", "absent")])["results"]
 
-        self.assertEqual(found, {"op": "get", "found": True, "value": b64(b"1"),
-                                 "encoding": "base64", "revision": revision,
-                                 "modified_at_ms": RECENT_MS})
+        self.assertEqual(
+            found,
+            {
+                "op": "get",
+                "found": True,
+                "value": b64(b"1"),
+                "encoding": "base64",
+                "revision": revision,
+                "modified_at_ms": RECENT_MS,
+            },
+        )
         self.assertEqual(absent, {"op": "get", "found": False})
 
     def test_a_get_sees_the_writes_before_it_in_its_batch_but_not_those_after_it(self):
         self.put(self.key("a"), b"old")
         get_a = self.op("get", "a")
 
-        answer = self.batch([get_a,
-                             self.put_op("a", b"1"), get_a,
-                             self.op("delete", "a"), get_a,
-                             self.put_op("a", b"2"), get_a,
-                             self.op("get", "b"), self.put_op("b", b"3")])
+        answer = self.batch(
+            [
+                get_a,
+                self.put_op("a", b"1"),
+                get_a,
+                self.op("delete", "a"),
+                get_a,
+                self.put_op("a", b"2"),
+                get_a,
+                self.op("get", "b"),
+                self.put_op("b", b"3"),
+            ]
+        )
 
         gets = [result for result in answer["results"] if result["op"] == "get"]
-        self.assertEqual([(got["found"], got.get("value")) for got in gets],
-                         [(True, b64(b"old")), (True, b64(b"1")), (False, None), (True, b64(b"2")),
-                          (False, None)])
+        self.assertEqual(
+            [(got["found"], got.get("value")) for got in gets],
+            [
+                (True, b64(b"old")),
+                (True, b64(b"1")),
+                (False, None),
+                (True, b64(b"2")),
+                (False, None),
+            ],
+        )
         old, own = gets[:2]
         self.assertLess(old["revision"], answer["revision"])
         self.assertEqual(own["revision"], answer["revision"])
         self.assertEqual(self.get(self.key("a")), b"2")
 
     def test_the_last_write_of_each_key_wins(self):
-        self.batch([self.put_op("a", b"1"), self.put_op("a", b"2"),
-                    self.put_op("b", b"1"), self.op("delete", "b"),
-                    self.op("delete", "c"), self.put_op("c", b"9")])
+        self.batch(
+            [
+                self.put_op("a", b"1"),
+                self.put_op("a", b"2"),
+                self.put_op("b", b"1"),
+                self.op("delete", "b"),
+                self.op("delete", "c"),
+                self.put_op("c", b"9"),
+            ]
+        )
 
         self.assertEqual([self.get(self.key(name)) for name in "abc"], [b"2", None, b"9"])
 
@@ -149,13 +184,17 @@ class Batch(BatchCase):
         self.assertEqual((first, second), (store_revision, store_revision))
 
     def test_a_reading_batch_may_ask_for_a_sync(self):
-        got, = self.batch([self.op("get", "absent")], "?sync=true")["results"]
+        (got,) = self.batch([self.op("get", "absent")], "?sync=true")["results"]
 
         self.assertIs(got["found"], False)
 
     def test_each_put_names_its_own_encoding(self):
-        self.batch([self.op("put", "a", value="é", encoding="utf8"),
-                    self.op("put", "b", value=b64(b"hi"), encoding="base64")])
+        self.batch(
+            [
+                self.op("put", "a", value="é", encoding="utf8"),
+                self.op("put", "b", value=b64(b"hi"), encoding="base64"),
+            ]
+        )
 
         self.assertEqual(self.get(self.key("a")), "é".encode())
         self.assertEqual(self.get(self.key("b")), b"hi")
@@ -163,8 +202,12 @@ class Batch(BatchCase):
     def test_key64_names_a_binary_key_in_a_put_a_get_and_a_delete(self):
         key = self.key() + b"\0\xff"
 
-        _, got = self.batch([{"op": "put", "key64": url64(key), "value": b64(b"v")},
-                             {"op": "get", "key64": url64(key)}])["results"]
+        _, got = self.batch(
+            [
+                {"op": "put", "key64": url64(key), "value": b64(b"v")},
+                {"op": "get", "key64": url64(key)},
+            ]
+        )["results"]
         self.assertEqual(got["value"], b64(b"v"))
         self.assertEqual(self.get(key), b"v")
 
@@ -195,8 +238,9 @@ class Batch(BatchCase):
         self.batch([{"op": "put", "key": key, "value": ""}])
 
         self.assertEqual(self.get(key.encode()), b"")
-        self.assert_rejected_without_effect({"ops": [{"op": "put", "key": key + "x", "value": ""}]},
-                                            pointer="/ops/0/key")
+        self.assert_rejected_without_effect(
+            {"ops": [{"op": "put", "key": key + "x", "value": ""}]}, pointer="/ops/0/key"
+        )
 
     def test_the_largest_number_of_operations_is_applied_as_one_commit(self):
         ops = [self.put_op("%05d" % number, b"%d" % number) for number in range(BATCH_OPS_MAX)]
@@ -222,8 +266,9 @@ class Batch(BatchCase):
 
         answer = conn.response()
         problem = self.assert_problem(answer, 413)
-        self.assertEqual((problem["limit"], problem["actual"]),
-                         (BODY_BYTES_MAX, BODY_BYTES_MAX + 1))
+        self.assertEqual(
+            (problem["limit"], problem["actual"]), (BODY_BYTES_MAX, BODY_BYTES_MAX + 1)
+        )
         self.assertTrue(answer.says_close(), answer)  # the server will not read that body
         self.assertTrue(conn.wait_closed())
 
@@ -240,14 +285,23 @@ class Batch(BatchCase):
     # Malformed batches.
 
     def test_a_document_without_a_list_of_operations_is_refused(self):
-        for document in ({"ops": []}, {}, {"ops": {}}, {"ops": None}, {"ops": "put"}, [], "1",
-                         "null"):
+        for document in (
+            {"ops": []},
+            {},
+            {"ops": {}},
+            {"ops": None},
+            {"ops": "put"},
+            [],
+            "1",
+            "null",
+        ):
             self.assert_rejected_without_effect(document)
 
     def test_the_error_points_at_an_operation_that_is_no_object(self):
         for op in (None, 1, "put", [], True):
-            self.assert_rejected_without_effect({"ops": [self.put_op("a", b""), op]},
-                                                pointer="/ops/1")
+            self.assert_rejected_without_effect(
+                {"ops": [self.put_op("a", b""), op]}, pointer="/ops/1"
+            )
 
     def test_the_error_points_at_an_unknown_kind_of_operation(self):
         for kind in ("PUT", "set", "", None, 1, "range"):
@@ -258,8 +312,9 @@ class Batch(BatchCase):
         valid = [self.put_op("a", b"1"), self.put_op("b", b"2"), self.op("delete", "c")]
 
         for value in ("YQ", "YR==", "Y Q=", None, 1, [], "é"):
-            self.assert_rejected_without_effect({"ops": valid + [self.op("put", "d", value=value)]},
-                                                pointer="/ops/3/value")
+            self.assert_rejected_without_effect(
+                {"ops": valid + [self.op("put", "d", value=value)]}, pointer="/ops/3/value"
+            )
 
     def test_the_error_points_at_a_key_that_is_empty_too_long_or_no_string(self):
         for key in ("", None, 1, [], "x" * (KEY_BYTES_MAX + 1)):
@@ -270,18 +325,33 @@ class Batch(BatchCase):
         self.assert_rejected_without_effect({"ops": [self.put_op("a\0b", b"")]})
 
     def test_the_error_points_at_a_key64_that_is_no_valid_key_in_base64url(self):
-        for key64 in ("", "Y", "YQ=", "YR", "a+b/", "a b", None, 1,
-                      url64(b"x" * (KEY_BYTES_MAX + 1))):
-            self.assert_rejected_without_effect({"ops": [{"op": "delete", "key64": key64}]},
-                                                pointer="/ops/0/key64")
+        for key64 in (
+            "",
+            "Y",
+            "YQ=",
+            "YR",
+            "a+b/",
+            "a b",
+            None,
+            1,
+            url64(b"x" * (KEY_BYTES_MAX + 1)),
+        ):
+            self.assert_rejected_without_effect(
+                {"ops": [{"op": "delete", "key64": key64}]}, pointer="/ops/0/key64"
+            )
 
     def test_an_operation_needs_exactly_one_of_key_and_key64(self):
-        for op in ({"op": "delete", "key": "a", "key64": "YQ"}, {"op": "delete"},
-                   {"op": "put", "value": ""}, {"op": "get"}):
+        for op in (
+            {"op": "delete", "key": "a", "key64": "YQ"},
+            {"op": "delete"},
+            {"op": "put", "value": ""},
+            {"op": "get"},
+        ):
             problem = self.assert_rejected_without_effect({"ops": [self.put_op("a", b""), op]})
 
-            self.assertTrue(any(error["pointer"].startswith("/ops/1")
-                                for error in problem["errors"]), problem)
+            self.assertTrue(
+                any(error["pointer"].startswith("/ops/1") for error in problem["errors"]), problem
+            )
 
     def test_a_put_without_a_value_is_refused(self):
         problem = self.assert_rejected_without_effect({"ops": [self.op("put", "a")]})
@@ -294,8 +364,12 @@ class Batch(BatchCase):
             self.assert_rejected_without_effect({"ops": [op]}, pointer="/ops/0/encoding")
 
     def test_a_member_that_the_operation_does_not_take_is_refused(self):
-        for op in (self.op("put", "a", value="", colour=1), self.op("delete", "a", value=""),
-                   self.op("get", "a", value=""), self.op("delete", "a", colour=None)):
+        for op in (
+            self.op("put", "a", value="", colour=1),
+            self.op("delete", "a", value=""),
+            self.op("get", "a", value=""),
+            self.op("delete", "a", colour=None),
+        ):
             problem = self.assert_rejected_without_effect({"ops": [op]})
 
             self.assertTrue(problem["errors"][0]["pointer"].startswith("/ops/0"), problem)
@@ -317,11 +391,12 @@ class Batch(BatchCase):
 
     def test_a_body_that_is_not_valid_json_is_refused(self):
         for mistake, bodies in {
-                "empty": ["", " "],
-                "incomplete": ["{", '{"ops":[', '{"ops":[{"op":"put"'],
-                "nested too deeply": ["[" * 100000, '{"ops":' * 1000],
-                "not UTF-8": [b'{"ops":[{"op":"put","key":"\xff","value":""}]}'],
-                "a lone surrogate": [r'{"ops":[{"op":"put","key":"\ud800","value":""}]}']}.items():
+            "empty": ["", " "],
+            "incomplete": ["{", '{"ops":[', '{"ops":[{"op":"put"'],
+            "nested too deeply": ["[" * 100000, '{"ops":' * 1000],
+            "not UTF-8": [b'{"ops":[{"op":"put","key":"\xff","value":""}]}'],
+            "a lone surrogate": [r'{"ops":[{"op":"put","key":"\ud800","value":""}]}'],
+        }.items():
             for body in bodies:
                 with self.subTest(mistake, body=body[:50]):
                     self.assert_rejected_without_effect(body)
@@ -331,8 +406,9 @@ class Batch(BatchCase):
             ops = [self.put_op("%02d" % number, b"") for number in range(100)]
             ops[invalid_index]["value"] = "?"  # not base64
 
-            self.assert_rejected_without_effect({"ops": ops},
-                                                pointer="/ops/%d/value" % invalid_index)
+            self.assert_rejected_without_effect(
+                {"ops": ops}, pointer="/ops/%d/value" % invalid_index
+            )
 
         self.assertEqual(self.scan_own_keys()["items"], [])
 
@@ -347,14 +423,17 @@ class Batch(BatchCase):
                 ("x is repeated in an op", batch, '{"ops":[{"op":"get","key":"a","x":1,"x":2}]}'),
                 ("x is repeated beside ops", batch, '{"x":1,%s,"x":2}' % ops),
                 ("x beside ops has a malformed value", batch, '{%s,"x":tru}' % ops),
-                ("a name beside ops has a NUL", batch, r'{%s,"ops\u0000":1}' % ops)],
+                ("a name beside ops has a NUL", batch, r'{%s,"ops\u0000":1}' % ops),
+            ],
             "invalid_json": [
                 ("ttl is repeated", put, '{"value":"","ttl":1,"ttl":2}'),
                 ("a member within x is repeated", put, '{"value":"","x":{"a":1,"a":2}}'),
                 ("a name in a put has a NUL", put, r'{"value":"","x\u0000":1}'),
                 ("key is repeated", batch, '{"ops":[{"op":"get","key":"a","key":"b"}]}'),
-                ("ops is repeated", batch, '{%s,%s}' % (ops, ops)),
-                ("the body is cut off after x", batch, '{%s,"x":1' % ops)]}
+                ("ops is repeated", batch, "{%s,%s}" % (ops, ops)),
+                ("the body is cut off after x", batch, '{%s,"x":1' % ops),
+            ],
+        }
 
         for code, examples in cases.items():
             for mistake, route, body in examples:
@@ -366,8 +445,11 @@ class Batch(BatchCase):
     def test_a_body_without_a_type_or_with_that_of_curl_is_read_as_json(self):
         body = json.dumps({"ops": [self.put_op("a", b"")]})
 
-        for headers in ([], [("Content-Type", "application/x-www-form-urlencoded")],
-                        [("Content-Type", "application/json; charset=utf-8")]):
+        for headers in (
+            [],
+            [("Content-Type", "application/x-www-form-urlencoded")],
+            [("Content-Type", "application/json; charset=utf-8")],
+        ):
             self.assertEqual(self.request("POST", "/kv/batch", body, headers).status, 200, headers)
 
     def test_another_content_type_gets_415(self):
@@ -390,15 +472,24 @@ class Batch(BatchCase):
     def test_an_invalid_parameter_is_refused_and_named(self):
         body = json.dumps({"ops": [self.put_op("a", b"")]})
 
-        for query, parameter in (("?sync=maybe", "sync"), ("?colour=1", "colour"), ("?raw", "raw"),
-                                 ("?key=a", "key"), ("?sync=true&sync=true", "sync")):
+        for query, parameter in (
+            ("?sync=maybe", "sync"),
+            ("?colour=1", "colour"),
+            ("?raw", "raw"),
+            ("?key=a", "key"),
+            ("?sync=true&sync=true", "sync"),
+        ):
             self.assert_rejected("POST", "/kv/batch" + query, 400, body, names=parameter)
 
     # Batches in NDJSON, with an operation on each line.
 
     def test_ndjson_may_end_its_lines_in_either_way_and_needs_no_last_line_feed(self):
-        ops = [self.put_op("a", b"1"), self.op("get", "a"), self.op("delete", "b"),
-               self.op("check", "c", revision=ABSENT_REVISION)]
+        ops = [
+            self.put_op("a", b"1"),
+            self.op("get", "a"),
+            self.op("delete", "b"),
+            self.op("check", "c", revision=ABSENT_REVISION),
+        ]
         lines = [json.dumps(op) for op in ops]
 
         for body in ("\n".join(lines), "\n".join(lines) + "\n", "\r\n".join(lines)):
@@ -414,13 +505,16 @@ class Batch(BatchCase):
     def test_ndjson_needs_exactly_one_document_on_each_line(self):
         put = self.put_op("a", b"1")
         line = json.dumps(put)
-        mistakes = {"no line": "", "only an empty line": "\n",
-                    "an empty line at the end": line + "\n\n",
-                    "an empty line at the start": "\n" + line,
-                    "a blank line in between": line + "\n  \n" + line,
-                    "two documents on a line": line + line,
-                    "a line that is not JSON": line + "\nx",
-                    "a document on several lines": json.dumps(put, indent=1)}
+        mistakes = {
+            "no line": "",
+            "only an empty line": "\n",
+            "an empty line at the end": line + "\n\n",
+            "an empty line at the start": "\n" + line,
+            "a blank line in between": line + "\n  \n" + line,
+            "two documents on a line": line + line,
+            "a line that is not JSON": line + "\nx",
+            "a document on several lines": json.dumps(put, indent=1),
+        }
 
         for mistake, body in mistakes.items():
             with self.subTest(mistake):
@@ -460,8 +554,9 @@ class Batch(BatchCase):
 
         for body in (line, line + line, exported_item):
             for headers in ([], JSON):
-                self.assert_rejected("POST", "/kv/batch", 400, body, headers,
-                                     names="application/x-ndjson")
+                self.assert_rejected(
+                    "POST", "/kv/batch", 400, body, headers, names="application/x-ndjson"
+                )
 
     def test_a_put_of_one_key_does_not_take_ndjson(self):
         self.assert_rejected("PUT", self.kv_path("a"), 415, b'{"value":""}', NDJSON)
@@ -469,8 +564,13 @@ class Batch(BatchCase):
     # Imports: the stream of GET /kv/range is a batch in NDJSON too.
 
     def test_an_export_in_any_encoding_is_imported_with_only_the_revisions_changed(self):
-        self.batch([self.put_op("binary", b"\0\xff"), self.put_op("json", b" [1] "),
-                    self.put_op("expiring", b"short-lived") | {"ttl": 5000}])
+        self.batch(
+            [
+                self.put_op("binary", b"\0\xff"),
+                self.put_op("json", b" [1] "),
+                self.put_op("expiring", b"short-lived") | {"ttl": 5000},
+            ]
+        )
         self.put(self.key() + b"\xff", b"a binary key")
         keys = [self.key("binary"), self.key("json"), self.key("expiring"), self.key() + b"\xff"]
 
@@ -484,8 +584,9 @@ class Batch(BatchCase):
 
             answer = self.post_ndjson_batch(export)
 
-            self.assertEqual((answer.status, answer.json()["results"]),
-                             (200, [{"op": "put"}] * len(keys)))
+            self.assertEqual(
+                (answer.status, answer.json()["results"]), (200, [{"op": "put"}] * len(keys))
+            )
             self.assertEqual(items_without_revisions(), before)
 
     def test_no_line_break_in_a_key_or_value_splits_a_line_of_an_export(self):
@@ -509,8 +610,12 @@ class Batch(BatchCase):
     def test_an_import_needs_no_last_line_or_one_with_the_right_count(self):
         item_a, item_b, _ = self.export_two_items()
 
-        for body, imported in ((item_a, 1), (item_a + item_b, 2), (b'{"count":0}', 0),
-                               (item_a + b'{"count":1}', 1)):
+        for body, imported in (
+            (item_a, 1),
+            (item_a + item_b, 2),
+            (b'{"count":0}', 0),
+            (item_a + b'{"count":1}', 1),
+        ):
             answer = self.post_ndjson_batch(body)
 
             self.assertEqual((answer.status, len(answer.json()["results"])), (200, imported), body)
@@ -520,11 +625,12 @@ class Batch(BatchCase):
         self.delete(self.key("a"))
 
         for mistake, last_line, member in (
-                ("an item is missing", count_of_two, "count"),
-                ("there is an item too many", b'{"count":0}', "count"),
-                ("the count is a string", b'{"count":"1"}', "count"),
-                ("the count is null", b'{"count":null}', "count"),
-                ("the line is also an item", b'{"count":1,"key":"a"}', "key")):
+            ("an item is missing", count_of_two, "count"),
+            ("there is an item too many", b'{"count":0}', "count"),
+            ("the count is a string", b'{"count":"1"}', "count"),
+            ("the count is null", b'{"count":null}', "count"),
+            ("the line is also an item", b'{"count":1,"key":"a"}', "key"),
+        ):
             with self.subTest(mistake):
                 answer = self.post_ndjson_batch(item_a + last_line)
                 problem = self.assert_problem(answer, 400, "invalid_body")

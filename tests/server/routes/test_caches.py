@@ -42,9 +42,15 @@ def put_oldest_first(node, keys, value_bytes=100 * KIB):
     """Puts these keys with times of change that are days ago. Each is a fifth older than the next,
     which the evictor can tell apart: its classes of age are about 6 % wide."""
     now_ms = time.time() * 1000
-    ops = [{"op": "put", "key": key, "value": b64(bytes(value_bytes)),
-            "modified_at_ms": int(now_ms - DAY_MS * 1.2 ** (len(keys) - i))}
-           for i, key in enumerate(keys)]
+    ops = [
+        {
+            "op": "put",
+            "key": key,
+            "value": b64(bytes(value_bytes)),
+            "modified_at_ms": int(now_ms - DAY_MS * 1.2 ** (len(keys) - i)),
+        }
+        for i, key in enumerate(keys)
+    ]
     answer = node.request("POST", "/kv/batch", {"ops": ops})
     assert answer.status == 200, answer
 
@@ -164,7 +170,7 @@ class Clusters(unittest.TestCase):
     def test_puts_into_an_overfull_cache_wait_until_another_node_takes_over_the_eviction(self):
         """The ready node with the lowest name evicts. Here that is "a", which is only a forged
         record, and so evicts nothing."""
-        node, = open_site(self).group("n", 1, cache="c/ 1MiB", cluster_timeout="15s").nodes
+        (node,) = open_site(self).group("n", 1, cache="c/ 1MiB", cluster_timeout="15s").nodes
         config = node.settings["config"] = pathlib.Path(node.dir, "conf")
         config.write_text("request_timeout = 1s\n")
         node.start()
@@ -192,8 +198,10 @@ class Clusters(unittest.TestCase):
 
     def test_in_a_sharded_store_each_group_has_the_whole_size_of_a_cache(self):
         site = open_site(self)
-        groups = {name: site.group(name, 1, cache="c/ 1MiB", **LONG_TIMEOUTS).nodes[0]
-                  for name in ("low", "high")}
+        groups = {
+            name: site.group(name, 1, cache="c/ 1MiB", **LONG_TIMEOUTS).nodes[0]
+            for name in ("low", "high")
+        }
         start_groups(site.groups)
         shard(**groups)
 
@@ -238,8 +246,9 @@ class Churn(unittest.TestCase):
                 size = int(self.value_bytes_max * random.random() ** 3) + self.value_bytes_min
                 at = random.randrange(self.value_bytes_max - self.value_bytes_min)
                 began = time.monotonic()
-                self.assert_ok(conn, "PUT", "/raw/c/" + random.randbytes(16).hex(),
-                               noise[at:at + size])
+                self.assert_ok(
+                    conn, "PUT", "/raw/c/" + random.randbytes(16).hex(), noise[at : at + size]
+                )
                 left_bytes, longest = left_bytes - size, max(longest, time.monotonic() - began)
 
                 # The key is read more often than the cache turns over, however slow the machine.
@@ -264,16 +273,30 @@ class Churn(unittest.TestCase):
         self.is_over, began = threading.Event(), time.monotonic()
         with concurrent.futures.ThreadPoolExecutor(self.WRITERS + 1) as pool:
             observer = pool.submit(self.put_outside_and_measure_cache, nodes)
-            writers = [pool.submit(self.put_values_and_read_hot_key, nodes[i % len(nodes)], nodes,
-                                   self.total_bytes / self.WRITERS) for i in range(self.WRITERS)]
+            writers = [
+                pool.submit(
+                    self.put_values_and_read_hot_key,
+                    nodes[i % len(nodes)],
+                    nodes,
+                    self.total_bytes / self.WRITERS,
+                )
+                for i in range(self.WRITERS)
+            ]
             concurrent.futures.wait(writers, return_when=concurrent.futures.FIRST_EXCEPTION)
             self.is_over.set()
         longest, largest = max(writer.result() for writer in writers), observer.result()
-        print("%d node(s): %d MiB in %.0f s, at most %.0f %% of the size, %d puts held, the "
-              "slowest took %.1f s" % (
-                  len(nodes), self.total_bytes / MIB, time.monotonic() - began,
-                  100 * largest / self.size,
-                  sum(server_stat(node, "puts_held_for_eviction") for node in nodes), longest))
+        print(
+            "%d node(s): %d MiB in %.0f s, at most %.0f %% of the size, %d puts held, the "
+            "slowest took %.1f s"
+            % (
+                len(nodes),
+                self.total_bytes / MIB,
+                time.monotonic() - began,
+                100 * largest / self.size,
+                sum(server_stat(node, "puts_held_for_eviction") for node in nodes),
+                longest,
+            )
+        )
 
     def assert_churn_keeps_size_and_other_keys(self, nodes):
         def neighbours_on(node):
@@ -306,8 +329,9 @@ class Churn(unittest.TestCase):
     def test_a_cache_of_three_nodes_keeps_its_size_and_its_hot_key_under_heavy_writes(self):
         # The disks come first, because the nodes do not see what is mounted after their site.
         data_dirs = [self.small_disk() for _ in range(3)]
-        group = open_site(self).group("n", cache="c/ %d" % self.size, etcd_entry_bytes="256KiB",
-                                      **LONG_TIMEOUTS)
+        group = open_site(self).group(
+            "n", cache="c/ %d" % self.size, etcd_entry_bytes="256KiB", **LONG_TIMEOUTS
+        )
         for node, data_dir in zip(group.nodes, data_dirs):
             if data_dir:
                 os.symlink(node.data_dir + "-etcd", data_dir + "-etcd")  # etcd stays where it is

@@ -49,6 +49,7 @@ class Stream:
         def wanted_line():
             line = self.read_line()
             return line if self.shows_heartbeats or line["op"] != "progress" else None
+
         return until(wanted_line, "only heartbeats arrive")
 
     def read_chunk(self):
@@ -77,8 +78,10 @@ MORE, LAST = "more lines of the same commit or snapshot follow", "a follower may
 
 def summary(lines):
     """Returns (op, key, revision, MORE or LAST) for each line."""
-    return [(line["op"], line.get("key"), line.get("revision"), MORE if line.get("more") else LAST)
-            for line in lines]
+    return [
+        (line["op"], line.get("key"), line.get("revision"), MORE if line.get("more") else LAST)
+        for line in lines
+    ]
 
 
 def put(key, value=b"v", **members):
@@ -132,8 +135,10 @@ class FeedCase(RouteCase):
 
     def wait_for_subscribers(self, count):
         """Waits until exactly this many streams and waiting reads are open."""
-        self.daemon.until(lambda: self.stats()["server"]["waiting"]["now"] == count,
-                          "not %d requests wait" % count)
+        self.daemon.until(
+            lambda: self.stats()["server"]["waiting"]["now"] == count,
+            "not %d requests wait" % count,
+        )
 
     def send_waiting_get(self, target, headers=()):
         """Sends a GET, and returns its connection once the request waits."""
@@ -165,11 +170,21 @@ class Forms(FeedCase):
 
         batch = self.commit(put("a/2"), delete("a/absent"), put("outside"))
         deletion = self.commit({"op": "delete_range", "start": "a", "end": "c"})
-        self.assertEqual(summary(stream.take(2)),
-                         [("put", "a/2", batch, MORE), ("delete", "a/absent", batch, LAST)])
+        self.assertEqual(
+            summary(stream.take(2)),
+            [("put", "a/2", batch, MORE), ("delete", "a/absent", batch, LAST)],
+        )
         # The range is narrowed to the prefix. "a0" is the first key behind it.
-        self.assertEqual(next(stream), {"op": "delete_range", "start": "a/", "end": "a0",
-                                        "revision": deletion, "time_ms": RECENT_MS})
+        self.assertEqual(
+            next(stream),
+            {
+                "op": "delete_range",
+                "start": "a/",
+                "end": "a0",
+                "revision": deletion,
+                "time_ms": RECENT_MS,
+            },
+        )
 
     @pytest.mark.full_only
     def test_a_follower_of_one_key_sees_a_range_deletion_as_a_delete_of_that_key(self):
@@ -180,8 +195,9 @@ class Forms(FeedCase):
 
         changes = self.poll("key=a/2&since=" + position)["changes"]
 
-        self.assertEqual(summary(changes),
-                         [("put", "a/2", batch, LAST), ("delete", "a/2", deletion, LAST)])
+        self.assertEqual(
+            summary(changes), [("put", "a/2", batch, LAST), ("delete", "a/2", deletion, LAST)]
+        )
 
     @pytest.mark.full_only
     def test_a_heartbeat_moves_a_follower_past_the_commits_of_other_keys(self):
@@ -217,16 +233,28 @@ class Forms(FeedCase):
         overwrite = self.commit(put("k39"))
 
         initial = stream.take(len(revisions))
-        self.assertEqual(summary(initial),
-                         [("put", key, revision, MORE) for key, revision in revisions.items()])
+        self.assertEqual(
+            summary(initial), [("put", key, revision, MORE) for key, revision in revisions.items()]
+        )
         self.assertTrue(all(line["value"] == b64(value) for line in initial))
-        self.assertEqual(summary(stream.take(2)),
-                         [("synced", None, snapshot, LAST), ("put", "k39", overwrite, LAST)])
+        self.assertEqual(
+            summary(stream.take(2)),
+            [("synced", None, snapshot, LAST), ("put", "k39", overwrite, LAST)],
+        )
 
         # That follower no longer counts towards max_streams, so another can get its snapshot.
         _, line = self.follow("initial=true&key=k00&keys_only=true").take(2)
-        self.assertEqual(line, {"op": "put", "key": "k00", "size": len(value), "more": True,
-                                "revision": revisions["k00"], "modified_at_ms": RECENT_MS})
+        self.assertEqual(
+            line,
+            {
+                "op": "put",
+                "key": "k00",
+                "size": len(value),
+                "more": True,
+                "revision": revisions["k00"],
+                "modified_at_ms": RECENT_MS,
+            },
+        )
 
     def test_an_event_stream_resumes_at_last_event_id_and_has_ids_only_between_commits(self):
         """A browser reconnects with the same URL and the last id that it has seen. So that id must
@@ -237,8 +265,10 @@ class Forms(FeedCase):
 
         events = self.follow("initial=true", [*ACCEPT_EVENTS, ("Last-Event-ID", first)]).take(3)
 
-        self.assertEqual([(event["op"], event.get("id")) for event in events],
-                         [("start", first), ("put", None), ("put", second)])
+        self.assertEqual(
+            [(event["op"], event.get("id")) for event in events],
+            [("start", first), ("put", None), ("put", second)],
+        )
 
     def test_an_event_stream_with_an_id_of_another_store_is_reset_to_the_initial_keys(self):
         self.start_daemon()
@@ -249,8 +279,10 @@ class Forms(FeedCase):
         reset, *events = self.follow("initial=true&key=a", [*ACCEPT_EVENTS, foreign_id]).take(4)
 
         self.assertEqual(reset, {"op": "reset", "code": "history_changed"})
-        self.assertEqual([(event["op"], event.get("id")) for event in events],
-                         [("start", None), ("put", None), ("synced", now)])
+        self.assertEqual(
+            [(event["op"], event.get("id")) for event in events],
+            [("start", None), ("put", None), ("synced", now)],
+        )
 
     def test_neither_line_feeds_in_a_value_nor_its_size_break_a_line_or_an_event(self):
         """With encoding=json, a document is embedded as it is, unless it has a line feed."""
@@ -264,8 +296,10 @@ class Forms(FeedCase):
 
         for stream in streams:
             _, *puts = stream.take(4)
-            self.assertTrue([line["value"] for line in puts]
-                            == [document_with_empty_line, long_text, huge_string])
+            self.assertTrue(
+                [line["value"] for line in puts]
+                == [document_with_empty_line, long_text, huge_string]
+            )
 
     @pytest.mark.full_only
     def test_a_long_poll_waits_for_a_commit_in_its_range_or_else_until_its_time_is_up(self):
@@ -275,10 +309,13 @@ class Forms(FeedCase):
         self.commit(put("outside"))
         last = self.commit(put("a1"), put("a2"), put("a3"))
 
-        self.assertEqual([change["key"] for change in waiting.response().json()["changes"]],
-                         ["a1", "a2", "a3"])
-        self.assertEqual(self.request("GET", "/changes?wait=1").json(),
-                         {"changes": [], "history": self.history, "revision": last})
+        self.assertEqual(
+            [change["key"] for change in waiting.response().json()["changes"]], ["a1", "a2", "a3"]
+        )
+        self.assertEqual(
+            self.request("GET", "/changes?wait=1").json(),
+            {"changes": [], "history": self.history, "revision": last},
+        )
 
     @pytest.mark.full_only
     def test_a_long_poll_ends_with_the_whole_commit_that_reaches_its_limit_or_4_mib(self):
@@ -289,10 +326,11 @@ class Forms(FeedCase):
         large = [self.commit(put("large", bytes(2 * MIB))) for _ in range(4)]
 
         for case, query, change_count, position in (
-                ("the limit is between commits", "limit=1", 1, one_change),
-                ("the limit is within a commit", "limit=2", 1 + 3, three_changes),
-                ("the second large value exceeds 4 MiB", "", 1 + 3 + 2, large[1]),
-                ("nothing matches, so all is skipped", "key=y", 0, large[-1])):
+            ("the limit is between commits", "limit=1", 1, one_change),
+            ("the limit is within a commit", "limit=2", 1 + 3, three_changes),
+            ("the second large value exceeds 4 MiB", "", 1 + 3 + 2, large[1]),
+            ("nothing matches, so all is skipped", "key=y", 0, large[-1]),
+        ):
             with self.subTest(case):
                 page = self.poll("&".join(filter(None, ("since=0", query))))
 
@@ -305,32 +343,50 @@ class Refusals(RouteCase):
     """No test writes to the daemon that these share, so its store has the revision 0."""
 
     def tearDown(self):
-        self.daemon.until(lambda: self.stats()["server"]["waiting"]["now"] == 0,
-                          "a refused request still counts as waiting")
+        self.daemon.until(
+            lambda: self.stats()["server"]["waiting"]["now"] == 0,
+            "a refused request still counts as waiting",
+        )
 
     def test_an_invalid_parameter_of_changes_gets_400(self):
         for mistake, queries in {
-                "since is not HISTORY.REVISION": ["since=", "since=x", "since=1.1",
-                                                  "since=%s." % OTHER_HISTORY, "since=" + "9" * 20],
-                "out of range": ["key=", "wait=301", "wait=0&limit=1001", "heartbeat=0",
-                                 "start=b&end=a"],
-                "they exclude each other": ["since=0&initial=true", "key=a&prefix=a"],
-                "only for streams": ["wait=0&initial=true", "wait=0&heartbeat=1"],
-                "only for long polls": ["limit=1"],
-                "only for /kv/range": ["reverse=true"]}.items():
+            "since is not HISTORY.REVISION": [
+                "since=",
+                "since=x",
+                "since=1.1",
+                "since=%s." % OTHER_HISTORY,
+                "since=" + "9" * 20,
+            ],
+            "out of range": [
+                "key=",
+                "wait=301",
+                "wait=0&limit=1001",
+                "heartbeat=0",
+                "start=b&end=a",
+            ],
+            "they exclude each other": ["since=0&initial=true", "key=a&prefix=a"],
+            "only for streams": ["wait=0&initial=true", "wait=0&heartbeat=1"],
+            "only for long polls": ["limit=1"],
+            "only for /kv/range": ["reverse=true"],
+        }.items():
             for query in queries:
                 with self.subTest(mistake, query=query):
-                    self.assert_rejected_but_open("GET", "/changes?" + query, 400,
-                                                  code="invalid_parameter")
+                    self.assert_rejected_but_open(
+                        "GET", "/changes?" + query, 400, code="invalid_parameter"
+                    )
 
     def test_a_position_that_this_store_never_had_gets_410_and_where_to_begin_instead(self):
         history = self.stats()["store"]["history"]
 
-        for case, since in {"a future revision": "1", "another history": OTHER_HISTORY + ".0",
-                            "a history of zeros": "0" * 16 + ".0"}.items():
+        for case, since in {
+            "a future revision": "1",
+            "another history": OTHER_HISTORY + ".0",
+            "a history of zeros": "0" * 16 + ".0",
+        }.items():
             with self.subTest(case):
-                problem = self.assert_rejected_but_open("GET", "/changes?since=" + since, 410,
-                                                        code="history_changed")
+                problem = self.assert_rejected_but_open(
+                    "GET", "/changes?since=" + since, 410, code="history_changed"
+                )
 
                 self.assertEqual((problem["history"], problem["oldest_revision"]), (history, 0))
 
@@ -348,8 +404,9 @@ class WaitingReads(FeedCase):
         for_creation = self.send_waiting_get("/kv/new?wait=300")
         for_deletion = self.send_waiting_get("/kv/lock?wait=300", [("If-None-Match", "*")])
         for_first_item = self.send_waiting_get("/kv/range?prefix=q/&wait=300")
-        for_other_page = self.send_waiting_get("/kv/range?prefix=p/&wait=300",
-                                               self.if_changed("/kv/range?prefix=p/"))
+        for_other_page = self.send_waiting_get(
+            "/kv/range?prefix=p/&wait=300", self.if_changed("/kv/range?prefix=p/")
+        )
 
         self.commit(put("k2"), put("lock"), put("q0"), delete("p/absent"))  # only near misses
         awaited = self.commit(put("k"), put("new"), delete("lock"), put("q/1"), put("p/2"))
@@ -371,8 +428,9 @@ class WaitingReads(FeedCase):
         lock = self.request("GET", "/kv/lock?wait=300", headers=[("If-None-Match", "*")])
         page = self.request("GET", listing)
         if page.json()["count"] == 2:  # on a slow machine, the folder's key may be gone already
-            page = self.request("GET", listing + "&wait=300",
-                                headers=[("If-None-Match", page.header("ETag"))])
+            page = self.request(
+                "GET", listing + "&wait=300", headers=[("If-None-Match", page.header("ETag"))]
+            )
 
         self.assertEqual(lock.status, 404)
         self.assertEqual([item["key"] for item in page.json()["items"]], ["s/stays"])
@@ -387,8 +445,11 @@ class WaitingReads(FeedCase):
         self.assertEqual(self.request("GET", "/kv/k?wait=%d" % wait_s).status, 404)
         self.assertEqual(range_read.response().json()["items"], [])
 
-        latency_sums = re.findall(r'^varve_http_request_duration_seconds_sum\{.*"/kv.*\} (\S+)$',
-                                  self.request("GET", "/metrics").body.decode(), re.M)
+        latency_sums = re.findall(
+            r'^varve_http_request_duration_seconds_sum\{.*"/kv.*\} (\S+)$',
+            self.request("GET", "/metrics").body.decode(),
+            re.M,
+        )
         self.assertLess(sum(map(float, latency_sums)), wait_s)  # so neither wait is included
         self.commit(put("k"))
         _, change = stream.take(2)  # the stream is still open
@@ -420,8 +481,9 @@ class Ends(FeedCase):
     def start_with_tokens_root_and_app(self, *args):
         """The token "app" may read the prefix "a". The helpers' own requests use "root"."""
         self.token_file = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "tokens")
-        write_private(self.token_file,
-                      self.ROOT_TOKEN_LINE + "app read %s prefix=a\n" % digest("app"))
+        write_private(
+            self.token_file, self.ROOT_TOKEN_LINE + "app read %s prefix=a\n" % digest("app")
+        )
         self.authorization = bearer_token("root")
         self.start_daemon("--token-file", self.token_file, *args)
 
@@ -445,8 +507,10 @@ class Ends(FeedCase):
         self.start_with_tokens_root_and_app()
         app = bearer_token("app")
         app_stream, root_stream = self.follow("prefix=a", app), self.follow("", self.authorization)
-        app_reads = [self.send_waiting_get(target + "wait=300", app)
-                     for target in ("/changes?key=a&", "/kv/a?", "/kv/range?prefix=a&")]
+        app_reads = [
+            self.send_waiting_get(target + "wait=300", app)
+            for target in ("/changes?key=a&", "/kv/a?", "/kv/range?prefix=a&")
+        ]
 
         write_private(self.token_file, self.ROOT_TOKEN_LINE)
         self.daemon.signal(signal.SIGHUP)
@@ -487,7 +551,7 @@ class Ends(FeedCase):
 
         self.assert_rejected("GET", "/changes?since=0", 410, code="history_gone")
         _, *puts, end = stream
-        self.assertEqual([line["revision"] for line in puts], revisions[:len(puts)])
+        self.assertEqual([line["revision"] for line in puts], revisions[: len(puts)])
         self.assertEqual(end, {"op": "end", "code": "history_gone"})
 
     def test_a_follower_that_reads_nothing_is_disconnected_after_stream_idle(self):
@@ -524,8 +588,9 @@ class Copies(FeedCase):
 
         def random_op():
             if source.random() < 0.9:
-                return put("k%d" % source.randrange(50),
-                           source.randbytes(source.choice((1, 900, 40000))))
+                return put(
+                    "k%d" % source.randrange(50), source.randbytes(source.choice((1, 900, 40000)))
+                )
             return {"op": "delete_range", "prefix": "k%d" % source.randrange(10)}
 
         for _ in range(budget_choose(50, 200, 5000)):
@@ -554,8 +619,9 @@ class Copies(FeedCase):
         with concurrent.futures.ThreadPoolExecutor(max_workers=3 + 2) as pool:
             writers = [pool.submit(self.commit_random_batches, seed) for seed in range(3)]
             by_lines = pool.submit(self.copy_with_random_disconnects, "last", (), seed=0)
-            by_events = pool.submit(self.copy_with_random_disconnects, "last", ACCEPT_EVENTS,
-                                    seed=1)
+            by_events = pool.submit(
+                self.copy_with_random_disconnects, "last", ACCEPT_EVENTS, seed=1
+            )
             concurrent.futures.wait(writers)
             self.commit(put("last"))
 

@@ -18,17 +18,24 @@ class ConditionalReads(RouteCase):
         """Only the revision counts, so a tag of any representation will do."""
         old = self.put(self.key(), b"old")
         new = self.put(self.key(), b"new")
-        statuses = {'"%d"' % new: 200, '"%d-utf8"' % new: 200, '"%d", "%d"' % (old, new): 200,
-                    "*": 200,
-                    '"%d"' % old: 412, '"%d-json"' % old: 412, '"x"': 412,
-                    "x": 400}  # a tag needs quotes
+        statuses = {
+            '"%d"' % new: 200,
+            '"%d-utf8"' % new: 200,
+            '"%d", "%d"' % (old, new): 200,
+            "*": 200,
+            '"%d"' % old: 412,
+            '"%d-json"' % old: 412,
+            '"x"': 412,
+            "x": 400,
+        }  # a tag needs quotes
 
         for query in ("", "?raw", "?encoding=utf8"):
             for tags, status in statuses.items():
                 with self.subTest(query=query, if_match=tags):
-                    get, head = (self.request(method, self.kv_path() + query,
-                                              headers=[("If-Match", tags)])
-                                 for method in ("GET", "HEAD"))
+                    get, head = (
+                        self.request(method, self.kv_path() + query, headers=[("If-Match", tags)])
+                        for method in ("GET", "HEAD")
+                    )
 
                     self.assertEqual((get.status, head.status), (status, status))
                     if status == 412:
@@ -45,8 +52,13 @@ class ConditionalReads(RouteCase):
         right, wrong = ("If-Match", '"%d"' % revision), ("If-Match", WRONG_ETAG)
         already_cached = ("If-None-Match", '"%d-json"' % revision)
 
-        for headers, status in (([wrong, right], 200), ([right, wrong], 200), ([wrong, wrong], 412),
-                                ([right, already_cached], 304), ([wrong, already_cached], 412)):
+        for headers, status in (
+            ([wrong, right], 200),
+            ([right, wrong], 200),
+            ([wrong, wrong], 412),
+            ([right, already_cached], 304),
+            ([wrong, already_cached], 412),
+        ):
             answer = self.request("GET", self.kv_path(), headers=headers)
 
             self.assertEqual(answer.status, status, headers)
@@ -104,14 +116,16 @@ class ConditionalWrites(RouteCase):
             with self.subTest(form):
                 revision = self.put(self.key("a"), b"old")
                 for wrong in (revision - 1, revision + 1):
-                    self.assert_writes_get_412("a", ("If-Match", form % wrong),
-                                               current_revision=revision)
+                    self.assert_writes_get_412(
+                        "a", ("If-Match", form % wrong), current_revision=revision
+                    )
                 self.assert_put_succeeds("a", ("If-Match", form % revision))
 
                 revision = self.put(self.key("a"), b"old")
                 self.assert_delete_succeeds("a", ("If-Match", form % revision))
-                self.assert_writes_get_412("a", ("If-Match", form % revision),
-                                           current_revision=ABSENT_REVISION)
+                self.assert_writes_get_412(
+                    "a", ("If-Match", form % revision), current_revision=ABSENT_REVISION
+                )
 
     def test_if_match_with_a_star_allows_a_write_only_while_the_key_exists(self):
         exists = ("If-Match", "*")
@@ -147,13 +161,24 @@ class ConditionalWrites(RouteCase):
         """So If-Match always fails with it, and If-None-Match always holds. Even "0" is no
         exception, although 0 is the revision of an absent key."""
         revision = self.put(self.key("a"), b"old")
-        for form in ('"{}-raw"', '"0{}"', '"+{}"', '"{}x"', '"-{}"', '"99999999999999999999{}"',
-                     '"0"', '""', '"-json"', '"%d"' % (2**64 - 1)):
+        for form in (
+            '"{}-raw"',
+            '"0{}"',
+            '"+{}"',
+            '"{}x"',
+            '"-{}"',
+            '"99999999999999999999{}"',
+            '"0"',
+            '""',
+            '"-json"',
+            '"%d"' % (2**64 - 1),
+        ):
             tag = form.format(revision)
 
             self.assert_writes_get_412("a", ("If-Match", tag), current_revision=revision)
-            self.assert_writes_get_412("absent", ("If-Match", tag),
-                                       current_revision=ABSENT_REVISION)
+            self.assert_writes_get_412(
+                "absent", ("If-Match", tag), current_revision=ABSENT_REVISION
+            )
 
             self.assert_put_succeeds("a", ("If-None-Match", tag))
             self.assert_writes_succeed_on_absent_key(("If-None-Match", tag))
@@ -174,8 +199,9 @@ class ConditionalWrites(RouteCase):
         revision = self.put(self.key("a"), b"old")
         right, wrong = ("If-Match", '"%d"' % revision), ("If-Match", WRONG_ETAG)
 
-        self.assert_writes_get_412("a", wrong, ("If-Match", OTHER_WRONG_ETAG),
-                                   current_revision=revision)
+        self.assert_writes_get_412(
+            "a", wrong, ("If-Match", OTHER_WRONG_ETAG), current_revision=revision
+        )
         self.assert_put_succeeds("a", wrong, right)
 
         star = ("If-Match", "*")  # it cannot be a member of a list
@@ -186,18 +212,27 @@ class ConditionalWrites(RouteCase):
         revision = self.put(self.key("a"), b"old")
         etag = '"%d"' % revision
 
-        self.assert_writes_get_412("a", ("If-Match", etag), ("If-None-Match", etag),
-                                   current_revision=revision)
-        self.assert_writes_get_412("a", ("If-Match", WRONG_ETAG), ("If-None-Match", WRONG_ETAG),
-                                   current_revision=revision)
+        self.assert_writes_get_412(
+            "a", ("If-Match", etag), ("If-None-Match", etag), current_revision=revision
+        )
+        self.assert_writes_get_412(
+            "a", ("If-Match", WRONG_ETAG), ("If-None-Match", WRONG_ETAG), current_revision=revision
+        )
         self.assert_put_succeeds("a", ("If-Match", etag), ("If-None-Match", WRONG_ETAG))
 
     def test_a_malformed_condition_is_refused_instead_of_ignored(self):
         self.put(self.key("a"), b"old")
-        malformed = {"empty": "", "no quotes": "42", "one quote": '"42',
-                     "W/ in lower case": 'w/"42"', "no comma": '"42" "43"',
-                     "a star first in a list": '*, "42"', "a star last in a list": '"42", *',
-                     "two stars": "* *", "a blank in a tag": '"4 2"'}
+        malformed = {
+            "empty": "",
+            "no quotes": "42",
+            "one quote": '"42',
+            "W/ in lower case": 'w/"42"',
+            "no comma": '"42" "43"',
+            "a star first in a list": '*, "42"',
+            "a star last in a list": '"42", *',
+            "two stars": "* *",
+            "a blank in a tag": '"4 2"',
+        }
 
         for field in ("If-Match", "If-None-Match"):
             for mistake, tags in malformed.items():
@@ -221,13 +256,16 @@ class ConditionalWrites(RouteCase):
         clients = 8
         for name in ("new%d" % attempt for attempt in range(5)):
             answers = run_in_threads(
-                lambda _, name=name: self.send("PUT", name, ("If-None-Match", "*")), clients)
+                lambda _, name=name: self.send("PUT", name, ("If-None-Match", "*")), clients
+            )
 
             winner, *losers = sorted(answers, key=lambda answer: answer.status)
             self.assertEqual(winner.status, 200)
             for loser in losers:
-                self.assertEqual((loser.status, loser.json().get("current_revision")),
-                                 (412, winner.json()["revision"]))
+                self.assertEqual(
+                    (loser.status, loser.json().get("current_revision")),
+                    (412, winner.json()["revision"]),
+                )
 
     def test_concurrent_increments_by_compare_and_set_lose_no_update(self):
         clients, increments_each = 8, 10
@@ -236,8 +274,9 @@ class ConditionalWrites(RouteCase):
 
         def try_increment(conn):
             old = conn.request("GET", path + "?raw")
-            answer = conn.request("PUT", path, b"%d" % (int(old.body) + 1),
-                                  RAW + [("If-Match", old.header("ETag"))])
+            answer = conn.request(
+                "PUT", path, b"%d" % (int(old.body) + 1), RAW + [("If-Match", old.header("ETag"))]
+            )
             self.assertIn(answer.status, (200, 412))
             return answer.status == 200
 
@@ -258,20 +297,25 @@ class BatchChecks(RouteCase):
         operation: revision of its key} for exactly those checks that must fail."""
         before = self.scan_own_keys()
 
-        problem = self.assert_rejected_but_open("POST", "/kv/batch", 412, {"ops": ops},
-                                                code="precondition_failed")
+        problem = self.assert_rejected_but_open(
+            "POST", "/kv/batch", 412, {"ops": ops}, code="precondition_failed"
+        )
 
-        self.assertEqual([(op["index"], op["current_revision"]) for op in problem["failed_ops"]],
-                         list(current_revisions.items()))
+        self.assertEqual(
+            [(op["index"], op["current_revision"]) for op in problem["failed_ops"]],
+            list(current_revisions.items()),
+        )
         after = self.scan_own_keys()
         for member in ("items", "revision"):
             self.assertEqual(before[member], after[member])
 
     def test_a_batch_is_applied_if_all_its_checks_hold(self):
         revision = self.put(self.key("a"), b"1")
-        checks = [self.op("check", "a", revision=revision),
-                  self.op("check", "absent", revision=ABSENT_REVISION),
-                  {"op": "check", "key64": url64(self.key("a")), "revision": revision}]
+        checks = [
+            self.op("check", "a", revision=revision),
+            self.op("check", "absent", revision=ABSENT_REVISION),
+            {"op": "check", "key64": url64(self.key("a")), "revision": revision},
+        ]
 
         answer = self.batch(checks + [self.put_op("a", b"2")])
 
@@ -281,25 +325,33 @@ class BatchChecks(RouteCase):
 
     def test_a_refused_batch_lists_each_failed_check_with_the_revision_of_its_key(self):
         revision_a, revision_b = self.put(self.key("a"), b"1"), self.put(self.key("b"), b"2")
-        ops = [self.put_op("c", b"3"),
-               self.op("check", "a", revision=revision_a + 1),  # index 1 fails
-               self.op("check", "b", revision=revision_b),
-               self.op("check", "b", revision=ABSENT_REVISION),  # index 3 fails
-               self.op("delete", "a"),
-               self.op("check", "absent", revision=revision_a)]  # index 5 fails
+        ops = [
+            self.put_op("c", b"3"),
+            self.op("check", "a", revision=revision_a + 1),  # index 1 fails
+            self.op("check", "b", revision=revision_b),
+            self.op("check", "b", revision=ABSENT_REVISION),  # index 3 fails
+            self.op("delete", "a"),
+            self.op("check", "absent", revision=revision_a),
+        ]  # index 5 fails
 
         self.assert_checks_fail(
-            ops, current_revisions={1: revision_a, 3: revision_b, 5: ABSENT_REVISION})
+            ops, current_revisions={1: revision_a, 3: revision_b, 5: ABSENT_REVISION}
+        )
 
     def test_a_check_ignores_the_writes_of_its_own_batch(self):
         old = self.put(self.key("a"), b"1")
 
-        first = self.batch([
-            self.put_op("a", b"2"), self.op("check", "a", revision=old),
-            self.put_op("new", b""), self.op("check", "new", revision=ABSENT_REVISION)])
+        first = self.batch(
+            [
+                self.put_op("a", b"2"),
+                self.op("check", "a", revision=old),
+                self.put_op("new", b""),
+                self.op("check", "new", revision=ABSENT_REVISION),
+            ]
+        )
 
         # A later batch does see those writes, with the revision that a get shows.
-        got, = self.batch([self.op("get", "new")])["results"]
+        (got,) = self.batch([self.op("get", "new")])["results"]
         self.assertEqual(got["revision"], first["revision"])
         self.batch([self.op("delete", "a"), self.op("check", "new", revision=got["revision"])])
 
@@ -307,16 +359,24 @@ class BatchChecks(RouteCase):
         revision = self.put(self.key("a"), b"1")
         store_revision = self.scan("limit=1")["revision"]
 
-        answer = self.batch([self.op("check", "a", revision=revision), self.op("get", "a"),
-                             self.op("check", "absent", revision=ABSENT_REVISION)])
+        answer = self.batch(
+            [
+                self.op("check", "a", revision=revision),
+                self.op("get", "a"),
+                self.op("check", "absent", revision=ABSENT_REVISION),
+            ]
+        )
 
         self.assertEqual([result["op"] for result in answer["results"]], ["check", "get", "check"])
         self.assertEqual(answer["revision"], store_revision)
 
     def test_checks_can_also_fail_a_batch_that_only_reads(self):
         revision = self.put(self.key("a"), b"1")
-        ops = [self.op("check", "a", revision=ABSENT_REVISION), self.op("get", "a"),
-               self.op("check", "absent", revision=1)]
+        ops = [
+            self.op("check", "a", revision=ABSENT_REVISION),
+            self.op("get", "a"),
+            self.op("check", "absent", revision=1),
+        ]
 
         self.assert_checks_fail(ops, current_revisions={0: revision, 2: ABSENT_REVISION})
 
@@ -324,12 +384,19 @@ class BatchChecks(RouteCase):
         """The commit has conditions for the gets as well, which the client knows nothing of."""
         revision = self.put(self.key("a"), b"1")
         check_a = self.op("check", "a", revision=revision)
-        ops = [self.op("get", "a"), self.op("check", "absent", revision=ABSENT_REVISION),
-               self.put_op("a", b"2"), self.op("get", "a"), check_a]
+        ops = [
+            self.op("get", "a"),
+            self.op("check", "absent", revision=ABSENT_REVISION),
+            self.put_op("a", b"2"),
+            self.op("get", "a"),
+            check_a,
+        ]
 
         first = self.batch(ops)
-        self.assertEqual([result.get("value") for result in first["results"]],
-                         [b64(b"1"), None, None, b64(b"2"), None])
+        self.assertEqual(
+            [result.get("value") for result in first["results"]],
+            [b64(b"1"), None, None, b64(b"2"), None],
+        )
 
         # The same batch fails now, because the first one has changed "a".
         self.assert_checks_fail(ops, current_revisions={ops.index(check_a): first["revision"]})
@@ -343,19 +410,21 @@ class BatchChecks(RouteCase):
         checks[early] = self.op("check", "a", revision=ABSENT_REVISION)
         checks[late] = self.op("check", "a", revision=revision + 1)
 
-        self.assert_checks_fail(checks + [self.put_op("c", b"")],
-                                current_revisions={early: revision, late: revision})
+        self.assert_checks_fail(
+            checks + [self.put_op("c", b"")], current_revisions={early: revision, late: revision}
+        )
 
     def test_the_error_points_at_the_mistake_in_a_malformed_check(self):
         for mistake, members, pointer in (
-                ("nothing to check", {}, "/ops/1"),
-                ("a negative revision", {"revision": -1}, "/ops/1/revision"),
-                ("a string", {"revision": "1"}, "/ops/1/revision"),
-                ("a real number", {"revision": 1.0}, "/ops/1/revision"),
-                ("null", {"revision": None}, "/ops/1/revision"),
-                ("a value as well", {"revision": 1, "value": ""}, "/ops/1/value"),
-                ("a ttl", {"revision": 1, "ttl": 1}, "/ops/1/ttl"),
-                ("an encoding", {"revision": 1, "encoding": "utf8"}, "/ops/1/encoding")):
+            ("nothing to check", {}, "/ops/1"),
+            ("a negative revision", {"revision": -1}, "/ops/1/revision"),
+            ("a string", {"revision": "1"}, "/ops/1/revision"),
+            ("a real number", {"revision": 1.0}, "/ops/1/revision"),
+            ("null", {"revision": None}, "/ops/1/revision"),
+            ("a value as well", {"revision": 1, "value": ""}, "/ops/1/value"),
+            ("a ttl", {"revision": 1, "ttl": 1}, "/ops/1/ttl"),
+            ("an encoding", {"revision": 1, "encoding": "utf8"}, "/ops/1/encoding"),
+        ):
             with self.subTest(mistake):
                 ops = [self.put_op("a", b""), self.op("check", "a", **members)]
                 problem = self.assert_batch_rejected(ops, 400)
@@ -389,9 +458,16 @@ class BatchChecks(RouteCase):
             with self.connect() as conn:
                 for turn in range(20):
                     value = b"%d/%d" % (client, turn)
-                    answer = self.commit_despite_conflicts(conn, extra_ops + [
-                        self.op("get", "a"), self.op("get", "unchanged"),
-                        self.put_op("a", value), self.op("get", "a")])
+                    answer = self.commit_despite_conflicts(
+                        conn,
+                        extra_ops
+                        + [
+                            self.op("get", "a"),
+                            self.op("get", "unchanged"),
+                            self.put_op("a", value),
+                            self.op("get", "a"),
+                        ],
+                    )
                     *_, read, _, _, own = answer["results"]
                     self.assertEqual(own["value"], b64(value))
                     self.assertNotIn(answer["revision"], swaps)

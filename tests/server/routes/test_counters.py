@@ -11,7 +11,7 @@ from tokens import AccessCase
 
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
-INT64_MIN, INT64_MAX = -2**63, 2**63 - 1
+INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
 
 
 class Counters(RouteCase):
@@ -31,21 +31,28 @@ class Counters(RouteCase):
             (self.op("add", "n", by=INT64_MAX - 7), str(INT64_MAX)),
             (self.op("delete", "n"), None),
             (self.op("add", "n", by=-2), "-2"),  # a deleted key counts as 0
-            (self.op("get", "n", encoding="utf8"), "-2")]
+            (self.op("get", "n", encoding="utf8"), "-2"),
+        ]
 
         results = self.batch([op for op, _ in ops_and_values])["results"]
 
-        self.assertEqual([result.get("value") for result in results],
-                         [value for _, value in ops_and_values])
+        self.assertEqual(
+            [result.get("value") for result in results], [value for _, value in ops_and_values]
+        )
 
     def test_a_batch_writes_nothing_if_an_add_finds_no_integer_or_overflows(self):
         for case, stored, by in (
-                ("empty", b"", 1), ("a letter", b"x", 1), ("a fraction", b"1.0", 1),
-                ("a leading blank", b" 1", 1), ("a plus sign", b"+1", 1),
-                ("a leading zero", b"01", 1), ("a line feed", b"1\n", 1),
-                ("the sum is above 64 bits", b"%d" % INT64_MAX, 1),
-                ("the sum is below 64 bits", b"-2", INT64_MIN + 1),
-                ("the stored number is above 64 bits", b"%d" % (INT64_MAX + 1), -1)):
+            ("empty", b"", 1),
+            ("a letter", b"x", 1),
+            ("a fraction", b"1.0", 1),
+            ("a leading blank", b" 1", 1),
+            ("a plus sign", b"+1", 1),
+            ("a leading zero", b"01", 1),
+            ("a line feed", b"1\n", 1),
+            ("the sum is above 64 bits", b"%d" % INT64_MAX, 1),
+            ("the sum is below 64 bits", b"-2", INT64_MIN + 1),
+            ("the stored number is above 64 bits", b"%d" % (INT64_MAX + 1), -1),
+        ):
             with self.subTest(case):
                 self.put(self.key("n"), stored)
 
@@ -57,15 +64,16 @@ class Counters(RouteCase):
 
     def test_a_malformed_add_is_refused(self):
         for mistake, op in {
-                "the amount is a string": self.op("add", "n", by="1"),
-                "the amount is a fraction": self.op("add", "n", by=1.5),
-                "the amount is above 64 bits": self.op("add", "n", by=INT64_MAX + 1),
-                "the amount is below 64 bits": self.op("add", "n", by=INT64_MIN - 1),
-                "an add takes no value": self.op("add", "n", value=""),
-                "a ttl must be positive": self.op("add", "n", ttl=0),
-                "a ttl in both units": self.op("add", "n", ttl=1, ttl_ms=1),
-                "only an add takes an amount": self.op("get", "n", by=1),
-                "an add takes no expiry time": self.op("add", "n", expires_at=1)}.items():
+            "the amount is a string": self.op("add", "n", by="1"),
+            "the amount is a fraction": self.op("add", "n", by=1.5),
+            "the amount is above 64 bits": self.op("add", "n", by=INT64_MAX + 1),
+            "the amount is below 64 bits": self.op("add", "n", by=INT64_MIN - 1),
+            "an add takes no value": self.op("add", "n", value=""),
+            "a ttl must be positive": self.op("add", "n", ttl=0),
+            "a ttl in both units": self.op("add", "n", ttl=1, ttl_ms=1),
+            "only an add takes an amount": self.op("get", "n", by=1),
+            "an add takes no expiry time": self.op("add", "n", expires_at=1),
+        }.items():
             with self.subTest(mistake):
                 self.assert_batch_rejected([op], 400, code="invalid_body")
 
@@ -77,8 +85,9 @@ class Counters(RouteCase):
             self.delete(self.key("n"))
             first = self.add("n", **ttl)
             if ttl:
-                self.assertAlmostEqual(first["expires_at"], time.time() + seconds,
-                                       delta=CLOCK_TOLERANCE_S)
+                self.assertAlmostEqual(
+                    first["expires_at"], time.time() + seconds, delta=CLOCK_TOLERANCE_S
+                )
 
             second = self.add("n", ttl=5)
 
@@ -95,8 +104,9 @@ class Counters(RouteCase):
 
     @pytest.mark.full_only
     def test_adds_of_32_concurrent_clients_each_get_their_own_sum(self):
-        assert_concurrent_adds(self, [self.daemon], self.prefix + "n", clients=32,
-                               rounds=budget_choose(3, 15, 1000))
+        assert_concurrent_adds(
+            self, [self.daemon], self.prefix + "n", clients=32, rounds=budget_choose(3, 15, 1000)
+        )
 
 
 class Scopes(AccessCase):
@@ -104,7 +114,9 @@ class Scopes(AccessCase):
         """It changes the value, and its result shows the value."""
         body = {"ops": [{"op": "add", "key": "n"}]}
 
-        statuses = {token: self.request(token, "POST", "/kv/batch", body).status
-                    for token in ("reader", "writer", "both")}
+        statuses = {
+            token: self.request(token, "POST", "/kv/batch", body).status
+            for token in ("reader", "writer", "both")
+        }
 
         self.assertEqual(statuses, {"reader": 403, "writer": 403, "both": 200})

@@ -24,8 +24,10 @@ class DeleteRange(RouteCase):
     def own_bounds(self, bounds):
         """Puts the test's prefix before each bound that is not empty, and encodes those whose name
         ends in 64."""
-        return {name: (url64 if name.endswith("64") else bytes.decode)(self.key(text))
-                if text else "" for name, text in bounds.items()}
+        return {
+            name: (url64 if name.endswith("64") else bytes.decode)(self.key(text)) if text else ""
+            for name, text in bounds.items()
+        }
 
     def range_target(self, **bounds):
         return "/kv?" + "&".join("%s=%s" % member for member in self.own_bounds(bounds).items())
@@ -36,8 +38,13 @@ class DeleteRange(RouteCase):
     def test_each_form_of_bounds_deletes_exactly_its_range(self):
         """All these bounds mean the keys that begin with "a/", because "0" follows "/"."""
         inside, outside = ["a/", "a/1", "a/2"], ["a", "a0", "b"]
-        for bounds in ({"prefix": "a/"}, {"prefix64": "a/"}, {"start": "a/", "end": "a0"},
-                       {"start64": "a/", "end": "a0"}, {"start": "a/", "end64": "a0"}):
+        for bounds in (
+            {"prefix": "a/"},
+            {"prefix64": "a/"},
+            {"start": "a/", "end": "a0"},
+            {"start64": "a/", "end": "a0"},
+            {"start": "a/", "end64": "a0"},
+        ):
             with self.subTest("DELETE /kv", **bounds):
                 self.put_keys(inside + outside)
 
@@ -57,8 +64,10 @@ class DeleteRange(RouteCase):
 
     def test_a_prefix_that_ends_in_0xff_deletes_only_its_own_keys(self):
         """The end of such a range cannot be found by adding one to the prefix's last byte."""
-        for prefix, neighbour in ((self.key("a") + b"\xff", self.key("b")),
-                                  (b"\xff\xff", b"\xff\xfe")):
+        for prefix, neighbour in (
+            (self.key("a") + b"\xff", self.key("b")),
+            (b"\xff\xff", b"\xff\xfe"),
+        ):
             inside = [prefix, prefix + b"\xff"]
             for key in (*inside, neighbour):
                 self.put(key, b"v")
@@ -76,14 +85,23 @@ class DeleteRange(RouteCase):
         too_long = "z" * KEY_BYTES_MAX  # together with the test's own prefix
         mistakes = {
             "a bound is missing": [{}, {"start": "a"}, {"end": "z"}],
-            "a bound is empty": [{"prefix": ""}, {"prefix64": ""}, {"start": "a", "end": ""},
-                                 {"start": "", "end": "z"}, {"start": "", "end": ""}],
+            "a bound is empty": [
+                {"prefix": ""},
+                {"prefix64": ""},
+                {"start": "a", "end": ""},
+                {"start": "", "end": "z"},
+                {"start": "", "end": ""},
+            ],
             "start is not below end": [{"start": "b", "end": "a"}, {"start": "a", "end": "a"}],
             "a prefix must stand alone": [
-                {"prefix": "a", "key": "a"}, {"prefix": "a", "end": "z"},
-                {"prefix": "a", "start": ""}, {"prefix": "a", "prefix64": "a"},
-                {"prefix": "a", "limit": "1"}],
-            "a bound is too long": [{"prefix": too_long}, {"start": "a", "end": too_long}]}
+                {"prefix": "a", "key": "a"},
+                {"prefix": "a", "end": "z"},
+                {"prefix": "a", "start": ""},
+                {"prefix": "a", "prefix64": "a"},
+                {"prefix": "a", "limit": "1"},
+            ],
+            "a bound is too long": [{"prefix": too_long}, {"start": "a", "end": too_long}],
+        }
 
         for mistake, examples in mistakes.items():
             for bounds in examples:
@@ -107,10 +125,15 @@ class DeleteRange(RouteCase):
 
     def test_a_malformed_range_operation_is_refused_and_deletes_nothing(self):
         self.put_keys(["a", "b"])
-        mistakes = {"a plain delete takes no prefix": self.op("delete", "b", prefix="a"),
-                    "the prefix is null": {"op": "delete_range", "prefix": None},
-                    "a range takes no revision": {"op": "delete_range", "prefix": self.prefix,
-                                                  "revision": 1}}
+        mistakes = {
+            "a plain delete takes no prefix": self.op("delete", "b", prefix="a"),
+            "the prefix is null": {"op": "delete_range", "prefix": None},
+            "a range takes no revision": {
+                "op": "delete_range",
+                "prefix": self.prefix,
+                "revision": 1,
+            },
+        }
 
         for mistake, op in mistakes.items():
             with self.subTest(mistake):
@@ -168,8 +191,14 @@ class DeleteRange(RouteCase):
 
             results = self.batch(ops, "?sync=false")["results"]
 
-            self.assertEqual([base64.b64decode(result["value"]) if result["found"] else None
-                              for result in results if result["op"] == "get"], expected)
+            self.assertEqual(
+                [
+                    base64.b64decode(result["value"]) if result["found"] else None
+                    for result in results
+                    if result["op"] == "get"
+                ],
+                expected,
+            )
             self.assertEqual(self.remaining_keys(), sorted(model))
 
     def test_stats_count_a_range_deletion_once(self):

@@ -43,24 +43,32 @@ class Expiry(RouteCase):
                 self.put(self.key("permanent"), b"v")
 
                 # An item has expires_at_ms only if its expiry is not at a whole second.
-                self.assertEqual(set(self.get_item("expiring")) - {"expires_at_ms"},
-                                 {"key", "value", "encoding", "revision", "modified_at_ms",
-                                  "expires_at"})
+                self.assertEqual(
+                    set(self.get_item("expiring")) - {"expires_at_ms"},
+                    {"key", "value", "encoding", "revision", "modified_at_ms", "expires_at"},
+                )
                 self.assertNotIn("expires_at", self.get_item("permanent"))
                 for query in ("", "&keys_only=true", "&reverse=true"):
                     items = self.scan_own_keys(query)["items"]
                     times = dict(zip(self.names_of(items), (i.get("expires_at") for i in items)))
                     self.assertEqual(times, {"expiring": expires_at, "permanent": None})
                 gets = [self.op("get", name) for name in ("expiring", "permanent", "absent")]
-                self.assertEqual([got.get("expires_at") for got in self.batch(gets)["results"]],
-                                 [expires_at, None, None])
+                self.assertEqual(
+                    [got.get("expires_at") for got in self.batch(gets)["results"]],
+                    [expires_at, None, None],
+                )
 
     @pytest.mark.full_only
     def test_a_get_in_a_batch_shows_the_expiry_of_the_put_before_it(self):
         extension_s = 50
-        ops = [self.op("put", "a", value="", ttl=LONG_TTL_S), self.op("get", "a"),
-               self.op("put", "a", value="", ttl=LONG_TTL_S + extension_s), self.op("get", "a"),
-               self.op("put", "permanent", value=""), self.op("get", "permanent")]
+        ops = [
+            self.op("put", "a", value="", ttl=LONG_TTL_S),
+            self.op("get", "a"),
+            self.op("put", "a", value="", ttl=LONG_TTL_S + extension_s),
+            self.op("get", "a"),
+            self.op("put", "permanent", value=""),
+            self.op("get", "permanent"),
+        ]
         sent_at = time.time()
 
         put, first, _, extended, _, permanent = self.batch(ops)["results"]
@@ -82,10 +90,12 @@ class Expiry(RouteCase):
     def test_a_ttl_in_a_body_must_be_an_integer_from_1_to_the_maximum(self):
         for ttl in (0, -1, TTL_MAX_S + 1, 1 << 40, 1.0, 1.5, "1", True, []):
             with self.subTest(ttl=ttl):
-                of_put = self.assert_rejected_but_open("PUT", self.kv_path("a"), 400,
-                                                       {"value": "", "ttl": ttl})
+                of_put = self.assert_rejected_but_open(
+                    "PUT", self.kv_path("a"), 400, {"value": "", "ttl": ttl}
+                )
                 of_batch = self.assert_rejected_but_open(
-                    "POST", "/kv/batch", 400, {"ops": [self.op("put", "a", value="", ttl=ttl)]})
+                    "POST", "/kv/batch", 400, {"ops": [self.op("put", "a", value="", ttl=ttl)]}
+                )
 
                 self.assertEqual(of_put["errors"][0]["pointer"], "/ttl")
                 self.assertEqual(of_batch["errors"][0]["pointer"], "/ops/0/ttl")
@@ -93,15 +103,17 @@ class Expiry(RouteCase):
 
     def test_a_ttl_in_the_query_must_be_plain_digits_from_1_to_the_maximum(self):
         for text in ("0", "-1", "%d" % (TTL_MAX_S + 1), "9" * 30, "1.5", "", "x", "1s", "%201"):
-            self.assert_rejected("PUT", self.kv_path("a") + "?ttl=" + text, 400, b"v", RAW,
-                                 names="ttl")
+            self.assert_rejected(
+                "PUT", self.kv_path("a") + "?ttl=" + text, 400, b"v", RAW, names="ttl"
+            )
 
         self.assertIsNone(self.get(self.key("a")))
 
     def test_a_get_or_a_delete_in_a_batch_takes_no_ttl(self):
         for kind in ("get", "delete"):
-            problem = self.assert_rejected_but_open("POST", "/kv/batch", 400,
-                                                    {"ops": [self.op(kind, "a", ttl=1)]})
+            problem = self.assert_rejected_but_open(
+                "POST", "/kv/batch", 400, {"ops": [self.op(kind, "a", ttl=1)]}
+            )
 
             self.assertEqual(problem["errors"][0]["pointer"], "/ops/0/ttl")
 
@@ -127,8 +139,9 @@ class Expiry(RouteCase):
 
         self.assertGreaterEqual(time.time(), earliest_expiry)
         self.assertEqual(self.names_of(self.scan_own_keys()["items"]), ["permanent"])
-        got, _ = self.batch([self.op("get", "a"),
-                             self.op("check", "a", revision=ABSENT_REVISION)])["results"]
+        got, _ = self.batch([self.op("get", "a"), self.op("check", "a", revision=ABSENT_REVISION)])[
+            "results"
+        ]
         self.assertEqual(got, {"op": "get", "found": False})
         update = self.request("PUT", path, b"v", RAW + [("If-Match", '"%d"' % old_revision)])
         self.assertEqual(self.assert_problem(update, 412)["current_revision"], ABSENT_REVISION)
@@ -147,17 +160,19 @@ class Milliseconds(RouteCase):
         return ms
 
     def import_item(self, name, **members):
-        return self.post_ndjson_batch(json.dumps({"key": self.prefix + name, "value": "",
-                                                  **members}))
+        return self.post_ndjson_batch(
+            json.dumps({"key": self.prefix + name, "value": "", **members})
+        )
 
     @pytest.mark.full_only
     def test_every_way_to_write_keeps_the_milliseconds_of_a_ttl(self):
         rounding_ms = 2
         for ttl_ms in (LONG_TTL_MS + 1, TTL_MAX_S * 1000):
             for request in (
-                    ("PUT", self.kv_path("a"), {"value": "", "ttl_ms": ttl_ms}),
-                    ("PUT", self.kv_path("a") + "?ttl_ms=%d" % ttl_ms, b"v", RAW),
-                    ("POST", "/kv/batch", {"ops": [self.op("put", "a", value="", ttl_ms=ttl_ms)]})):
+                ("PUT", self.kv_path("a"), {"value": "", "ttl_ms": ttl_ms}),
+                ("PUT", self.kv_path("a") + "?ttl_ms=%d" % ttl_ms, b"v", RAW),
+                ("POST", "/kv/batch", {"ops": [self.op("put", "a", value="", ttl_ms=ttl_ms)]}),
+            ):
                 sent_ms = time.time() * 1000
 
                 self.assertEqual(self.request(*request).status, 200)
@@ -168,18 +183,22 @@ class Milliseconds(RouteCase):
 
     def test_every_way_to_read_shows_the_exact_expiry(self):
         """The keys expire a millisecond apart, so at least one of them needs expires_at_ms."""
-        puts = [self.op("put", "a", value="", ttl_ms=LONG_TTL_MS),
-                self.op("put", "b", value="", ttl_ms=LONG_TTL_MS + 1)]
+        puts = [
+            self.op("put", "a", value="", ttl_ms=LONG_TTL_MS),
+            self.op("put", "b", value="", ttl_ms=LONG_TTL_MS + 1),
+        ]
         gets = [self.op("get", "a"), self.op("get", "b")]
         _, _, got_a, got_b = self.batch(puts + gets)["results"]
         expiries = [self.checked_expiry_ms(got_a), self.checked_expiry_ms(got_b)]
         self.assertEqual(expiries[1], expiries[0] + 1)
 
         for _ in ("from the memtable", "from a table"):
-            for items in ([self.get_item("a"), self.get_item("b")],
-                          self.batch(gets)["results"],
-                          self.scan_own_keys()["items"],
-                          self.scan_own_keys("&keys_only=true")["items"]):
+            for items in (
+                [self.get_item("a"), self.get_item("b")],
+                self.batch(gets)["results"],
+                self.scan_own_keys()["items"],
+                self.scan_own_keys("&keys_only=true")["items"],
+            ):
                 self.assertEqual([self.checked_expiry_ms(item) for item in items], expiries)
             # HEAD computes the length without writing the item, and must count these members too.
             get, head = (self.request(method, self.kv_path("a")) for method in ("GET", "HEAD"))
@@ -198,11 +217,12 @@ class Milliseconds(RouteCase):
     @pytest.mark.full_only
     def test_an_import_refuses_an_invalid_expiry_time(self):
         ms = (int(time.time()) + LONG_TTL_S) * 1000 + 1
-        for mistake, members in {"the time is zero": {"expires_at_ms": 0},
-                                 "a time beside ttl": {"expires_at_ms": ms, "ttl": 1},
-                                 "a time beside ttl_ms": {"expires_at": 5, "ttl_ms": 1},
-                                 "only exported items have one": {"expires_at_ms": ms, "op": "put"},
-                                 }.items():
+        for mistake, members in {
+            "the time is zero": {"expires_at_ms": 0},
+            "a time beside ttl": {"expires_at_ms": ms, "ttl": 1},
+            "a time beside ttl_ms": {"expires_at": 5, "ttl_ms": 1},
+            "only exported items have one": {"expires_at_ms": ms, "op": "put"},
+        }.items():
             with self.subTest(mistake):
                 self.assert_problem(self.import_item("a", **members), 400, "invalid_body")
 
@@ -210,9 +230,13 @@ class Milliseconds(RouteCase):
     def test_a_key_is_gone_at_its_millisecond_and_not_only_at_the_next_second(self):
         """The first put and the get only reveal the server's time of the batch."""
         ttl_ms, rounding_ms = 30, 2
-        _, probe, _ = self.batch([self.op("put", "a", value="", ttl_ms=LONG_TTL_MS),
-                                  self.op("get", "a"),
-                                  self.op("put", "a", value="", ttl_ms=ttl_ms)])["results"]
+        _, probe, _ = self.batch(
+            [
+                self.op("put", "a", value="", ttl_ms=LONG_TTL_MS),
+                self.op("get", "a"),
+                self.op("put", "a", value="", ttl_ms=ttl_ms),
+            ]
+        )["results"]
         batch_ms = self.checked_expiry_ms(probe) - LONG_TTL_MS
 
         time.sleep(max(0, (batch_ms + ttl_ms + rounding_ms) / 1000 - time.time()))
@@ -220,13 +244,16 @@ class Milliseconds(RouteCase):
         self.assertIsNone(self.get(self.key("a")))
 
     def test_an_invalid_ttl_ms_is_refused_in_the_body_and_in_the_query(self):
-        for mistake, members in {"zero": {"ttl_ms": 0},
-                                 "above the maximum": {"ttl_ms": TTL_MAX_S * 1000 + 1},
-                                 "a fraction": {"ttl_ms": 1.5},
-                                 "beside ttl": {"ttl": 1, "ttl_ms": 1}}.items():
+        for mistake, members in {
+            "zero": {"ttl_ms": 0},
+            "above the maximum": {"ttl_ms": TTL_MAX_S * 1000 + 1},
+            "a fraction": {"ttl_ms": 1.5},
+            "beside ttl": {"ttl": 1, "ttl_ms": 1},
+        }.items():
             with self.subTest(mistake):
-                problem = self.assert_rejected_but_open("PUT", self.kv_path(), 400,
-                                                        {"value": ""} | members)
+                problem = self.assert_rejected_but_open(
+                    "PUT", self.kv_path(), 400, {"value": ""} | members
+                )
                 self.assertEqual(problem["errors"][0]["pointer"], "/ttl_ms")
 
                 query = "?" + "&".join("%s=%s" % member for member in members.items())
@@ -234,8 +261,9 @@ class Milliseconds(RouteCase):
         self.assertIsNone(self.get(self.key()))
 
     def test_ttl_ms_is_refused_in_the_query_of_a_json_put_and_in_a_get(self):
-        self.assert_rejected("PUT", self.kv_path() + "?ttl_ms=5", 400, {"value": ""},
-                             names="ttl_ms")
+        self.assert_rejected(
+            "PUT", self.kv_path() + "?ttl_ms=5", 400, {"value": ""}, names="ttl_ms"
+        )
         self.assert_batch_rejected([self.op("get", "a", ttl_ms=5)], 400)
 
         self.assertIsNone(self.get(self.key()))

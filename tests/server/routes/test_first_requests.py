@@ -30,13 +30,18 @@ class FirstRequests(Case):
     def test_a_refusal_names_the_cause(self):
         wrapped = base64.encodebytes(bytes(100)).strip()
         for method, target, body, advice in (
-                ("PUT", "/kv/k", b'{"value":"%s"}' % wrapped, "base64 -w0"),
-                ("POST", "/kv/batch", b'{"ops":[{"op":"put","key":"k","value":"%s"}]}' % wrapped,
-                 "base64 -w0"),
-                ("PUT", "/kv/k", b'{"value":"","ttl":"60"}', "not a string"),
-                ("PUT", "/kv/k?encoding=utf8", b'{"value":"text"}', "put it in the body"),
-                ("PUT", "/kv/batch", b'{"ops":[]}', "POST /kv/batch"),
-                ("POST", "/kv/batch", b'{"ops":[{"op":"get","key":"\\u0000"}]}', 'use "key64"')):
+            ("PUT", "/kv/k", b'{"value":"%s"}' % wrapped, "base64 -w0"),
+            (
+                "POST",
+                "/kv/batch",
+                b'{"ops":[{"op":"put","key":"k","value":"%s"}]}' % wrapped,
+                "base64 -w0",
+            ),
+            ("PUT", "/kv/k", b'{"value":"","ttl":"60"}', "not a string"),
+            ("PUT", "/kv/k?encoding=utf8", b'{"value":"text"}', "put it in the body"),
+            ("PUT", "/kv/batch", b'{"ops":[]}', "POST /kv/batch"),
+            ("POST", "/kv/batch", b'{"ops":[{"op":"get","key":"\\u0000"}]}', 'use "key64"'),
+        ):
             with self.subTest(advice):
                 self.assertIn(advice, self.send(method, target, body).json()["detail"])
 

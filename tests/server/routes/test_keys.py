@@ -109,8 +109,14 @@ class Keys(RouteCase):
 
     def test_the_path_is_decoded_only_once(self):
         """%25 is the percent sign, so each decoded name looks like an escape again."""
-        for form, name in (("%2561", "%61"), ("%252F", "%2F"), ("%2500", "%00"), ("%25", "%"),
-                           ("%25%34%31", "%41"), ("%253f", "%3f")):
+        for form, name in (
+            ("%2561", "%61"),
+            ("%252F", "%2F"),
+            ("%2500", "%00"),
+            ("%25", "%"),
+            ("%25%34%31", "%41"),
+            ("%253f", "%3f"),
+        ):
             self.put(self.key(name), name.encode())
 
             self.assert_get_returns(self.kv_path(form), self.key(name), name.encode())
@@ -151,8 +157,20 @@ class Keys(RouteCase):
         self.assert_get_returns("/kv?key=" + self.prefix + "a=b=c", self.key("a=b=c"), b"equals")
 
     def test_an_escape_without_two_hexadecimal_digits_is_refused_in_the_path(self):
-        for form in ("%", "%4", "a%", "a%4", "%zz", "%4g", "%g4", "%%41", "%u0041", "%-1", "%+1",
-                     "%0x"):
+        for form in (
+            "%",
+            "%4",
+            "a%",
+            "a%4",
+            "%zz",
+            "%4g",
+            "%g4",
+            "%%41",
+            "%u0041",
+            "%-1",
+            "%+1",
+            "%0x",
+        ):
             self.assert_rejected_but_open("GET", self.kv_path(form), 400)
 
     def test_an_escape_without_two_hexadecimal_digits_is_refused_in_the_query(self):
@@ -211,20 +229,46 @@ class Keys(RouteCase):
             self.delete(key)
 
     def test_encoded_dot_segments_are_literal_too(self):
-        for form, name in (("%2e", "."), ("%2E%2e", ".."), ("a/%2e%2e/b", "a/../b"),
-                           ("%2e./", "../")):
+        for form, name in (
+            ("%2e", "."),
+            ("%2E%2e", ".."),
+            ("a/%2e%2e/b", "a/../b"),
+            ("%2e./", "../"),
+        ):
             self.put(self.key(name), form.encode())
 
             self.assert_get_returns(self.kv_path(form), self.key(name), form.encode())
 
     def test_a_path_that_only_resembles_a_route_gets_404(self):
-        for target in ("/", "/kvx", "/KV/a", "/kv.", "//kv/a", "/healthx", "/health/",
-                       "/health/other", "/stats/", "/admin", "/admin/", "/admin/none"):
+        for target in (
+            "/",
+            "/kvx",
+            "/KV/a",
+            "/kv.",
+            "//kv/a",
+            "/healthx",
+            "/health/",
+            "/health/other",
+            "/stats/",
+            "/admin",
+            "/admin/",
+            "/admin/none",
+        ):
             self.assert_problem(self.request("GET", target), 404)
 
     def test_no_path_is_redirected_to_a_normalised_form(self):
-        for target in ("/kv", "/kv/", "/kv//", "/kv/.", "/kv/..", "/kv/a/../b", "/health/", "//",
-                       "/stats/", "/kv/range/"):
+        for target in (
+            "/kv",
+            "/kv/",
+            "/kv//",
+            "/kv/.",
+            "/kv/..",
+            "/kv/a/../b",
+            "/health/",
+            "//",
+            "/stats/",
+            "/kv/range/",
+        ):
             self.assertNotIn(self.request("GET", target).status, range(300, 400), target)
 
     def test_the_target_may_be_an_absolute_url(self):
@@ -297,10 +341,11 @@ class Keys(RouteCase):
 
     def test_a_key64_that_is_not_canonical_is_refused(self):
         for mistake, forms in {
-                "an impossible length": ["Y"],
-                "the unused bits are not zero": ["YR", "YR==", "YWJ"],
-                "wrong padding": ["YQ=", "YQ===", "YW=I", "=", "==", "YWJj=", "YWJj==", "YQ==YQ=="],
-                "white space": ["Y+Q", "YQ%0A"]}.items():
+            "an impossible length": ["Y"],
+            "the unused bits are not zero": ["YR", "YR==", "YWJ"],
+            "wrong padding": ["YQ=", "YQ===", "YW=I", "=", "==", "YWJj=", "YWJj==", "YQ==YQ=="],
+            "white space": ["Y+Q", "YQ%0A"],
+        }.items():
             for form in forms:
                 with self.subTest(mistake, form=form):
                     self.assert_rejected_but_open("GET", "/kv?key64=" + form, 400)
@@ -316,10 +361,13 @@ class Keys(RouteCase):
 
     def test_a_key_with_a_nul_or_invalid_utf8_is_returned_as_key64(self):
         for case, endings in {
-                "NUL": [b"\0"], "no first byte of a character": [b"\xff", b"a\x80"],
-                "overlong": [b"\xc0\x80", b"\xc1\xbf", b"\xe0\x80\xaf"],
-                "a surrogate": [b"\xed\xa0\x80"], "incomplete": [b"\xe2\x82"],
-                "above U+10FFFF": [b"\xf4\x90\x80\x80", b"\xf8\x88\x80\x80\x80"]}.items():
+            "NUL": [b"\0"],
+            "no first byte of a character": [b"\xff", b"a\x80"],
+            "overlong": [b"\xc0\x80", b"\xc1\xbf", b"\xe0\x80\xaf"],
+            "a surrogate": [b"\xed\xa0\x80"],
+            "incomplete": [b"\xe2\x82"],
+            "above U+10FFFF": [b"\xf4\x90\x80\x80", b"\xf8\x88\x80\x80\x80"],
+        }.items():
             for key in (self.key() + ending for ending in endings):
                 with self.subTest(case, key=key):
                     self.put(key, b"binary")

@@ -20,8 +20,9 @@ class LargeValues(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.resp_port = free_port()
-        cls.daemon = Daemon(["--block-cache-bytes=1MiB",
-                             "--resp-listen=127.0.0.1:%d" % cls.resp_port]).start()
+        cls.daemon = Daemon(
+            ["--block-cache-bytes=1MiB", "--resp-listen=127.0.0.1:%d" % cls.resp_port]
+        ).start()
         cls.addClassCleanup(cls.daemon.remove)
         cls.value = random.randbytes(VALUE_BYTES)
         for key in KEYS:

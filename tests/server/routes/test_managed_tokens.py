@@ -17,8 +17,18 @@ import pytest
 from cluster import cluster_tool, new_secret, write_secret
 from disks import SmallDisk
 from exit_status import ToolExit, VarvedExit, VarveExit
-from harness import (Daemon, client_context, crc32c, free_port, make_certificate, percent, require,
-                     require_namespaces, run_varved, varved_path)
+from harness import (
+    Daemon,
+    client_context,
+    crc32c,
+    free_port,
+    make_certificate,
+    percent,
+    require,
+    require_namespaces,
+    run_varved,
+    varved_path,
+)
 from http_client import make_request
 from programs import run_varve, run_varve_tool, varve_path
 from resp import Resp
@@ -43,8 +53,15 @@ def start_secured_daemon(case, add_cleanup):
     write_private(case.token_file, "from-file read,write %s\n" % digest(FILE_TOKEN))
 
     daemon.tls = client_context(case.dir / "ca.pem")
-    daemon.args = ["--token-file", case.token_file, "--backup-dir", case.dir,
-                   "--resp-listen", "127.0.0.1:%d" % case.resp_port, "--http-threads=2"]
+    daemon.args = [
+        "--token-file",
+        case.token_file,
+        "--backup-dir",
+        case.dir,
+        "--resp-listen",
+        "127.0.0.1:%d" % case.resp_port,
+        "--http-threads=2",
+    ]
     daemon.env = {"VARVE_SECRET_FILE": case.secret, "VARVE_LISTEN": "0.0.0.0:%d" % daemon.port}
     daemon.start()
 
@@ -59,8 +76,12 @@ class Secured(unittest.TestCase):
     def varve(self, *args, exits=VarveExit.OK, token=None, stdin="", **env):
         """Runs varve, which must exit with this status. Returns its output, or after a failure its
         error message."""
-        done = run_varve(None, *args, given=stdin.encode(),
-                         env=self.daemon.env | {"VARVE_CLIENT_TOKEN": token} | env)
+        done = run_varve(
+            None,
+            *args,
+            given=stdin.encode(),
+            env=self.daemon.env | {"VARVE_CLIENT_TOKEN": token} | env,
+        )
         self.assertEqual(done.returncode, exits, done.stderr)
         if exits == VarveExit.OK:
             return done.stdout.decode()
@@ -115,13 +136,17 @@ class Commands(Secured):
         self.assertEqual(self.status_of_put(token, b"shop/a"), 200)
         self.assertEqual(self.status_of_put(token, b"outside"), 403)
         self.assertEqual(self.status_of_put(FILE_TOKEN), 200)
-        self.assertRegex(self.varve("token", "ls"),
-                         r"from-file +read,write +token_file +\(all keys\)\n"
-                         r"cluster-admin .* secret .*\n"
-                         r".* secret .*\n"
-                         r"shop +read,write +managed +shop/\n")
-        self.daemon.wait_for_log_lines("audit: created the token shop: token=cluster-admin "
-                                       "outcome=ok scopes=read,write prefix=shop/")
+        self.assertRegex(
+            self.varve("token", "ls"),
+            r"from-file +read,write +token_file +\(all keys\)\n"
+            r"cluster-admin .* secret .*\n"
+            r".* secret .*\n"
+            r"shop +read,write +managed +shop/\n",
+        )
+        self.daemon.wait_for_log_lines(
+            "audit: created the token shop: token=cluster-admin "
+            "outcome=ok scopes=read,write prefix=shop/"
+        )
         self.assertNotIn(token, self.token_list.read_text() + self.daemon.log())
 
     @pytest.mark.quick
@@ -157,9 +182,15 @@ class Commands(Secured):
         token = self.create_token("prometheus", "metrics")
 
         for status, method, target in (
-                (200, "GET", "/metrics"), (200, "GET", "/stats"), (403, "GET", "/raw/k"),
-                (403, "GET", "/kv/range"), (403, "GET", "/changes?wait=0"),
-                (403, "GET", "/cluster"), (403, "DELETE", "/raw/k"), (403, "GET", "/admin/tokens")):
+            (200, "GET", "/metrics"),
+            (200, "GET", "/stats"),
+            (403, "GET", "/raw/k"),
+            (403, "GET", "/kv/range"),
+            (403, "GET", "/changes?wait=0"),
+            (403, "GET", "/cluster"),
+            (403, "DELETE", "/raw/k"),
+            (403, "GET", "/admin/tokens"),
+        ):
             answer = self.daemon.request(method, target, None, bearer_token(token))
             self.assertEqual(answer.status, status, target)
         with Resp(self.resp_port, self.daemon.tls) as session:
@@ -215,16 +246,21 @@ class Commands(Secured):
         self.assertEqual(replace_store_with("monday").returncode, ToolExit.OK)
 
         # Only the attempt that has succeeded has set a store aside.
-        self.assertEqual(sorted(path.name for path in self.dir.glob("data*")),
-                         ["data", "data-tokens", "data.old-1"])
+        self.assertEqual(
+            sorted(path.name for path in self.dir.glob("data*")),
+            ["data", "data-tokens", "data.old-1"],
+        )
         self.daemon.start()
         answer = self.daemon.request("GET", "/kv/after-the-backup", None, bearer_token(token))
         self.assertEqual(answer.status, 404)  # the key is gone, but the token is accepted
 
     def test_only_an_admin_grants_scopes_and_none_that_exceeds_their_own(self):
         """The scope backup can follow all changes, so granting it needs read as well."""
-        grantable_by = {"read,write": [], "admin": ["admin"],
-                        "read,admin": ["read", "admin", "backup"]}
+        grantable_by = {
+            "read,write": [],
+            "admin": ["admin"],
+            "read,admin": ["read", "admin", "backup"],
+        }
 
         for own_scopes, grantable in grantable_by.items():
             caller_name = own_scopes.replace(",", ".")
@@ -235,8 +271,13 @@ class Commands(Secured):
                     status = VarveExit.OK if scope in grantable else VarveExit.REFUSED
 
                     self.create_token(name, scope, token=caller, exits=status)
-                    self.varve("token", "import", token=caller, exits=status,
-                               stdin="%s-imported %s %s\n" % (name, scope, digest(name)))
+                    self.varve(
+                        "token",
+                        "import",
+                        token=caller,
+                        exits=status,
+                        stdin="%s-imported %s %s\n" % (name, scope, digest(name)),
+                    )
 
     def test_not_even_a_token_with_the_scope_peer_grants_that_scope(self):
         write_private(self.token_file, "from-file admin,peer %s\n" % digest(FILE_TOKEN))
@@ -248,7 +289,7 @@ class Commands(Secured):
         self.assertIn("only token_file can have the scope peer", error)
 
     def test_an_export_restores_a_token_with_any_prefix_and_can_be_imported_twice(self):
-        prefix = "a b\n#%41\"\u20ac"  # with each character that means something in a token file
+        prefix = 'a b\n#%41"\u20ac'  # with each character that means something in a token file
         token = self.create_token("odd", "write", "--prefix", prefix)
         export = self.varve("token", "export")
         self.assertEqual(len(export.splitlines()), 2)  # the checksum, and one token
@@ -285,7 +326,8 @@ class Commands(Secured):
         self.reload_with_token_file("app read,write %s\n" % digest("another token"))
         self.assertRegex(
             self.varve("token", "ls"),
-            r"app .* token_file .*\n(.*\n)*app .* managed .*\[shadowed by token_file]\n")
+            r"app .* token_file .*\n(.*\n)*app .* managed .*\[shadowed by token_file]\n",
+        )
 
         # It is revoked, but the command fails, because the user may have meant the other one.
         self.assertIn("still works", self.varve("token", "revoke", "app", exits=VarveExit.REFUSED))
@@ -309,8 +351,11 @@ class Commands(Secured):
         self.daemon.stop()
         intact = self.token_list.read_text()
 
-        for damage, text in {"empty": "", "the prefix is cut off": intact.partition(" prefix")[0],
-                             "another scope": intact.replace("write", "admin")}.items():
+        for damage, text in {
+            "empty": "",
+            "the prefix is cut off": intact.partition(" prefix")[0],
+            "another scope": intact.replace("write", "admin"),
+        }.items():
             with self.subTest(damage):
                 self.token_list.write_text(text)
 
@@ -322,7 +367,7 @@ class Commands(Secured):
         self.daemon.stop()
         # The first line is "# varve tokens, checksum C, version V". C covers all that follows it.
         content = self.token_list.read_bytes()
-        covered = content[content.index(b", version"):].replace(b"write", b"teleport")
+        covered = content[content.index(b", version") :].replace(b"write", b"teleport")
         self.token_list.write_bytes(b"# varve tokens, checksum %08x%s" % (crc32c(covered), covered))
 
         self.assert_start_fails(reason="a later release")
@@ -342,8 +387,13 @@ class Commands(Secured):
     def test_the_folder_of_the_list_is_not_created_beside_a_store_that_is_a_mount_point(self):
         """In a container, that folder and all tokens would vanish with the container."""
         self.daemon.stop()
-        self.daemon.launcher = [*require_namespaces("--mount"), "sh", "-c",
-                                'mount --bind "$0" "$0" && exec "$@"', self.daemon.data_dir]
+        self.daemon.launcher = [
+            *require_namespaces("--mount"),
+            "sh",
+            "-c",
+            'mount --bind "$0" "$0" && exec "$@"',
+            self.daemon.data_dir,
+        ]
         self.daemon.start()
 
         self.assertIn("mount point", self.create_token("app", exits=VarveExit.OTHER_FAILURE))
@@ -376,55 +426,72 @@ class Mistakes(SharedSecured):
         self.assertEqual(self.token_list.read_text(), self.list_before)
 
     def test_a_name_that_any_kind_of_token_has_cannot_be_created_again(self):
-        for source, name in {"managed": "app", "token_file": "from-file",
-                             "secret": "cluster-admin"}.items():
+        for source, name in {
+            "managed": "app",
+            "token_file": "from-file",
+            "secret": "cluster-admin",
+        }.items():
             with self.subTest(source):
                 self.assertIn("exists", self.create_token(name, exits=VarveExit.REFUSED))
 
     def test_an_invalid_name_scope_or_prefix_is_refused_with_its_reason(self):
         long_prefix = "--prefix=" + "p" * (TOKEN_PREFIX_BYTES_MAX + 1)
 
-        for arguments, reason in ((("a\nb", "read,write"), "a name must"),
-                                  (("..", "read"), "cannot have the name"),  # a URL would lose it
-                                  (("x" * (TOKEN_NAME_BYTES_MAX + 1), "read,write"), "too long"),
-                                  (("x", "reed"), "scopes must"),
-                                  (("x", "read,"), "scopes must"),
-                                  (("x", "admin", "--prefix=a"), "with a prefix"),
-                                  (("x", "read", long_prefix), str(TOKEN_PREFIX_BYTES_MAX))):
+        for arguments, reason in (
+            (("a\nb", "read,write"), "a name must"),
+            (("..", "read"), "cannot have the name"),  # a URL would lose it
+            (("x" * (TOKEN_NAME_BYTES_MAX + 1), "read,write"), "too long"),
+            (("x", "reed"), "scopes must"),
+            (("x", "read,"), "scopes must"),
+            (("x", "admin", "--prefix=a"), "with a prefix"),
+            (("x", "read", long_prefix), str(TOKEN_PREFIX_BYTES_MAX)),
+        ):
             self.assertIn(reason, self.create_token(*arguments, exits=VarveExit.REFUSED))
 
     def test_an_empty_null_or_misspelt_prefix_never_gives_a_token_for_all_keys(self):
         self.assertIn("empty", self.create_token("x", "read", "--prefix=", exits=VarveExit.USAGE))
 
-        for members in ({"prefix": ""}, {"prefix": None}, {"prefix": None, "prefix64": None},
-                        {"prefix64": "="}, {"Prefix": "a/"}):
-            answer = self.daemon.request("POST", "/admin/tokens",
-                                         {"name": "x", "scopes": ["read"]} | members,
-                                         bearer_token(self.admin_token))
+        for members in (
+            {"prefix": ""},
+            {"prefix": None},
+            {"prefix": None, "prefix64": None},
+            {"prefix64": "="},
+            {"Prefix": "a/"},
+        ):
+            answer = self.daemon.request(
+                "POST",
+                "/admin/tokens",
+                {"name": "x", "scopes": ["read"]} | members,
+                bearer_token(self.admin_token),
+            )
             self.assertEqual(answer.status, 400, members)
 
     def test_only_a_managed_token_with_exactly_that_name_can_be_revoked(self):
         for case, name, status, reason in (
-                ("in token_file", "from-file", VarveExit.REFUSED, "delete its line"),
-                ("from the secret", "cluster-admin", VarveExit.REFUSED, "new secret"),
-                ("a part of the name", "ap", VarveExit.NO_SUCH_KEY, "no token ap"),
-                ("a query in the name", "app?local=true", VarveExit.REFUSED, "a name must")):
+            ("in token_file", "from-file", VarveExit.REFUSED, "delete its line"),
+            ("from the secret", "cluster-admin", VarveExit.REFUSED, "new secret"),
+            ("a part of the name", "ap", VarveExit.NO_SUCH_KEY, "no token ap"),
+            ("a query in the name", "app?local=true", VarveExit.REFUSED, "a name must"),
+        ):
             with self.subTest(case):
                 self.assertIn(reason, self.varve("token", "revoke", name, exits=status))
 
     def test_an_import_with_any_mistake_adds_none_of_its_tokens(self):
         valid = "good read %s\n" % digest("good")
         existing = 4  # "app", "from-file", and two that follow from the secret
-        one_too_many = "".join("t%d read %s\n" % (i, digest(str(i)))
-                               for i in range(TOKENS_MAX - existing + 1))
+        one_too_many = "".join(
+            "t%d read %s\n" % (i, digest(str(i))) for i in range(TOKENS_MAX - existing + 1)
+        )
 
-        for reason, lines in {"empty": "",
-                              "incomplete": valid.removesuffix("\n"),
-                              "line 2": valid + "bad\n",
-                              "exists": valid + "app read %s\n" % digest("other"),
-                              "same digest": valid + "twin read %s\n" % digest(self.admin_token),
-                              "anonymous": "all read anonymous prefix=a\n",
-                              "at most %d" % TOKENS_MAX: one_too_many}.items():
+        for reason, lines in {
+            "empty": "",
+            "incomplete": valid.removesuffix("\n"),
+            "line 2": valid + "bad\n",
+            "exists": valid + "app read %s\n" % digest("other"),
+            "same digest": valid + "twin read %s\n" % digest(self.admin_token),
+            "anonymous": "all read anonymous prefix=a\n",
+            "at most %d" % TOKENS_MAX: one_too_many,
+        }.items():
             error = self.varve("token", "import", stdin=lines, exits=VarveExit.REFUSED)
 
             self.assertIn(reason, error)
@@ -455,8 +522,12 @@ class File(Secured):
         self.daemon.start()
         names = ["t%d" % number for number in range(100)]  # several blocks; each is its own token
         lines = "".join("%s read %s\n" % (name, digest(name)) for name in names)
-        self.assertEqual(self.daemon.request("POST", "/admin/token-list", lines.encode(),
-                                             bearer_token(self.admin_token)).status, 200)
+        self.assertEqual(
+            self.daemon.request(
+                "POST", "/admin/token-list", lines.encode(), bearer_token(self.admin_token)
+            ).status,
+            200,
+        )
         (disk.dir / "store-tokens/spare").unlink()
 
         for revoked_by_one_process in (names[:4], names[4:8]):  # the second starts on a full disk
@@ -519,8 +590,14 @@ class Finding(SharedSecured):
         self.assertIn("empty", self.varve("get", "k", token="", exits=VarveExit.USAGE))
 
     def test_a_given_url_gets_no_token_from_the_secret(self):
-        error = self.varve("--url=https://127.0.0.1:%d" % self.daemon.port,
-                           "--cacert", self.dir / "ca.pem", "get", "k", exits=VarveExit.REFUSED)
+        error = self.varve(
+            "--url=https://127.0.0.1:%d" % self.daemon.port,
+            "--cacert",
+            self.dir / "ca.pem",
+            "get",
+            "k",
+            exits=VarveExit.REFUSED,
+        )
 
         self.assertIn("Authorization", error)
 
@@ -533,8 +610,13 @@ class Finding(SharedSecured):
         """Otherwise any user who listens on that port could receive the administrator's token."""
         clients_secret = write_secret(self.daemon.dir + "/other", new_secret())
 
-        error = self.varve("get", "k", exits=VarveExit.UNREACHABLE,
-                           VARVE_SECRET_FILE=clients_secret, VARVE_CACERT=str(self.dir / "ca.pem"))
+        error = self.varve(
+            "get",
+            "k",
+            exits=VarveExit.UNREACHABLE,
+            VARVE_SECRET_FILE=clients_secret,
+            VARVE_CACERT=str(self.dir / "ca.pem"),
+        )
 
         self.assertIn("certificate", error)
 
@@ -548,12 +630,25 @@ class Finding(SharedSecured):
     def test_in_a_container_varve_finds_the_server_by_the_flags_of_process_1(self):
         """Process 1 is a shell here, but the arguments after its script are those of varved."""
         script = '"%s" token ls; exit $?' % varve_path()  # the exit keeps the shell from an exec
-        varved_command = [varved_path(), "--secret-file", self.secret,
-                          "--listen=0.0.0.0:%d" % self.daemon.port]
+        varved_command = [
+            varved_path(),
+            "--secret-file",
+            self.secret,
+            "--listen=0.0.0.0:%d" % self.daemon.port,
+        ]
 
-        done = subprocess.run([*require_namespaces("--pid", "--fork", "--mount-proc"),
-                               "sh", "-c", script, *varved_command],
-                              env={"PATH": os.environ["PATH"]}, capture_output=True, check=False)
+        done = subprocess.run(
+            [
+                *require_namespaces("--pid", "--fork", "--mount-proc"),
+                "sh",
+                "-c",
+                script,
+                *varved_command,
+            ],
+            env={"PATH": os.environ["PATH"]},
+            capture_output=True,
+            check=False,
+        )
 
         self.assertIn(b"cluster-admin", done.stdout, done.stderr)
 
@@ -563,8 +658,11 @@ class OwnCertificate(Secured):
         self.daemon.stop()
         certificate, key = make_certificate(self.daemon.dir, "own")  # it is valid for 127.0.0.1
         self.daemon.host = "127.0.0.2"
-        self.daemon.env |= {"VARVE_TLS_CERT_FILE": certificate, "VARVE_TLS_KEY_FILE": key,
-                            "VARVE_LISTEN": "127.0.0.2:%d" % self.daemon.port}
+        self.daemon.env |= {
+            "VARVE_TLS_CERT_FILE": certificate,
+            "VARVE_TLS_KEY_FILE": key,
+            "VARVE_LISTEN": "127.0.0.2:%d" % self.daemon.port,
+        }
         self.daemon.tls = client_context(certificate)
         self.daemon.tls.check_hostname = False  # for the harness, which waits until it is ready
         self.daemon.start()

@@ -114,8 +114,12 @@ class Range(RangeCase):
         self.assert_range_rejected(self.bounds("d0", "c0") + "&reverse=true")
 
     def test_a_bound_in_both_of_its_forms_is_refused(self):
-        for query in ("start=a&start64=YQ", "end=a&end64=YQ", "prefix=a&prefix64=YQ",
-                      "after=a&after64=YQ"):
+        for query in (
+            "start=a&start64=YQ",
+            "end=a&end64=YQ",
+            "prefix=a&prefix64=YQ",
+            "after=a&after64=YQ",
+        ):
             self.assert_range_rejected(query)
 
     def test_a_bound_that_is_not_canonical_base64url_is_refused(self):
@@ -140,7 +144,7 @@ class Range(RangeCase):
         self.assertEqual(self.listed(after + "!"), A0_TO_L0)  # it sorts before the test's prefix
         self.assertEqual(self.listed(after + "~"), [])  # and this behind it
         paged = self.items_of_all_pages(after + self.prefix + "b0", limit=3)
-        self.assertEqual(self.names_of(paged), A0_TO_L0[A0_TO_L0.index("c0"):])
+        self.assertEqual(self.names_of(paged), A0_TO_L0[A0_TO_L0.index("c0") :])
 
     def test_in_reverse_after_continues_below_the_key(self):
         self.put_keys(A0_TO_L0)
@@ -214,10 +218,17 @@ class Range(RangeCase):
 
         page = self.scan(self.bounds("c0", "d0"))
 
-        item, = page["items"]
-        self.assertEqual(item,
-                         {"key": self.prefix + "c0", "value": b64(b"c0"), "encoding": "base64",
-                          "revision": item["revision"], "modified_at_ms": RECENT_MS})
+        (item,) = page["items"]
+        self.assertEqual(
+            item,
+            {
+                "key": self.prefix + "c0",
+                "value": b64(b"c0"),
+                "encoding": "base64",
+                "revision": item["revision"],
+                "modified_at_ms": RECENT_MS,
+            },
+        )
         self.assertGreaterEqual(page["revision"], item["revision"])
         self.assertIs(page["truncated"], False)
 
@@ -253,8 +264,10 @@ class Range(RangeCase):
 
         items = self.scan(self.prefix_query() + "&encoding=utf8")["items"]
 
-        self.assertEqual([(item["value"], item["encoding"]) for item in items],
-                         [("a0", "utf8"), (b64(b"\xff"), "base64"), ("é", "utf8")])
+        self.assertEqual(
+            [(item["value"], item["encoding"]) for item in items],
+            [("a0", "utf8"), (b64(b"\xff"), "base64"), ("é", "utf8")],
+        )
 
     def test_deleted_keys_are_not_listed(self):
         self.put_keys(A0_TO_L0)
@@ -279,15 +292,19 @@ class Range(RangeCase):
 
     def test_keys_come_in_the_order_of_their_unsigned_bytes(self):
         source = random.Random(7)
-        keys = {self.key() + bytes(source.choices(b"\0\x01/az\x7f\x80\xff", k=source.randint(1, 6)))
-                for _ in range(200)}
+        keys = {
+            self.key() + bytes(source.choices(b"\0\x01/az\x7f\x80\xff", k=source.randint(1, 6)))
+            for _ in range(200)
+        }
         for key in keys:
             self.put(key, b"")
 
         items = self.items_of_all_pages(self.prefix_query(), limit=37)  # several pages
 
-        self.assertEqual([item.get("key64") or url64(item["key"].encode()) for item in items],
-                         [url64(key) for key in sorted(keys)])
+        self.assertEqual(
+            [item.get("key64") or url64(item["key"].encode()) for item in items],
+            [url64(key) for key in sorted(keys)],
+        )
 
     def test_an_empty_store_has_an_empty_page_for_any_query(self):
         daemon = start_own_daemon(self)
@@ -295,24 +312,36 @@ class Range(RangeCase):
         for query in ("", "?reverse=true", "?start=a&end=b", "?prefix=a&limit=1"):
             page = daemon.request("GET", "/kv/range" + query).json()
 
-            self.assertEqual(page, {"items": [], "count": 0, "truncated": False,
-                                    "revision": page["revision"]})
+            self.assertEqual(
+                page, {"items": [], "count": 0, "truncated": False, "revision": page["revision"]}
+            )
         daemon.stop()
 
     # Folders.
 
     def test_a_delimiter_lists_each_folder_once_in_pages_of_any_size_and_either_order(self):
         names = [b"", b"a/1", b"a/2", b"a//", b"b", b"b/", b"c/x/y", b"d\xff", b"d\xff/z", b"e"]
-        self.batch([{"op": "put", "key64": url64(self.key() + name), "value": ""}
-                    for name in names])
+        self.batch(
+            [{"op": "put", "key64": url64(self.key() + name), "value": ""} for name in names]
+        )
         top = self.prefix
-        level = [{"key": top}, {"prefix": top + "a/"}, {"key": top + "b"}, {"prefix": top + "b/"},
-                 {"prefix": top + "c/"}, {"key64": url64(self.key() + b"d\xff")},
-                 {"prefix64": url64(self.key() + b"d\xff/")}, {"key": top + "e"}]
+        level = [
+            {"key": top},
+            {"prefix": top + "a/"},
+            {"key": top + "b"},
+            {"prefix": top + "b/"},
+            {"prefix": top + "c/"},
+            {"key64": url64(self.key() + b"d\xff")},
+            {"prefix64": url64(self.key() + b"d\xff/")},
+            {"key": top + "e"},
+        ]
 
         def without_attributes(item):
-            return {member: value for member, value in item.items()
-                    if member not in ("size", "revision", "modified_at_ms")}
+            return {
+                member: value
+                for member, value in item.items()
+                if member not in ("size", "revision", "modified_at_ms")
+            }
 
         for order, expected in (("", level), ("&reverse=true", level[::-1])):
             for limit in range(1, len(level) + 2):
@@ -339,8 +368,9 @@ class Range(RangeCase):
         # These cover the same keys as the prefix, because "0" follows "/".
         equal_bounds = "start=%s&end=%s0" % (self.prefix, self.prefix.removesuffix("/"))
 
-        self.assert_range_rejected("%s&delimiter=/&cursor=%s" % (equal_bounds, cursor),
-                                   code="invalid_cursor")
+        self.assert_range_rejected(
+            "%s&delimiter=/&cursor=%s" % (equal_bounds, cursor), code="invalid_cursor"
+        )
 
     def test_a_delimiter_must_not_be_empty_and_does_not_apply_to_a_count(self):
         self.assert_range_rejected("delimiter=", names="delimiter")
@@ -360,13 +390,19 @@ class Range(RangeCase):
         self.delete(self.key("a0"))
         changed = self.get_if_changed(target, etag)
 
-        self.assertEqual((unchanged.status, unchanged.body, unchanged.header("ETag")),
-                         (304, b"", etag))
+        self.assertEqual(
+            (unchanged.status, unchanged.body, unchanged.header("ETag")), (304, b"", etag)
+        )
         self.assertEqual((changed.status, changed.json()["count"]), (200, len(A0_TO_L0) - 1))
 
     def test_an_etag_without_quotes_is_refused(self):
-        self.assert_rejected_but_open("GET", "/kv/range?" + self.prefix_query(), 400,
-                                      headers=[("If-None-Match", "42")], names="If-None-Match")
+        self.assert_rejected_but_open(
+            "GET",
+            "/kv/range?" + self.prefix_query(),
+            400,
+            headers=[("If-None-Match", "42")],
+            names="If-None-Match",
+        )
 
     @pytest.mark.full_only
     def test_the_etag_of_a_page_ignores_writes_that_the_page_does_not_show(self):
@@ -396,7 +432,8 @@ class Range(RangeCase):
             "an item expires": lambda: self.daemon.until(lambda: self.get(self.key("b")) is None),
             "an item is added": lambda: self.put_keys(["c"]),
             "a key behind the page makes it truncated": lambda: self.put_keys(["d"]),
-            "an item gets a new revision": lambda: self.put_keys(["c"])}
+            "an item gets a new revision": lambda: self.put_keys(["c"]),
+        }
 
         for case, change in changes.items():
             change()
@@ -414,10 +451,15 @@ class Range(RangeCase):
                 self.assert_range_rejected("%s=%s" % (parameter, text), names=parameter)
 
     def test_an_unknown_repeated_or_invalid_parameter_is_refused_and_named(self):
-        for query, parameter in (("colour=1", "colour"), ("limit=1&limit=1", "limit"),
-                                 ("raw", "raw"), ("start=a&start=a", "start"),
-                                 ("sync=true", "sync"), ("key=a", "key"),
-                                 ("encoding=hex", "encoding")):
+        for query, parameter in (
+            ("colour=1", "colour"),
+            ("limit=1&limit=1", "limit"),
+            ("raw", "raw"),
+            ("start=a&start=a", "start"),
+            ("sync=true", "sync"),
+            ("key=a", "key"),
+            ("encoding=hex", "encoding"),
+        ):
             self.assert_range_rejected(query, names=parameter)
 
     def test_a_client_that_accepts_neither_json_nor_ndjson_gets_406(self):
@@ -451,7 +493,7 @@ class Cursors(RangeCase):
         forward = self.cursor_after("d0", self.prefix_query())
         backward = self.cursor_after("g0", self.bounds("b0", "k0") + "&reverse=true")
 
-        self.assertEqual(self.listed(forward), A0_TO_L0[A0_TO_L0.index("e0"):])
+        self.assertEqual(self.listed(forward), A0_TO_L0[A0_TO_L0.index("e0") :])
         self.assertEqual(self.listed(backward), ["f0", "e0", "d0", "c0", "b0"])
 
     def test_the_bounds_and_the_direction_may_be_repeated_with_the_cursor(self):
@@ -466,31 +508,44 @@ class Cursors(RangeCase):
 
         listed = self.listed("prefix64=%s&%s" % (url64(self.key()), cursor))
 
-        self.assertEqual(listed, A0_TO_L0[A0_TO_L0.index("e0"):])
+        self.assertEqual(listed, A0_TO_L0[A0_TO_L0.index("e0") :])
 
     def test_a_cursor_is_refused_with_other_bounds_or_the_other_direction(self):
         of_prefix = self.cursor_after("d0", self.prefix_query())
         of_reversed_bounds = self.cursor_after("i0", self.bounds("a0", "z") + "&reverse=true")
 
-        for query in (self.prefix_query("a"), "start=a", "end=z", "reverse=true", "prefix=x",
-                      self.bounds("a0", "z")):
+        for query in (
+            self.prefix_query("a"),
+            "start=a",
+            "end=z",
+            "reverse=true",
+            "prefix=x",
+            self.bounds("a0", "z"),
+        ):
             self.assert_range_rejected(query + "&" + of_prefix, code="invalid_cursor")
-        for query in (self.bounds("a0", "y"), self.bounds("b0", "z"), "reverse=false",
-                      self.prefix_query()):
+        for query in (
+            self.bounds("a0", "y"),
+            self.bounds("b0", "z"),
+            "reverse=false",
+            self.prefix_query(),
+        ):
             self.assert_range_rejected(query + "&" + of_reversed_bounds, code="invalid_cursor")
 
     def test_a_cursor_in_place_of_the_key_of_after_is_refused(self):
         cursor = self.cursor_after("d0", self.prefix_query()).removeprefix("cursor=")
 
-        self.assert_range_rejected(self.prefix_query() + "&after=" + cursor,
-                                   code="invalid_parameter", names="this is a cursor")
+        self.assert_range_rejected(
+            self.prefix_query() + "&after=" + cursor,
+            code="invalid_parameter",
+            names="this is a cursor",
+        )
         self.scan(self.prefix_query() + "&after64=" + url64(cursor.encode()))
 
     def test_the_limit_and_the_form_of_the_items_may_change_between_pages(self):
         cursor = self.cursor_after("d0", self.prefix_query())
 
         self.assertEqual(self.listed(cursor + "&limit=1"), ["e0"])
-        self.assertEqual(self.listed(cursor + "&limit=1000"), A0_TO_L0[A0_TO_L0.index("e0"):])
+        self.assertEqual(self.listed(cursor + "&limit=1000"), A0_TO_L0[A0_TO_L0.index("e0") :])
         self.assertNotIn("value", self.scan(cursor + "&keys_only=true")["items"][0])
         self.assertEqual(self.scan(cursor + "&encoding=utf8")["items"][0]["value"], "e0")
 
@@ -520,13 +575,32 @@ class Cursors(RangeCase):
     def test_a_cursor_with_anything_appended_is_refused(self):
         cursor = self.cursor_after("d0", self.prefix_query())
 
-        for tail in ("A", "AA", "AAA", "AAAA", "=", "==", "%00", "%20", "%0A",
-                     cursor.removeprefix("cursor=")):
+        for tail in (
+            "A",
+            "AA",
+            "AAA",
+            "AAAA",
+            "=",
+            "==",
+            "%00",
+            "%20",
+            "%0A",
+            cursor.removeprefix("cursor="),
+        ):
             self.assert_range_rejected(cursor + tail, code="invalid_cursor")
 
     def test_a_made_up_cursor_is_refused(self):
-        for text in ("x", "AAAA", "null", "%00", "%FF%FF", "A" * 1000, url64(b"{}"), url64(b"1"),
-                     "..%2F.."):
+        for text in (
+            "x",
+            "AAAA",
+            "null",
+            "%00",
+            "%FF%FF",
+            "A" * 1000,
+            url64(b"{}"),
+            url64(b"1"),
+            "..%2F..",
+        ):
             self.assert_range_rejected("cursor=" + text, code="invalid_cursor")
 
     def test_a_cursor_can_hold_the_longest_key_and_a_long_bound(self):

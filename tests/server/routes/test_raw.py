@@ -42,8 +42,13 @@ class RawCase(RouteCase):
 class Values(RawCase):
     def test_the_body_is_the_value_whatever_content_type_and_accept_say(self):
         for method in ("PUT", "POST"):
-            for kind in ("application/json", "application/x-www-form-urlencoded", "text/html",
-                         "application/vnd.gradle.build-cache-artifact.v2", None):
+            for kind in (
+                "application/json",
+                "application/x-www-form-urlencoded",
+                "text/html",
+                "application/vnd.gradle.build-cache-artifact.v2",
+                None,
+            ):
                 # Under /kv/, this body would be decoded.
                 value = b'{"value":"%s"}' % random.randbytes(6).hex().encode()
                 content_type = {"Content_Type": kind} if kind else {}
@@ -56,8 +61,13 @@ class Values(RawCase):
                 self.assertEqual(written.header("ETag"), read.header("ETag"))
 
     def test_a_value_may_be_uploaded_in_chunks_after_100_continue(self):
-        self.send("PUT", chunked(HTML_WITH_SCRIPT, sizes=[7]), Transfer_Encoding="chunked",
-                  Expect="100-continue", expect=200)
+        self.send(
+            "PUT",
+            chunked(HTML_WITH_SCRIPT, sizes=[7]),
+            Transfer_Encoding="chunked",
+            Expect="100-continue",
+            expect=200,
+        )
 
         head = self.send("HEAD", expect=200)
 
@@ -138,13 +148,14 @@ class Values(RawCase):
         self.send("PUT", HTML_WITH_SCRIPT, Content_Type="text/html", expect=200)
         self.send("LOCK", HTML_WITH_SCRIPT, Content_Type="text/html", expect=200)
 
-        answers = [self.send("GET", Accept=BROWSER_ACCEPT, expect=200),
-                   self.send("HEAD", expect=200),
-                   self.send("GET", Range="bytes=%d-" % len("<!doctype html>"), expect=206),
-                   self.send("LOCK", b"", expect=423),  # these two show the lock's value
-                   self.send("UNLOCK", b"{}", expect=409),
-                   self.request("GET", self.kv_path("k.html?raw"),
-                                headers=[("Accept", BROWSER_ACCEPT)])]
+        answers = [
+            self.send("GET", Accept=BROWSER_ACCEPT, expect=200),
+            self.send("HEAD", expect=200),
+            self.send("GET", Range="bytes=%d-" % len("<!doctype html>"), expect=206),
+            self.send("LOCK", b"", expect=423),  # these two show the lock's value
+            self.send("UNLOCK", b"{}", expect=409),
+            self.request("GET", self.kv_path("k.html?raw"), headers=[("Accept", BROWSER_ACCEPT)]),
+        ]
 
         for answer in answers:
             self.assertEqual(answer.header("Content-Type"), "application/octet-stream", answer)
@@ -154,8 +165,11 @@ class Values(RawCase):
     def test_a_browser_gets_json_for_an_item_or_an_error_that_contains_html(self):
         self.put(self.key("k.html"), HTML_WITH_SCRIPT)
 
-        for target in (self.kv_path("k.html?encoding=utf8"), "/raw/%3Cscript%3E",
-                       "/kv/a?%3Cscript%3E"):
+        for target in (
+            self.kv_path("k.html?encoding=utf8"),
+            "/raw/%3Cscript%3E",
+            "/kv/a?%3Cscript%3E",
+        ):
             answer = self.request("GET", target, headers=[("Accept", BROWSER_ACCEPT)])
 
             self.assertRegex(answer.header("Content-Type"), r"^application/(problem\+)?json$")
@@ -174,20 +188,23 @@ class Ranges(RawCase):
             self.put_and_flush(value)
 
             for case, asked, first_sent, last_sent in (
-                    ("the first byte", "0-0", 0, 0),
-                    ("from an offset", "3-", 3, last),
-                    ("a few bytes", "2-7", 2, 7),
-                    ("the last four bytes", "-4", size - 4, last),
-                    ("a suffix longer than the value", "-%d" % (size + 1), 0, last),
-                    ("all but both ends", "1-%d" % (last - 1), 1, last - 1),
-                    ("one beyond the end", "1-%d" % size, 1, last),
-                    ("an end above 64 bits", "%d-%s" % (last, "9" * 30), last, last)):
+                ("the first byte", "0-0", 0, 0),
+                ("from an offset", "3-", 3, last),
+                ("a few bytes", "2-7", 2, 7),
+                ("the last four bytes", "-4", size - 4, last),
+                ("a suffix longer than the value", "-%d" % (size + 1), 0, last),
+                ("all but both ends", "1-%d" % (last - 1), 1, last - 1),
+                ("one beyond the end", "1-%d" % size, 1, last),
+                ("an end above 64 bits", "%d-%s" % (last, "9" * 30), last, last),
+            ):
                 with self.subTest(case, size=size):
                     answer = self.send("GET", Range="bytes=" + asked, expect=206)
 
-                    self.assertEqual(answer.header("Content-Range"),
-                                     "bytes %d-%d/%d" % (first_sent, last_sent, size))
-                    self.assertTrue(answer.body == value[first_sent:last_sent + 1])
+                    self.assertEqual(
+                        answer.header("Content-Range"),
+                        "bytes %d-%d/%d" % (first_sent, last_sent, size),
+                    )
+                    self.assertTrue(answer.body == value[first_sent : last_sent + 1])
 
     def test_a_byte_range_outside_the_value_gets_416_with_the_size(self):
         for size in self.SIZES:
@@ -212,8 +229,15 @@ class Ranges(RawCase):
     def test_anything_but_one_valid_byte_range_is_ignored(self):
         self.send("PUT", b"value", expect=200)
 
-        for asked in ("bytes=0-1,3-4", "bytes=3-1", "bytes=-", "bytes=a-", "bytes=1", "items=0-1",
-                      "b"):
+        for asked in (
+            "bytes=0-1,3-4",
+            "bytes=3-1",
+            "bytes=-",
+            "bytes=a-",
+            "bytes=1",
+            "items=0-1",
+            "b",
+        ):
             self.assert_whole_value(self.send("GET", Range=asked, expect=200), b"value")
 
     def test_head_ignores_a_byte_range(self):
@@ -252,9 +276,14 @@ class Locks(RawCase):
     def test_an_unlock_without_the_holders_id_is_refused_and_shows_the_lock(self):
         self.send("LOCK", lock_info("a"), expect=200)
 
-        for case, body in {"another ID": lock_info("b"), "an empty ID": lock_info(""),
-                           "the ID of an object nested in the lock": lock_info("inner"),
-                           "no ID": b"{}", "not JSON": b"a", "a number": b'{"ID":1}'}.items():
+        for case, body in {
+            "another ID": lock_info("b"),
+            "an empty ID": lock_info(""),
+            "the ID of an object nested in the lock": lock_info("inner"),
+            "no ID": b"{}",
+            "not JSON": b"a",
+            "a number": b'{"ID":1}',
+        }.items():
             with self.subTest(case):
                 self.assertEqual(self.send("UNLOCK", body, expect=409).body, lock_info("a"))
 
@@ -318,9 +347,12 @@ class Dates(RawCase):
         """Without no-cache, a cache would guess from that date how long the value stays fresh."""
         etag = self.put_with_time(self.DATE_MS + 999)  # it is rounded down
 
-        answers = [self.send("GET", expect=200), self.send("HEAD", expect=200),
-                   self.send("GET", Range="bytes=1-", expect=206),
-                   self.send("GET", If_None_Match=etag, expect=304)]
+        answers = [
+            self.send("GET", expect=200),
+            self.send("HEAD", expect=200),
+            self.send("GET", Range="bytes=1-", expect=206),
+            self.send("GET", If_None_Match=etag, expect=304),
+        ]
         error = self.send("GET", Range="bytes=9-", expect=416)
 
         for answer in answers:
@@ -349,8 +381,15 @@ class Dates(RawCase):
 class Tokens(AccessCase):
     def request_with_basic(self, credentials, method="GET", target="/raw/k", body=None):
         """Sends "user:password" as a browser would."""
-        return self.daemon.request(method, target, body, [
-            ("Authorization", "basic " + b64(credentials.encode())), ("User-Agent", "Mozilla/5.0")])
+        return self.daemon.request(
+            method,
+            target,
+            body,
+            [
+                ("Authorization", "basic " + b64(credentials.encode())),
+                ("User-Agent", "Mozilla/5.0"),
+            ],
+        )
 
     def offered_schemes(self, method, target, agent, token=None):
         answer = self.request(token, method, target, None, [("User-Agent", agent)])
@@ -373,11 +412,16 @@ class Tokens(AccessCase):
         self.assertEqual(self.request_with_basic(":" + token).status, 200)
 
         for without_password in (token, token + ":", ":", ""):
-            self.assert_refused(self.request_with_basic(without_password), 401, "unauthorized",
-                                challenge=REALM)
+            self.assert_refused(
+                self.request_with_basic(without_password), 401, "unauthorized", challenge=REALM
+            )
         for wrong_password in (token + ":x", "a:b:" + token):  # it begins after the first colon
-            self.assert_refused(self.request_with_basic(wrong_password), 401, "invalid_token",
-                                challenge=REALM + ', error="invalid_token"')
+            self.assert_refused(
+                self.request_with_basic(wrong_password),
+                401,
+                "invalid_token",
+                challenge=REALM + ', error="invalid_token"',
+            )
         self.daemon.stop()
         self.assertNotIn(token, self.daemon.log())  # not even where it was sent as the user
 
@@ -386,15 +430,18 @@ class Tokens(AccessCase):
         self.request("both", "PUT", "/raw/k", b"v")
 
         for answer, cache_control in (
-                (self.request_with_basic(":" + token), "private, no-cache"),
-                (self.request_with_basic("x:" + token, target="/kv/range"), "private"),
-                (self.request("reader", "GET", "/raw/k"), "private, no-cache")):
+            (self.request_with_basic(":" + token), "private, no-cache"),
+            (self.request_with_basic("x:" + token, target="/kv/range"), "private"),
+            (self.request("reader", "GET", "/raw/k"), "private, no-cache"),
+        ):
             self.assertEqual((answer.status, answer.header("Cache-Control")), (200, cache_control))
 
     def test_locks_need_both_read_and_write_because_they_show_the_holder(self):
         for method in ("LOCK", "UNLOCK"):
-            statuses = {token: self.request(token, method, "/raw/k", b"").status
-                        for token in ("reader", "writer", "both")}
+            statuses = {
+                token: self.request(token, method, "/raw/k", b"").status
+                for token in ("reader", "writer", "both")
+            }
 
             self.assertEqual(statuses, {"reader": 403, "writer": 403, "both": 200})
 
@@ -417,11 +464,15 @@ class Lifetimes(unittest.TestCase):
         daemon.args += ["--config", config]
         daemon.start()
 
-        for target, days in {"/raw/c/": 1, "/raw/c/ab": 2, "/raw/c/a=b/c": 3,
-                             "/raw/c": None,  # no prefix matches
-                             "/raw/c/xy": 1,  # the longer prefix has only a size
-                             "/raw/c/x?ttl=%d" % (10 * DAY_S): 10,  # the request's own ttl wins
-                             "/kv/c/y": None}.items():  # the setting applies only under /raw/
+        for target, days in {
+            "/raw/c/": 1,
+            "/raw/c/ab": 2,
+            "/raw/c/a=b/c": 3,
+            "/raw/c": None,  # no prefix matches
+            "/raw/c/xy": 1,  # the longer prefix has only a size
+            "/raw/c/x?ttl=%d" % (10 * DAY_S): 10,  # the request's own ttl wins
+            "/kv/c/y": None,
+        }.items():  # the setting applies only under /raw/
             self.assertEqual(self.days_to_live_after_put(daemon, target), days, target)
 
         config.write_text("cache = c 5d\n")
@@ -431,14 +482,14 @@ class Lifetimes(unittest.TestCase):
     def test_an_invalid_setting_cache_is_refused_and_named(self):
         prefixes_with_size_max = 32  # CACHES_MAX
         for mistake, texts in {
-                "no prefix": ["14d", "a 1d, 1d", "1G", "1G 1d,", "1GiB 14d"],
-                "neither a size nor a ttl": ["c/", "a 1d,,b 1d"],
-                "no unit, or a size below 1 MiB": ["c/ 14", "c/ 0", "a 1K"],
-                "two ttls or two sizes": ["a 1d,a 2d", "a 1d 2d", "a 1G 2G"],
-                "prefixes with sizes overlap": ["a 1G,ab 1G", "ab 1G,a 1G 1d"],
-                "m could mean minutes or megabytes": ["a 500m", "a 1d, b  2m"],
-                "too many sizes": [",".join("%02d 1G" % i
-                                            for i in range(prefixes_with_size_max + 1))]}.items():
+            "no prefix": ["14d", "a 1d, 1d", "1G", "1G 1d,", "1GiB 14d"],
+            "neither a size nor a ttl": ["c/", "a 1d,,b 1d"],
+            "no unit, or a size below 1 MiB": ["c/ 14", "c/ 0", "a 1K"],
+            "two ttls or two sizes": ["a 1d,a 2d", "a 1d 2d", "a 1G 2G"],
+            "prefixes with sizes overlap": ["a 1G,ab 1G", "ab 1G,a 1G 1d"],
+            "m could mean minutes or megabytes": ["a 500m", "a 1d, b  2m"],
+            "too many sizes": [",".join("%02d 1G" % i for i in range(prefixes_with_size_max + 1))],
+        }.items():
             for text in texts:
                 with self.subTest(mistake, text=text):
                     done = run_varved("--cache", text, "--check-config")

@@ -23,15 +23,20 @@ class NotModified(RouteCase):
 
     def read(self, query="", if_none_match=(), method="GET"):
         """Reads this test's key. Each text of `if_none_match` is a header field of its own."""
-        return self.request(method, self.kv_path() + query, None,
-                            [("If-None-Match", text) for text in if_none_match])
+        return self.request(
+            method,
+            self.kv_path() + query,
+            None,
+            [("If-None-Match", text) for text in if_none_match],
+        )
 
     def assert_304(self, query, if_none_match):
         """Both GET and HEAD must get a 304 with the current ETag."""
         for method in ("GET", "HEAD"):
             answer = self.read(query, if_none_match, method)
-            self.assertEqual((answer.status, answer.body), (304, b""),
-                             (query, if_none_match, answer))
+            self.assertEqual(
+                (answer.status, answer.body), (304, b""), (query, if_none_match, answer)
+            )
             self.assertEqual(answer.header("ETag"), ETAG_FORMATS[query] % self.revision)
             self.assertTrue(answer.header("X-Request-Id"))
             self.assertIn(answer.header("X-Varve-Revision"), (None, str(self.revision)))
@@ -152,8 +157,16 @@ class HeadBesideGet(RouteCase):
         """The length of text in JSON depends on its escapes, and a long one is not encoded just to
         measure it. An expiry adds members, and base64 pads by the size modulo 3."""
         long_size, expires = 1000001, "?ttl=1000"
-        for size, ttl in ((0, ""), (1, expires), (2, ""), (3, expires), (4, ""), (5, expires),
-                          (1000, ""), (long_size, expires)):
+        for size, ttl in (
+            (0, ""),
+            (1, expires),
+            (2, ""),
+            (3, expires),
+            (4, ""),
+            (5, expires),
+            (1000, ""),
+            (long_size, expires),
+        ):
             for byte in (b"t", b"\n", b"\xff"):  # plain text, text to escape, and no text
                 self.put(self.key(), byte * size, ttl)
 
@@ -162,9 +175,11 @@ class HeadBesideGet(RouteCase):
                     head = self.request("HEAD", self.kv_path() + query)
 
                     is_unknown = (size, query) == (long_size, "?encoding=utf8")
-                    self.assertEqual((head.status, head.header("Content-Length")),
-                                     (200, None if is_unknown else str(len(get.body))),
-                                     (size, byte, query))
+                    self.assertEqual(
+                        (head.status, head.header("Content-Length")),
+                        (200, None if is_unknown else str(len(get.body))),
+                        (size, byte, query),
+                    )
 
     def test_head_matches_get_for_a_page(self):
         for name in "abc":
@@ -179,8 +194,9 @@ class HeadBesideGet(RouteCase):
 
         for query, kind in (("&count_only=true", "application/json"), ("", "application/x-ndjson")):
             with self.connect() as conn:
-                answer = conn.request("HEAD", "/kv/range?prefix=" + self.prefix + query, None,
-                                      [("Accept", kind)])
+                answer = conn.request(
+                    "HEAD", "/kv/range?prefix=" + self.prefix + query, None, [("Accept", kind)]
+                )
 
                 self.assertEqual((answer.status, answer.header("Content-Type")), (200, kind))
                 self.assertIsNone(answer.header("Content-Length"))
@@ -196,8 +212,16 @@ class HeadBesideGet(RouteCase):
 
     def test_head_gets_the_same_errors_as_get(self):
         """Each problem document has its own request id, so the lengths are not compared."""
-        for target in (self.kv_path("absent"), "/none", "/kv/", "/kv/%zz", "/kv/a?colour=1",
-                       "/kv/range?limit=0", "/stats?format=x", "/admin/flush"):
+        for target in (
+            self.kv_path("absent"),
+            "/none",
+            "/kv/",
+            "/kv/%zz",
+            "/kv/a?colour=1",
+            "/kv/range?limit=0",
+            "/stats?format=x",
+            "/admin/flush",
+        ):
             self.assert_head_matches_get(target, same_length=False)
         self.assert_head_matches_get("/kv/a", [("Accept", "text/plain")], same_length=False)
 
@@ -211,8 +235,9 @@ class AcceptForms(RouteCase):
 
     def chosen_form(self, *accept_fields):
         """Reads this test's key. Returns "json" or "raw" for the response's form, or 406."""
-        answer = self.request("GET", self.kv_path(), None,
-                              [("Accept", text) for text in accept_fields])
+        answer = self.request(
+            "GET", self.kv_path(), None, [("Accept", text) for text in accept_fields]
+        )
         if answer.status == 406:
             self.assert_problem(answer, 406)
             return 406
@@ -233,9 +258,14 @@ class AcceptForms(RouteCase):
         self.assertEqual(self.chosen_form("text/html", "image/png"), 406)
 
     def test_the_greater_weight_wins_in_either_order(self):
-        for json_weight, raw_weight, winner in (("0.9", "0.8", "json"), ("0.8", "0.9", "raw"),
-                                                ("0.001", "0", "json"), ("0", "0.001", "raw"),
-                                                ("1", "0.999", "json"), ("0.999", "1.0", "raw")):
+        for json_weight, raw_weight, winner in (
+            ("0.9", "0.8", "json"),
+            ("0.8", "0.9", "raw"),
+            ("0.001", "0", "json"),
+            ("0", "0.001", "raw"),
+            ("1", "0.999", "json"),
+            ("0.999", "1.0", "raw"),
+        ):
             json = "application/json;q=" + json_weight
             raw = "application/octet-stream;q=" + raw_weight
 
@@ -244,14 +274,16 @@ class AcceptForms(RouteCase):
 
     def test_the_most_specific_media_range_gives_a_type_its_weight(self):
         self.assertEqual(self.chosen_form("application/json;q=0, */*"), "raw")
-        self.assertEqual(self.chosen_form("application/*;q=0.1, application/octet-stream;q=0"),
-                         "json")
+        self.assertEqual(
+            self.chosen_form("application/*;q=0.1, application/octet-stream;q=0"), "json"
+        )
         self.assertEqual(self.chosen_form("*/*;q=0, application/json"), "json")
         self.assertEqual(self.chosen_form("application/*;q=0, */*"), 406)
 
     def test_a_named_type_beats_a_wildcard_of_the_same_weight(self):
-        listing = self.request("GET", "/kv/range?limit=1", None,
-                               [("Accept", "application/x-ndjson, */*")])
+        listing = self.request(
+            "GET", "/kv/range?limit=1", None, [("Accept", "application/x-ndjson, */*")]
+        )
 
         self.assertEqual(listing.header("Content-Type"), "application/x-ndjson")
         self.assertEqual(self.chosen_form("*/*, application/octet-stream"), "raw")
@@ -262,8 +294,13 @@ class AcceptForms(RouteCase):
         self.assertEqual(self.chosen_form(accept), "json")
 
     def test_white_space_empty_members_and_the_case_of_q_do_not_matter(self):
-        for accept in ("application/json ; q=0.5", " application/json ", ",application/json,",
-                       "application/json;Q=0.5", "\tapplication/json\t;\tq=1"):
+        for accept in (
+            "application/json ; q=0.5",
+            " application/json ",
+            ",application/json,",
+            "application/json;Q=0.5",
+            "\tapplication/json\t;\tq=1",
+        ):
             self.assertEqual(self.chosen_form(accept), "json", accept)
 
     def test_the_parameter_raw_overrides_accept(self):
@@ -278,15 +315,24 @@ class AcceptForms(RouteCase):
         etag = self.request("GET", path).header("ETag")
 
         for target, headers, status in (
-                (path, [], 200), (path + "?encoding=utf8", [], 200), (path + "absent", [], 404),
-                (path, [("Accept", "application/octet-stream")], 200),
-                (path, [("Accept", "image/png")], 406), (path, [("If-None-Match", etag)], 304),
-                ("/kv/range", [], 200), ("/kv/range", ACCEPT_NDJSON, 200), ("/stats", [], 200)):
+            (path, [], 200),
+            (path + "?encoding=utf8", [], 200),
+            (path + "absent", [], 404),
+            (path, [("Accept", "application/octet-stream")], 200),
+            (path, [("Accept", "image/png")], 406),
+            (path, [("If-None-Match", etag)], 304),
+            ("/kv/range", [], 200),
+            ("/kv/range", ACCEPT_NDJSON, 200),
+            ("/stats", [], 200),
+        ):
             for method in ("GET", "HEAD"):
                 answer = self.request(method, target, headers=headers)
 
-                self.assertEqual((answer.status, answer.header("Vary")), (status, "Accept"),
-                                 (method, target, headers))
+                self.assertEqual(
+                    (answer.status, answer.header("Vary")),
+                    (status, "Accept"),
+                    (method, target, headers),
+                )
 
     def test_a_response_whose_form_the_url_fixes_has_no_vary(self):
         for target in (self.kv_path() + "?raw", "/stats?format=json", "/metrics"):
@@ -340,7 +386,7 @@ class QueryForms(RouteCase):
 
             page = conn.request("GET", "/kv/range?start=%s&limit=1" % percent(key)).json()
 
-            (member, text), = key_member(key).items()  # "key" or "key64"
+            ((member, text),) = key_member(key).items()  # "key" or "key64"
             self.assertEqual(page["items"][0].get(member), text, page)
 
     def test_a_fragment_is_never_dropped_from_a_key(self):
@@ -361,23 +407,37 @@ class LargestKeys(RouteCase):
         for target in ("/kv/" + text, "/kv?key=" + text, "/kv?key64=" + key64):
             self.assertEqual(self.request("GET", target).json()["key"], text)
             self.assertEqual(self.request("HEAD", target).status, 200)
-        for bound in ("prefix=" + text, "prefix64=" + key64,
-                      "start=" + text + "&limit=1", "start64=" + key64 + "&limit=1"):
+        for bound in (
+            "prefix=" + text,
+            "prefix64=" + key64,
+            "start=" + text + "&limit=1",
+            "start64=" + key64 + "&limit=1",
+        ):
             self.assertEqual(self.scan(bound)["items"][0]["key"], text)
 
-        results = self.batch([{"op": "get", "key": text}, {"op": "get", "key64": key64},
-                              {"op": "delete", "key": text}])["results"]
+        results = self.batch(
+            [
+                {"op": "get", "key": text},
+                {"op": "get", "key64": key64},
+                {"op": "delete", "key": text},
+            ]
+        )["results"]
         self.assertEqual([result.get("value") for result in results], [b64(b"v"), b64(b"v"), None])
         self.assertEqual(self.request("GET", "/kv/" + text).status, 404)
 
     def test_each_operation_of_a_batch_refuses_a_key_that_is_one_byte_too_long(self):
         key = b"k" * (KEY_BYTES_MAX + 1)
 
-        for op in ({"op": "get"}, {"op": "delete"}, {"op": "check", "revision": ABSENT_REVISION},
-                   {"op": "put", "value": ""}):
+        for op in (
+            {"op": "get"},
+            {"op": "delete"},
+            {"op": "check", "revision": ABSENT_REVISION},
+            {"op": "put", "value": ""},
+        ):
             for member, text in (("key", key.decode()), ("key64", url64(key))):
-                problem = self.assert_rejected_but_open("POST", "/kv/batch", 400,
-                                                        {"ops": [{**op, member: text}]})
+                problem = self.assert_rejected_but_open(
+                    "POST", "/kv/batch", 400, {"ops": [{**op, member: text}]}
+                )
 
                 self.assertEqual(problem["errors"][0]["pointer"], "/ops/0/" + member)
 
@@ -389,5 +449,6 @@ class LargestKeys(RouteCase):
         self.assertEqual(self.get(longest.encode()), b"v")
         self.batch([{"op": "delete", "key": longest}])
 
-        self.assert_rejected_but_open("POST", "/kv/batch", 400,
-                                      {"ops": [{"op": "get", "key": longest + "x"}]})
+        self.assert_rejected_but_open(
+            "POST", "/kv/batch", 400, {"ops": [{"op": "get", "key": longest + "x"}]}
+        )

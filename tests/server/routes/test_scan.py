@@ -32,8 +32,10 @@ def put_numbered_keys(daemon, count, value=b""):
     """Puts the numbered keys from 0 to before `count`, without a sync."""
     text = b64(value)
     for start in range(0, count, BATCH_OPS_MAX):
-        ops = [{"op": "put", "key": numbered_key(number), "value": text}
-               for number in range(start, min(count, start + BATCH_OPS_MAX))]
+        ops = [
+            {"op": "put", "key": numbered_key(number), "value": text}
+            for number in range(start, min(count, start + BATCH_OPS_MAX))
+        ]
         answer = daemon.request("POST", "/kv/batch?sync=false", {"ops": ops})
         assert answer.status == 200, answer
 
@@ -124,8 +126,13 @@ class Count(ScanCase):
         cursor = self.scan("limit=1&" + self.prefix_query())["next_cursor"]
 
         for query in ("limit=5", "cursor=" + percent(cursor.encode())):
-            self.assert_rejected_but_open("GET", "/kv/range?count_only=true&" + query, 400,
-                                          code="invalid_parameter", names="count_only")
+            self.assert_rejected_but_open(
+                "GET",
+                "/kv/range?count_only=true&" + query,
+                400,
+                code="invalid_parameter",
+                names="count_only",
+            )
 
     def test_count_only_takes_only_true_or_false(self):
         for query in ("count_only", "count_only=2", "count_only=", "count_only=yes"):
@@ -179,6 +186,7 @@ class CountOfMany(ScanCase):
     def test_a_count_is_cancelled_and_frees_its_iterator_when_its_client_disconnects(self):
         """The server looks for closed connections only at intervals. So the test starts many counts
         at once, and tries again if all of them have ended before such a check."""
+
         def abandon_counts():
             connections = [self.connect() for _ in range(40)]
             for conn in connections:
@@ -225,16 +233,22 @@ class Stream(ScanCase):
         return items, last_line
 
     def test_a_stream_has_the_same_items_as_a_page_with_the_same_parameters(self):
-        for query in ("", "&reverse=true", "&keys_only=true", "&encoding=utf8",
-                      "&encoding=utf8&reverse=true"):
+        for query in (
+            "",
+            "&reverse=true",
+            "&keys_only=true",
+            "&encoding=utf8",
+            "&encoding=utf8&reverse=true",
+        ):
             items, last_line = self.stream(self.prefix_query() + query)
 
             self.assertEqual(items, self.scan(self.prefix_query() + query + "&limit=1000")["items"])
             self.assertEqual((len(items), last_line["truncated"]), (len(NAMES), False))
 
     def test_a_stream_includes_its_start_and_excludes_its_end(self):
-        items, _ = self.stream("start64=%s&end=%s" % (url64(self.key("010")),
-                                                      percent(self.key("013"))))
+        items, _ = self.stream(
+            "start64=%s&end=%s" % (url64(self.key("010")), percent(self.key("013")))
+        )
 
         self.assertEqual(self.names_of(items), ["010", "011", "012"])
 
@@ -259,7 +273,7 @@ class Stream(ScanCase):
         self.assertEqual([item["value"] for item in items], list(map(b64, values.values())))
 
     def test_a_text_that_spans_several_chunks_keeps_its_escapes_and_characters(self):
-        text = "\x01\"\\é" * 50000
+        text = '\x01"\\é' * 50000
         self.put(self.key("text"), text.encode())
 
         (as_text,), _ = self.stream(self.prefix_query("text") + "&encoding=utf8")
@@ -302,11 +316,15 @@ class Stream(ScanCase):
     def test_a_stream_is_sent_only_if_accept_prefers_it_to_a_page(self):
         page, stream = "application/json", "application/x-ndjson"
 
-        for accept, chosen in (("application/x-ndjson;q=0.5, application/json", page),
-                               ("application/x-ndjson, application/json;q=0.5", stream),
-                               ("*/*", page), ("application/*", page)):
-            answer = self.request("GET", "/kv/range?" + self.prefix_query(),
-                                  headers=[("Accept", accept)])
+        for accept, chosen in (
+            ("application/x-ndjson;q=0.5, application/json", page),
+            ("application/x-ndjson, application/json;q=0.5", stream),
+            ("*/*", page),
+            ("application/*", page),
+        ):
+            answer = self.request(
+                "GET", "/kv/range?" + self.prefix_query(), headers=[("Accept", accept)]
+            )
 
             self.assertEqual(answer.header("Content-Type"), chosen, accept)
 
@@ -315,8 +333,9 @@ class Stream(ScanCase):
 
         answer = conn.request("HEAD", "/kv/range?" + self.prefix_query(), headers=ACCEPT_NDJSON)
 
-        self.assertEqual((answer.status, answer.header("Content-Type")),
-                         (200, "application/x-ndjson"))
+        self.assertEqual(
+            (answer.status, answer.header("Content-Type")), (200, "application/x-ndjson")
+        )
         self.assertIsNone(answer.header("Transfer-Encoding"))
         self.assertTrue(conn.wait_closed())
 
@@ -332,8 +351,11 @@ class Stream(ScanCase):
     def test_a_client_of_http_1_0_gets_the_whole_stream_without_chunks(self):
         conn = self.enterContext(self.connect())
 
-        conn.send(make_request("GET", "/kv/range?" + self.prefix_query(), headers=ACCEPT_NDJSON,
-                               version="HTTP/1.0"))
+        conn.send(
+            make_request(
+                "GET", "/kv/range?" + self.prefix_query(), headers=ACCEPT_NDJSON, version="HTTP/1.0"
+            )
+        )
 
         answer = conn.response()
         self.assertIsNone(answer.header("Transfer-Encoding"))
@@ -570,13 +592,17 @@ class StreamOfMany(ScanCase):
         self.start_with_large_store()
         self.request("PUT", "/kv/long", random.Random(8).randbytes(3 * MIB), RAW)
         self.flush()  # "long" is the first key, so streams start with a slow read
-        complete = [stream_request(), COUNT_ALL_KEYS,
-                    make_request("GET", "/kv/range?limit=1000&start=" + numbered_key(1)),
-                    make_request("GET", "/kv/" + numbered_key(1)),
-                    make_request("POST", "/kv/batch",
-                                 {"ops": [{"op": "get", "key": numbered_key(2)}]})]
-        incomplete = [make_request("PUT", "/kv/half", b"{", [("Content-Length", "100")]),
-                      b"GET /kv/range HTTP/1.1\r\nHost: loc"]
+        complete = [
+            stream_request(),
+            COUNT_ALL_KEYS,
+            make_request("GET", "/kv/range?limit=1000&start=" + numbered_key(1)),
+            make_request("GET", "/kv/" + numbered_key(1)),
+            make_request("POST", "/kv/batch", {"ops": [{"op": "get", "key": numbered_key(2)}]}),
+        ]
+        incomplete = [
+            make_request("PUT", "/kv/half", b"{", [("Content-Length", "100")]),
+            b"GET /kv/range HTTP/1.1\r\nHost: loc",
+        ]
         source, files_before = random.Random(9), self.metric("process_open_fds")
 
         for _ in range(budget_choose(15, 60, 60)):

@@ -20,8 +20,9 @@ class Times(CommandCase, RouteCase):
 
     def changes_from(self, revision, query=""):
         """The changes of this test's keys, beginning with those of `revision`."""
-        return self.request("GET", "/changes?wait=0&prefix=%s&since=%d%s"
-                            % (self.prefix, revision - 1, query)).json()["changes"]
+        return self.request(
+            "GET", "/changes?wait=0&prefix=%s&since=%d%s" % (self.prefix, revision - 1, query)
+        ).json()["changes"]
 
     @pytest.mark.full_only
     def test_every_way_to_read_a_key_shows_the_time_of_its_commit(self):
@@ -31,10 +32,12 @@ class Times(CommandCase, RouteCase):
         self.assertTrue(before_ms <= commit_ms <= time.time() * 1000, (before_ms, commit_ms))
 
         for query in ("", "&keys_only=true", "&encoding=utf8"):
-            items = {"page": self.scan_own_keys(query)["items"][0],
-                     "stream": json.loads(self.export_own_keys(query).splitlines()[0]),
-                     "batch": self.batch([self.op("get", "k")])["results"][0],
-                     "change": self.changes_from(revision, query)[0]}
+            items = {
+                "page": self.scan_own_keys(query)["items"][0],
+                "stream": json.loads(self.export_own_keys(query).splitlines()[0]),
+                "batch": self.batch([self.op("get", "k")])["results"][0],
+                "change": self.changes_from(revision, query)[0],
+            }
 
             for way, item in items.items():
                 self.assertEqual(item["modified_at_ms"], commit_ms, (way, query))
@@ -42,18 +45,27 @@ class Times(CommandCase, RouteCase):
 
     def test_each_change_has_the_time_of_its_commit_and_each_put_its_own_as_well(self):
         large = bytes(100000)  # such a line of the feed is written in parts
-        revision = self.batch([self.put_op("a", b""),
-                               self.op("delete", "b"),
-                               self.put_op_with_time("c", LONG_AGO_MS, large),
-                               {"op": "delete_range", "prefix": self.prefix + "d"}])["revision"]
+        revision = self.batch(
+            [
+                self.put_op("a", b""),
+                self.op("delete", "b"),
+                self.put_op_with_time("c", LONG_AGO_MS, large),
+                {"op": "delete_range", "prefix": self.prefix + "d"},
+            ]
+        )["revision"]
         commit_ms = self.get_item("a")["modified_at_ms"]
 
         changes = self.changes_from(revision)
 
-        self.assertEqual([(change["op"], change["time_ms"], change.get("modified_at_ms"))
-                          for change in changes],
-                         [("put", commit_ms, commit_ms), ("delete", commit_ms, None),
-                          ("put", commit_ms, LONG_AGO_MS), ("delete_range", commit_ms, None)])
+        self.assertEqual(
+            [(change["op"], change["time_ms"], change.get("modified_at_ms")) for change in changes],
+            [
+                ("put", commit_ms, commit_ms),
+                ("delete", commit_ms, None),
+                ("put", commit_ms, LONG_AGO_MS),
+                ("delete_range", commit_ms, None),
+            ],
+        )
 
     def test_a_put_may_give_any_time_of_change_from_1_to_the_maximum(self):
         for given in (1, MODIFIED_AT_MS_MAX):
@@ -63,21 +75,28 @@ class Times(CommandCase, RouteCase):
 
     def test_a_time_of_change_that_is_out_of_range_or_no_integer_is_refused(self):
         for given in (0, -1, MODIFIED_AT_MS_MAX + 1, 1.5, "1"):
-            self.assert_batch_rejected([self.put_op_with_time("k", given)], 400,
-                                       names="/ops/0/modified_at_ms")
+            self.assert_batch_rejected(
+                [self.put_op_with_time("k", given)], 400, names="/ops/0/modified_at_ms"
+            )
 
     def test_only_a_put_may_give_a_time_of_change(self):
         for kind in ("add", "touch", "delete"):
-            self.assert_batch_rejected([self.op(kind, "k", modified_at_ms=1)], 400,
-                                       names="/ops/0/modified_at_ms")
+            self.assert_batch_rejected(
+                [self.op(kind, "k", modified_at_ms=1)], 400, names="/ops/0/modified_at_ms"
+            )
 
     def test_a_get_of_its_own_batchs_put_shows_a_time_only_if_the_put_gave_one(self):
         """The time of the commit is not known yet when the batch is evaluated."""
         self.batch([self.put_op_with_time("plain", LONG_AGO_MS)])  # this old time must not show
 
-        _, plain, _, timed = self.batch([
-            self.put_op("plain", b""), self.op("get", "plain"),
-            self.put_op_with_time("timed", LONG_AGO_MS), self.op("get", "timed")])["results"]
+        _, plain, _, timed = self.batch(
+            [
+                self.put_op("plain", b""),
+                self.op("get", "plain"),
+                self.put_op_with_time("timed", LONG_AGO_MS),
+                self.op("get", "timed"),
+            ]
+        )["results"]
 
         self.assertIsNone(plain.get("modified_at_ms"))
         self.assertEqual(timed["modified_at_ms"], LONG_AGO_MS)
@@ -109,8 +128,16 @@ class Times(CommandCase, RouteCase):
     def test_a_change_of_only_the_expiry_keeps_the_time_of_change(self):
         conn, later = self.resp(), int(time.time()) + 9000
 
-        for write in ("expire 9000", "persist", "pexpire 9000000", "expireat %d" % later,
-                      "pexpireat %d001" % later, "getex ex 9000", "getex persist", {"op": "touch"}):
+        for write in (
+            "expire 9000",
+            "persist",
+            "pexpire 9000000",
+            "expireat %d" % later,
+            "pexpireat %d001" % later,
+            "getex ex 9000",
+            "getex persist",
+            {"op": "touch"},
+        ):
             self.assertEqual(self.time_of_change_after(conn, write), LONG_AGO_MS, write)
 
     @pytest.mark.full_only

@@ -79,19 +79,23 @@ class Expiry(Secured):
     def test_a_token_works_until_the_time_that_the_list_and_the_metric_show(self):
         before_s = time.time()
         token = self.create_token("by-cli", "read,write", "--ttl=30d")
-        self.request_as_admin("POST", "/admin/tokens",
-                              {"name": "by-api", "scopes": ["read"], "ttl": 30 * DAY_S})
+        self.request_as_admin(
+            "POST", "/admin/tokens", {"name": "by-api", "scopes": ["read"], "ttl": 30 * DAY_S}
+        )
 
         self.assertEqual(self.status_of_put(token), 200)
         for name in "by-cli", "by-api":
             expires_at_s = self.listed()[name]["expires_at_ms"] // 1000
             self.assertTrue(int(before_s) <= expires_at_s - 30 * DAY_S <= time.time())
-            self.assertIn('token_expiry_timestamp_seconds{token="%s"} %d\n' % (name, expires_at_s),
-                          self.request_as_admin("GET", "/metrics").body.decode())
+            self.assertIn(
+                'token_expiry_timestamp_seconds{token="%s"} %d\n' % (name, expires_at_s),
+                self.request_as_admin("GET", "/metrics").body.decode(),
+            )
 
     def test_import_list_and_export_keep_the_time(self):
-        self.import_lines(line("old", "expires=" + PAST),
-                          line("new", "prefix=a/ expires=2100-01-01T01:00+01:00"))
+        self.import_lines(
+            line("old", "expires=" + PAST), line("new", "prefix=a/ expires=2100-01-01T01:00+01:00")
+        )
 
         table, export = self.varve("token", "ls"), self.varve("token", "export")
 
@@ -104,13 +108,22 @@ class Expiry(Secured):
 
     def test_a_wrong_expiry_never_makes_a_permanent_token(self):
         ten_years_s = 3650 * DAY_S
-        for members in (*({"ttl": ttl} for ttl in (0, -1, None, "60", 1.5, ten_years_s + 1)),
-                        {"ttl": 1, "ttl_ms": 1000}):
-            answer = self.request_as_admin("POST", "/admin/tokens",
-                                           {"name": "guest", "scopes": ["read"], **members})
+        for members in (
+            *({"ttl": ttl} for ttl in (0, -1, None, "60", 1.5, ten_years_s + 1)),
+            {"ttl": 1, "ttl_ms": 1000},
+        ):
+            answer = self.request_as_admin(
+                "POST", "/admin/tokens", {"name": "guest", "scopes": ["read"], **members}
+            )
             self.assertEqual(answer.status, 400, members)
-        for expiry in ("", "0", "2100-01-01T00:00", "1970-01-01T00:00Z", "9999-12-31T23:59-01:00",
-                       PAST + " expires=" + FUTURE):
+        for expiry in (
+            "",
+            "0",
+            "2100-01-01T00:00",
+            "1970-01-01T00:00Z",
+            "9999-12-31T23:59-01:00",
+            PAST + " expires=" + FUTURE,
+        ):
             self.import_lines(line("guest", "expires=" + expiry), exits=VarveExit.REFUSED)
 
         self.assertNotIn("guest", self.listed())
@@ -119,8 +132,10 @@ class Expiry(Secured):
         headers = bearer_token(self.create_token("deputy", "read,admin", "--ttl=2d"))
         guest = {"name": "guest", "scopes": ["read"]}
 
-        statuses = [self.daemon.request("POST", "/admin/tokens", guest | ttl, headers).status
-                    for ttl in ({}, {"ttl": 3 * DAY_S}, {"ttl": DAY_S})]
+        statuses = [
+            self.daemon.request("POST", "/admin/tokens", guest | ttl, headers).status
+            for ttl in ({}, {"ttl": 3 * DAY_S}, {"ttl": DAY_S})
+        ]
 
         self.assertEqual(statuses, [403, 403, 200])
 

@@ -28,8 +28,9 @@ class Touch(RouteCase):
             self.assertGreater(item["revision"], old_revision)
             old_revision = item["revision"]
             if ttl:
-                self.assertAlmostEqual(item["expires_at"], time.time() + seconds,
-                                       delta=CLOCK_TOLERANCE_S)
+                self.assertAlmostEqual(
+                    item["expires_at"], time.time() + seconds, delta=CLOCK_TOLERANCE_S
+                )
             else:
                 self.assertNotIn("expires_at", item)
 
@@ -42,8 +43,9 @@ class Touch(RouteCase):
         self.assert_batch_rejected([self.op("touch", "k", ttl=100)], 412)
 
     def test_a_touch_applies_to_a_value_that_its_own_batch_has_put(self):
-        _, _, got = self.batch([self.put_op("k", b"new"), self.op("touch", "k", ttl=9000),
-                                self.op("get", "k")])["results"]
+        _, _, got = self.batch(
+            [self.put_op("k", b"new"), self.op("touch", "k", ttl=9000), self.op("get", "k")]
+        )["results"]
 
         self.assertEqual(got["value"], b64(b"new"))
         self.assertEqual(got["expires_at"], self.get_item("k")["expires_at"])
@@ -53,12 +55,16 @@ class Touch(RouteCase):
 
         for case, touched in (("never written", "absent"), ("deleted by the same batch", "k")):
             with self.subTest(case):
-                ops = [self.op("check", "k", revision=revision), self.op("delete", "k"),
-                       self.op("touch", touched, ttl=100)]
+                ops = [
+                    self.op("check", "k", revision=revision),
+                    self.op("delete", "k"),
+                    self.op("touch", touched, ttl=100),
+                ]
                 problem = self.assert_batch_rejected(ops, 412, code="precondition_failed")
 
-                self.assertEqual(problem["failed_ops"],
-                                 [{"index": 2, "current_revision": ABSENT_REVISION}])
+                self.assertEqual(
+                    problem["failed_ops"], [{"index": 2, "current_revision": ABSENT_REVISION}]
+                )
         self.assertEqual(self.get_item("k")["revision"], revision)  # the delete was not applied
 
     def test_a_failed_check_after_a_touch_is_reported_with_its_own_index(self):
@@ -75,16 +81,23 @@ class Touch(RouteCase):
         self.batch([self.op("touch", "k", ttl=9000)])
 
         target = "/changes?wait=0&since=%d&key=%sk" % (revision, self.prefix)
-        change, = self.request("GET", target).json()["changes"]
+        (change,) = self.request("GET", target).json()["changes"]
         expected = self.get_item("k") | {"op": "put"}
         self.assertEqual({member: change.get(member) for member in expected}, expected)
 
     def test_a_touch_takes_nothing_but_one_positive_time_to_live(self):
-        for members in ({"value": ""}, {"ttl": 0}, {"ttl": 1, "ttl_ms": 1}, {"expires_at": 1},
-                        {"revision": 1}, {"by": 1}):
+        for members in (
+            {"value": ""},
+            {"ttl": 0},
+            {"ttl": 1, "ttl_ms": 1},
+            {"expires_at": 1},
+            {"revision": 1},
+            {"by": 1},
+        ):
             with self.subTest(**members):
-                self.assert_batch_rejected([self.op("touch", "k", **members)], 400,
-                                           code="invalid_body")
+                self.assert_batch_rejected(
+                    [self.op("touch", "k", **members)], 400, code="invalid_body"
+                )
 
     @pytest.mark.full_only
     def test_a_touch_beside_other_writers_never_brings_back_an_older_value(self):
@@ -123,28 +136,36 @@ class CheckValue(RouteCase):
 
         self.batch([self.check_value_op("k", b"mine"), self.check_value_op("empty", b"")])
         for case, name, value, current_revision in (
-                ("shorter", "k", b"min", revision), ("longer", "k", b"mine!", revision),
-                ("empty", "k", b"", revision),
-                ("an absent key is not empty", "absent", b"", ABSENT_REVISION)):
+            ("shorter", "k", b"min", revision),
+            ("longer", "k", b"mine!", revision),
+            ("empty", "k", b"", revision),
+            ("an absent key is not empty", "absent", b"", ABSENT_REVISION),
+        ):
             with self.subTest(case):
                 ops = [self.put_op("result", b"1"), self.check_value_op(name, value)]
-                self.assertEqual(self.assert_batch_rejected(ops, 412)["failed_ops"],
-                                 [{"index": 1, "current_revision": current_revision}])
+                self.assertEqual(
+                    self.assert_batch_rejected(ops, 412)["failed_ops"],
+                    [{"index": 1, "current_revision": current_revision}],
+                )
 
         self.assertIsNone(self.get(self.key("result")))
 
     def test_a_check_of_a_value_ignores_the_writes_of_its_own_batch(self):
         self.put(self.key("k"), b"old")
 
-        self.assert_batch_rejected([self.put_op("k", b"new"), self.check_value_op("k", b"new")],
-                                   412)
+        self.assert_batch_rejected(
+            [self.put_op("k", b"new"), self.check_value_op("k", b"new")], 412
+        )
         self.batch([self.op("delete", "k"), self.check_value_op("k", b"old")])  # succeeds
 
     def test_a_failed_check_of_a_revision_is_told_from_a_check_of_a_value(self):
         revision = self.put(self.key("k"), b"v")
 
-        ops = [self.check_value_op("k", b"v"), self.op("check", "k", revision=ABSENT_REVISION),
-               self.put_op("result", b"")]
+        ops = [
+            self.check_value_op("k", b"v"),
+            self.op("check", "k", revision=ABSENT_REVISION),
+            self.put_op("result", b""),
+        ]
         problem = self.assert_batch_rejected(ops, 412)
 
         self.assertEqual(problem["failed_ops"], [{"index": 1, "current_revision": revision}])
@@ -152,8 +173,9 @@ class CheckValue(RouteCase):
     def test_one_check_cannot_have_both_a_value_and_a_revision(self):
         revision = self.put(self.key("k"), b"v")
 
-        self.assert_batch_rejected([self.op("check", "k", value="", revision=revision)], 400,
-                                   names="not both")
+        self.assert_batch_rejected(
+            [self.op("check", "k", value="", revision=revision)], 400, names="not both"
+        )
 
     @pytest.mark.full_only
     def test_writes_guarded_by_a_locks_value_survive_renewals_and_stop_at_its_loss(self):

@@ -12,14 +12,37 @@ pytestmark = pytest.mark.quick
 
 JSON_DEPTH_MAX = 64  # LIMIT_JSON_DEPTH
 
-TEXTS = ("", "plain", "é", "日本語", "😀", "\x01\x02\x1f", '"\\/\b\f\n\r\t', "\x7f", "\u2028", "\ufeff",
-         "\ufffe\uffff", "\U0010ffff", "</script>")
-NOT_TEXT = (b"\0", b"a\0b",  # NUL
-            b"\xff", b"\x80",  # no first byte of a character
-            b"\xc0\x80", b"\xc1\xbf", b"\xe0\x80\x80", b"\xf0\x80\x80\x80",  # overlong
-            b"\xed\xa0\x80", b"\xed\xbf\xbf",  # surrogates
-            b"\xf4\x90\x80\x80", b"\xf5\x80\x80\x80",  # above U+10FFFF
-            b"\xe2\x82", b"abc\xf0\x9f\x98")  # incomplete
+TEXTS = (
+    "",
+    "plain",
+    "é",
+    "日本語",
+    "😀",
+    "\x01\x02\x1f",
+    '"\\/\b\f\n\r\t',
+    "\x7f",
+    "\u2028",
+    "\ufeff",
+    "\ufffe\uffff",
+    "\U0010ffff",
+    "</script>",
+)
+NOT_TEXT = (
+    b"\0",
+    b"a\0b",  # NUL
+    b"\xff",
+    b"\x80",  # no first byte of a character
+    b"\xc0\x80",
+    b"\xc1\xbf",
+    b"\xe0\x80\x80",
+    b"\xf0\x80\x80\x80",  # overlong
+    b"\xed\xa0\x80",
+    b"\xed\xbf\xbf",  # surrogates
+    b"\xf4\x90\x80\x80",
+    b"\xf5\x80\x80\x80",  # above U+10FFFF
+    b"\xe2\x82",
+    b"abc\xf0\x9f\x98",
+)  # incomplete
 
 
 def counting_bytes(size):
@@ -39,15 +62,26 @@ class ReadJson(RouteCase):
 
         self.assertEqual(answer.status, 200)
         self.assertEqual(answer.header("Content-Type").split(";")[0], "application/json")
-        self.assertEqual(answer.json(), {"key": self.prefix + "user/1", "value": b64(b"hi"),
-                                         "encoding": "base64", "revision": revision,
-                                         "modified_at_ms": RECENT_MS})
+        self.assertEqual(
+            answer.json(),
+            {
+                "key": self.prefix + "user/1",
+                "value": b64(b"hi"),
+                "encoding": "base64",
+                "revision": revision,
+                "modified_at_ms": RECENT_MS,
+            },
+        )
 
     def test_the_etag_is_the_revision_with_a_suffix_for_the_representation(self):
         revision = self.put(self.key(), b"v")
 
-        for query, etag_format in (("", '"%d-json"'), ("?encoding=base64", '"%d-json"'),
-                                   ("?encoding=utf8", '"%d-utf8"'), ("?raw", '"%d"')):
+        for query, etag_format in (
+            ("", '"%d-json"'),
+            ("?encoding=base64", '"%d-json"'),
+            ("?encoding=utf8", '"%d-utf8"'),
+            ("?raw", '"%d"'),
+        ):
             answer = self.request("GET", self.kv_path() + query)
 
             self.assertEqual(answer.header("ETag"), etag_format % revision, query)
@@ -88,7 +122,7 @@ class ReadJson(RouteCase):
         revisions = []
 
         for first in range(0, len(keys), 5):
-            *written, deleted = keys[first:first + 5]
+            *written, deleted = keys[first : first + 5]
             revisions += [self.put(key, b"v") for key in written] + [self.delete(deleted)]
 
         self.assertEqual(revisions, sorted(set(revisions)))
@@ -191,8 +225,13 @@ class PutJson(RouteCase):
         self.assertEqual(self.get(self.key()), b"hi")
 
     def test_a_body_without_a_type_or_with_that_of_curl_is_read_as_json(self):
-        for kind in (None, "application/x-www-form-urlencoded", "application/json; charset=utf-8",
-                     "Application/JSON", "application/json;charset=UTF-8"):
+        for kind in (
+            None,
+            "application/x-www-form-urlencoded",
+            "application/json; charset=utf-8",
+            "Application/JSON",
+            "application/json;charset=UTF-8",
+        ):
             self.delete(self.key())
 
             self.put_body('{"value":"%s"}' % b64(b"hi"), [("Content-Type", kind)] if kind else [])
@@ -207,8 +246,9 @@ class PutJson(RouteCase):
             self.assertEqual(self.get(self.key()), value.encode())
 
     def test_a_batch_in_plain_text_is_refused_with_the_types_that_would_work(self):
-        problem = self.assert_rejected("POST", "/kv/batch", 415, "Ada",
-                                       [("Content-Type", "text/plain;charset=UTF-8")])
+        problem = self.assert_rejected(
+            "POST", "/kv/batch", 415, "Ada", [("Content-Type", "text/plain;charset=UTF-8")]
+        )
 
         for kind in ("text/plain", "application/json", "application/x-ndjson"):
             self.assertIn(kind, problem["detail"])
@@ -231,12 +271,17 @@ class PutJson(RouteCase):
     # The encoding json.
 
     # A parser that wrote these anew would change most of them.
-    DOCUMENTS = {"white space, order, zeros and escapes": '{"b" : [1, 2.50],\n "a":"\\u00e9"}',
-                 "an empty array": "[]", "null": "null", "negative zero": "-0.0",
-                 "a string": '"text"', "the largest number of 64 bits": str(2**64 - 1),
-                 "a larger number": '{"id":123456789012345678901234567890}',
-                 "a long array": "[%s1]" % ("1, " * 60000),
-                 "the deepest nesting within a body": nested_arrays(JSON_DEPTH_MAX - 1)}
+    DOCUMENTS = {
+        "white space, order, zeros and escapes": '{"b" : [1, 2.50],\n "a":"\\u00e9"}',
+        "an empty array": "[]",
+        "null": "null",
+        "negative zero": "-0.0",
+        "a string": '"text"',
+        "the largest number of 64 bits": str(2**64 - 1),
+        "a larger number": '{"id":123456789012345678901234567890}',
+        "a long array": "[%s1]" % ("1, " * 60000),
+        "the deepest nesting within a body": nested_arrays(JSON_DEPTH_MAX - 1),
+    }
 
     def test_with_encoding_json_a_document_is_stored_and_returned_as_its_exact_text(self):
         for case, text in self.DOCUMENTS.items():
@@ -265,11 +310,15 @@ class PutJson(RouteCase):
 
     def test_with_encoding_json_a_value_that_is_no_document_comes_as_text_or_in_base64(self):
         for case, value, encoding in (
-                ("empty", b"", "utf8"), ("a bare word", b"Ada", "utf8"),
-                ("a repeated member", b'{"a":1,"a":2}', "utf8"), ("two documents", b"{}{}", "utf8"),
-                ("never closed", b"[" * 100000, "utf8"),
-                ("too deep once it is in an item", nested_arrays(JSON_DEPTH_MAX).encode(), "utf8"),
-                ("a NUL", b"[\0]", "base64"), ("not UTF-8", b'["\xff"]', "base64")):
+            ("empty", b"", "utf8"),
+            ("a bare word", b"Ada", "utf8"),
+            ("a repeated member", b'{"a":1,"a":2}', "utf8"),
+            ("two documents", b"{}{}", "utf8"),
+            ("never closed", b"[" * 100000, "utf8"),
+            ("too deep once it is in an item", nested_arrays(JSON_DEPTH_MAX).encode(), "utf8"),
+            ("a NUL", b"[\0]", "base64"),
+            ("not UTF-8", b'["\xff"]', "base64"),
+        ):
             with self.subTest(case):
                 self.put(self.key(), value)
 
@@ -279,18 +328,33 @@ class PutJson(RouteCase):
 
     def test_with_encoding_json_a_put_of_an_invalid_document_is_refused(self):
         for text in ("{", "{]", "01", "nul", '{"a":1,"a":2}', "'a'"):
-            self.assert_rejected("PUT", self.kv_path(), 400,
-                                 '{"value":%s,"encoding":"json"}' % text, JSON)
+            self.assert_rejected(
+                "PUT", self.kv_path(), 400, '{"value":%s,"encoding":"json"}' % text, JSON
+            )
 
     # Requests that are refused.
 
     def test_another_content_type_gets_415_and_the_name_of_the_right_one(self):
         self.put(self.key(), b"before")
 
-        for kind in ("text/html", "application/xml", "application/jsonx", "text/json", "json",
-                     "multipart/form-data; boundary=x", "application/octet-streams", "*/*"):
-            self.assert_rejected("PUT", self.kv_path(), 415, '{"value":""}',
-                                 [("Content-Type", kind)], names="application/json")
+        for kind in (
+            "text/html",
+            "application/xml",
+            "application/jsonx",
+            "text/json",
+            "json",
+            "multipart/form-data; boundary=x",
+            "application/octet-streams",
+            "*/*",
+        ):
+            self.assert_rejected(
+                "PUT",
+                self.kv_path(),
+                415,
+                '{"value":""}',
+                [("Content-Type", kind)],
+                names="application/json",
+            )
 
         self.assertEqual(self.get(self.key()), b"before")
 
@@ -301,9 +365,12 @@ class PutJson(RouteCase):
             self.assertIn("/raw/KEY", problem["detail"])
 
     def test_json_that_a_windows_shell_or_editor_has_spoiled_is_refused_with_the_cause(self):
-        for body, cause in ((b"'{value:QWRh}'", "shell"), (b"{value:QWRh}", "shell"),
-                            ("{}".encode("utf-8-sig"), "byte order mark"),
-                            ("{}".encode("utf-16"), "byte order mark")):
+        for body, cause in (
+            (b"'{value:QWRh}'", "shell"),
+            (b"{value:QWRh}", "shell"),
+            ("{}".encode("utf-8-sig"), "byte order mark"),
+            ("{}".encode("utf-16"), "byte order mark"),
+        ):
             for method, target in ("PUT", "/kv/spoiled"), ("POST", "/kv/batch"):
                 self.assertIn(cause, self.request(method, target, body).json()["detail"])
 
@@ -321,40 +388,66 @@ class PutJson(RouteCase):
         self.assert_each_body_rejected([b"", b" ", b"\n"])
 
     def test_a_body_that_is_not_strict_json_is_refused(self):
-        self.assert_each_body_rejected([
-            "{", "}", "{]", '{"value"}', '{"value":}', '{value:""}', "{'value':''}",
-            '{"value":"",}', "nonsense", '{"value":"a}', r'{"value":"\x41"}', r'{"value":"\u12"}',
-            '{"value":"\n"}', '\ufeff{"value":""}', '{"value":""/**/}', '{"value":NaN}',
-            '{"value":01}'])
+        self.assert_each_body_rejected(
+            [
+                "{",
+                "}",
+                "{]",
+                '{"value"}',
+                '{"value":}',
+                '{value:""}',
+                "{'value':''}",
+                '{"value":"",}',
+                "nonsense",
+                '{"value":"a}',
+                r'{"value":"\x41"}',
+                r'{"value":"\u12"}',
+                '{"value":"\n"}',
+                '\ufeff{"value":""}',
+                '{"value":""/**/}',
+                '{"value":NaN}',
+                '{"value":01}',
+            ]
+        )
 
     def test_a_document_that_is_no_object_with_a_value_is_refused(self):
-        self.assert_each_body_rejected(["[]", '"aGk="', "1", "null", "true", "{}",
-                                        '[{"value":""}]'])
+        self.assert_each_body_rejected(
+            ["[]", '"aGk="', "1", "null", "true", "{}", '[{"value":""}]']
+        )
 
     def test_a_value_that_is_no_string_is_refused(self):
-        self.assert_each_body_rejected('{"value":%s}' % text
-                                       for text in ("null", "1", "true", "[]", "{}", '["aGk="]'))
+        self.assert_each_body_rejected(
+            '{"value":%s}' % text for text in ("null", "1", "true", "[]", "{}", '["aGk="]')
+        )
 
     def test_an_unknown_encoding_is_refused(self):
-        self.assert_each_body_rejected('{"value":"aGk=","encoding":%s}' % text
-                                       for text in ('"hex"', '"utf-16"', '""', "1", "[]"))
+        self.assert_each_body_rejected(
+            '{"value":"aGk=","encoding":%s}' % text
+            for text in ('"hex"', '"utf-16"', '""', "1", "[]")
+        )
 
     def test_an_unknown_member_is_refused_and_named(self):
         self.put(self.key(), b"before")
 
-        self.assert_rejected_but_open("PUT", self.kv_path(), 400, '{"value":"","colour":1}', JSON,
-                                      names="colour")
+        self.assert_rejected_but_open(
+            "PUT", self.kv_path(), 400, '{"value":"","colour":1}', JSON, names="colour"
+        )
 
         self.assertEqual(self.get(self.key()), b"before")
 
     def test_a_repeated_member_is_refused_in_any_spelling(self):
-        self.assert_each_body_rejected(['{"value":"","value":""}',
-                                        '{"value":"","encoding":"utf8","encoding":"utf8"}',
-                                        r'{"value":"aGk=","\u0076alue":"aGk="}'])
+        self.assert_each_body_rejected(
+            [
+                '{"value":"","value":""}',
+                '{"value":"","encoding":"utf8","encoding":"utf8"}',
+                r'{"value":"aGk=","\u0076alue":"aGk="}',
+            ]
+        )
 
     def test_text_after_the_document_is_refused(self):
-        self.assert_each_body_rejected('{"value":""}' + tail
-                                       for tail in ('{"value":""}', " x", ",", "]", "\0"))
+        self.assert_each_body_rejected(
+            '{"value":""}' + tail for tail in ('{"value":""}', " x", ",", "]", "\0")
+        )
 
     def test_a_string_with_a_nul_or_invalid_utf8_is_refused(self):
         values = [b'{"value":"%s","encoding":"utf8"}' % value for value in NOT_TEXT]
@@ -364,19 +457,25 @@ class PutJson(RouteCase):
     def test_an_escaped_surrogate_without_its_partner_is_refused(self):
         self.assert_each_body_rejected(
             '{"value":"%s","encoding":"utf8"}' % text
-            for text in (r"\ud800", r"\udc00", r"\ud800a", r"\ud800\ud800", r"\udc00\ud800"))
+            for text in (r"\ud800", r"\udc00", r"\ud800a", r"\ud800\ud800", r"\udc00\ud800")
+        )
 
     def test_nesting_beyond_the_limit_is_refused_however_deep_it_goes(self):
         for depth in (JSON_DEPTH_MAX + 1, 1000, 200000):
-            self.assert_each_body_rejected(['{"value":%s}' % nested_arrays(depth), "[" * depth,
-                                            '{"a":' * depth])
+            self.assert_each_body_rejected(
+                ['{"value":%s}' % nested_arrays(depth), "[" * depth, '{"a":' * depth]
+            )
 
     def test_a_parameter_that_a_put_does_not_take_is_refused_and_named(self):
         self.put(self.key(), b"before")
 
-        for query, parameter in (("?colour=1", "colour"), ("?sync=true&colour=1", "colour"),
-                                 ("?limit=1", "limit"), ("?raw", "raw"),
-                                 ("?encoding=utf8", "encoding")):
+        for query, parameter in (
+            ("?colour=1", "colour"),
+            ("?sync=true&colour=1", "colour"),
+            ("?limit=1", "limit"),
+            ("?raw", "raw"),
+            ("?encoding=utf8", "encoding"),
+        ):
             self.assert_rejected("PUT", self.kv_path() + query, 400, {"value": ""}, names=parameter)
 
         self.assertEqual(self.get(self.key()), b"before")
@@ -390,8 +489,20 @@ class PutRaw(RouteCase):
     """`self.put` sends the value as application/octet-stream."""
 
     def test_values_of_sizes_around_powers_of_two_are_stored_exactly(self):
-        for size in (0, 1, 2, 3, 100, 4 * KIB - 1, 4 * KIB, 4 * KIB + 1, 64 * KIB - 1, 64 * KIB,
-                     MIB, MIB + 1):
+        for size in (
+            0,
+            1,
+            2,
+            3,
+            100,
+            4 * KIB - 1,
+            4 * KIB,
+            4 * KIB + 1,
+            64 * KIB - 1,
+            64 * KIB,
+            MIB,
+            MIB + 1,
+        ):
             self.put(self.key(), counting_bytes(size))
 
             self.assertTrue(self.get(self.key()) == counting_bytes(size), size)
@@ -414,8 +525,9 @@ class PutRaw(RouteCase):
             self.assert_problem(answer, 400, "invalid_json", names="application/octet-stream")
 
     def test_a_parameter_of_the_content_type_is_ignored(self):
-        answer = self.request("PUT", self.kv_path(), b"v",
-                              [("Content-Type", "application/octet-stream; x=y")])
+        answer = self.request(
+            "PUT", self.kv_path(), b"v", [("Content-Type", "application/octet-stream; x=y")]
+        )
 
         self.assertEqual(answer.status, 200, answer)
         self.assertEqual(self.get(self.key()), b"v")
@@ -483,15 +595,23 @@ class Delete(RouteCase):
 
 class ReadParameters(RouteCase):
     def test_an_unknown_parameter_or_one_in_the_wrong_case_is_refused_and_named(self):
-        for query, parameter in (("colour=1", "colour"), ("colour", "colour"),
-                                 ("encoding=utf8&colour=1", "colour"), ("limit=1", "limit"),
-                                 ("sync=true", "sync"), ("Raw", "Raw"),
-                                 ("ENCODING=utf8", "ENCODING")):
+        for query, parameter in (
+            ("colour=1", "colour"),
+            ("colour", "colour"),
+            ("encoding=utf8&colour=1", "colour"),
+            ("limit=1", "limit"),
+            ("sync=true", "sync"),
+            ("Raw", "Raw"),
+            ("ENCODING=utf8", "ENCODING"),
+        ):
             self.assert_rejected_but_open("GET", "/kv/a?" + query, 400, names=parameter)
 
     def test_a_repeated_parameter_is_refused_and_named(self):
-        for query, parameter in (("encoding=utf8&encoding=utf8", "encoding"), ("raw&raw", "raw"),
-                                 ("encoding=utf8&raw&encoding=base64", "encoding")):
+        for query, parameter in (
+            ("encoding=utf8&encoding=utf8", "encoding"),
+            ("raw&raw", "raw"),
+            ("encoding=utf8&raw&encoding=base64", "encoding"),
+        ):
             self.assert_rejected_but_open("GET", "/kv/a?" + query, 400, names=parameter)
 
     def test_an_unknown_encoding_is_refused_and_named(self):

@@ -87,25 +87,33 @@ class Trial:
         """Makes commits of one change and of several, and adds them to `expected`."""
         for _ in range(10):
             key = "app/%d" % len(self.expected)
-            for ops in ([{"op": "put", "key": key + "/" + name, "value": ""} for name in "abc"],
-                        [{"op": "delete", "key": key + "/a"}],
-                        [{"op": "delete_range", "start": key + "/", "end": key + "0"}]):
+            for ops in (
+                [{"op": "put", "key": key + "/" + name, "value": ""} for name in "abc"],
+                [{"op": "delete", "key": key + "/a"}],
+                [{"op": "delete_range", "start": key + "/", "end": key + "0"}],
+            ):
                 answer = self.daemon.request("POST", "/kv/batch", {"ops": ops})
                 assert answer.status == 200, answer
-                self.expected += [(answer.json()["revision"], op["op"], op.get("key"))
-                                  for op in ops]
+                self.expected += [
+                    (answer.json()["revision"], op["op"], op.get("key")) for op in ops
+                ]
 
     def got(self, way, *kinds):
         """The lines of these kinds so far. The EventSource must not have given up or been reset."""
         lines = list(self.lines[way])
         for line in lines:
             assert line["op"] not in ("gave_up", "reset"), "%s: %r" % (way, line)
-        return [(line.get("revision"), line["op"], line.get("key"))
-                for line in lines if line["op"] in kinds]
+        return [
+            (line.get("revision"), line["op"], line.get("key"))
+            for line in lines
+            if line["op"] in kinds
+        ]
 
     def wait(self, way, count, *kinds):
-        self.daemon.until(lambda: len(self.got(way, *kinds)) >= count,
-                          "%s: fewer than %d of %s" % (way, count, ", ".join(kinds)))
+        self.daemon.until(
+            lambda: len(self.got(way, *kinds)) >= count,
+            "%s: fewer than %d of %s" % (way, count, ", ".join(kinds)),
+        )
         return self.got(way, *kinds)
 
     def compare(self):
@@ -147,14 +155,25 @@ def main():
     threading.Thread(target=server.serve_forever, daemon=True).start()
     with open(os.path.join(daemon.dir, "nginx.conf"), "w", encoding="utf-8") as file:
         file.write(NGINX % (server.ports["nginx"], daemon.port, origin))
-    browser = [os.environ.get("CHROMIUM", "chromium"), "--headless", "--disable-gpu",
-               "--disable-quic", "--no-first-run", "--disable-background-networking",
-               "--disable-component-update", "--disable-sync", "--no-proxy-server",
-               "--remote-debugging-port=0", "--user-data-dir=%s/browser" % daemon.dir]
+    browser = [
+        os.environ.get("CHROMIUM", "chromium"),
+        "--headless",
+        "--disable-gpu",
+        "--disable-quic",
+        "--no-first-run",
+        "--disable-background-networking",
+        "--disable-component-update",
+        "--disable-sync",
+        "--no-proxy-server",
+        "--remote-debugging-port=0",
+        "--user-data-dir=%s/browser" % daemon.dir,
+    ]
     if os.geteuid() == 0:
         browser.append("--no-sandbox")
-    with running("nginx", "-e", "stderr", "-p", daemon.dir, "-c", "nginx.conf"), \
-            running(*browser, origin, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+    with (
+        running("nginx", "-e", "stderr", "-p", daemon.dir, "-c", "nginx.conf"),
+        running(*browser, origin, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL),
+    ):
         Trial(daemon, server.lines).run()
     daemon.stop()
 

@@ -16,13 +16,31 @@ from harness import Case, Daemon, client_context, free_port, make_certificate
 from recipes import RecipeCase
 from tokens import digest, write_private
 
-CONTRACT = ["test_" + name for name in ("keys", "values", "raw", "batch", "conditional", "counters",
-                                        "expiry", "touch", "times", "range", "delete_range",
-                                        "reads", "scan.Count", "scan.Stream")]
-RECIPES = ["test_recipes.WithTokens.test_curl_uploads_a_file_and_resumes_its_download",
-           "test_recipes.WithTokens.test_ccache_finds_the_result_of_an_earlier_build_in_the_store",
-           "test_recipes.WithTokens.test_git_clones_a_repository_whose_files_are_keys",
-           "raw_clients.WithTokens.test_tofu"]
+CONTRACT = [
+    "test_" + name
+    for name in (
+        "keys",
+        "values",
+        "raw",
+        "batch",
+        "conditional",
+        "counters",
+        "expiry",
+        "touch",
+        "times",
+        "range",
+        "delete_range",
+        "reads",
+        "scan.Count",
+        "scan.Stream",
+    )
+]
+RECIPES = [
+    "test_recipes.WithTokens.test_curl_uploads_a_file_and_resumes_its_download",
+    "test_recipes.WithTokens.test_ccache_finds_the_result_of_an_earlier_build_in_the_store",
+    "test_recipes.WithTokens.test_git_clones_a_repository_whose_files_are_keys",
+    "raw_clients.WithTokens.test_tofu",
+]
 
 # This is all that differs from a single store. config/guides/shards.md tells users of it.
 #
@@ -38,16 +56,21 @@ EXCEPTIONS = {
     "Send a batch that only reads|List the first page": "each step of a move is a commit",
     "See what discarding damage would lose": "a node of any cluster fetches a store instead",
     "reading_batch_commits_nothing|checks_without_a_write|each_form_of_bounds": (
-        "the revision of a range without a tag is the sum of the groups'"),
+        "the revision of a range without a tag is the sum of the groups'"
+    ),
     "Milliseconds.test_every_way_to_read": (
-        "in any cluster, a batch that reads its own put shows an expiry that is 1 or 2 ms early"),
+        "in any cluster, a batch that reads its own put shows an expiry that is 1 or 2 ms early"
+    ),
     "Milliseconds.test_(every_way_to_write|a_key_is_gone)": (
-        "in any cluster, the time of a commit may differ from the wall clock by half a second"),
+        "in any cluster, the time of a commit may differ from the wall clock by half a second"
+    ),
     "DeleteRange.test_stats|(Count|Stream).test_the_figures": (
-        "/stats and /metrics have the figures of the node that is asked"),
+        "/stats and /metrics have the figures of the node that is asked"
+    ),
     "test_the_time_of_change_is_sent": "with a token, a response is private",
     "Batch.test_a_body_over_its_limit|test_head_of_a_(count|stream)": (
-        "they want the connection closed, and HAProxy keeps the client's open"),
+        "they want the connection closed, and HAProxy keeps the client's open"
+    ),
 }
 MOVED_SLOTS = 1024
 
@@ -77,25 +100,39 @@ class Balancer(Daemon):
         self.certificate, key = make_certificate(self.dir)
         self.plain = Daemon()
         self.tls = client_context(self.certificate)
-        write_private(self.dir + "/both.pem", subprocess.check_output(
-            ["cat", self.certificate, key], text=True))
-        write_private(self.dir + "/tokens", "all read,write,admin %s\n%s" % (
-            digest("all"), "".join(
-                "%s read,write %s prefix=%s/\n" % (name, digest(name), name)
-                for name in RecipeCase.prefixes)))
+        write_private(
+            self.dir + "/both.pem",
+            subprocess.check_output(["cat", self.certificate, key], text=True),
+        )
+        write_private(
+            self.dir + "/tokens",
+            "all read,write,admin %s\n%s"
+            % (
+                digest("all"),
+                "".join(
+                    "%s read,write %s prefix=%s/\n" % (name, digest(name), name)
+                    for name in RecipeCase.prefixes
+                ),
+            ),
+        )
 
         start_groups([site.group(name, 1, token_file=self.dir + "/tokens") for name in "abc"])
         self.nodes = site.nodes
         self.nodes[0].until(self.has_sharded, "the groups have their maps")
 
         self.port = free_port()
-        write_private(self.dir + "/haproxy.cfg", HAPROXY % {
-            "plain": self.plain.port, "tls": self.port, "dir": self.dir} + "".join(
+        write_private(
+            self.dir + "/haproxy.cfg",
+            HAPROXY % {"plain": self.plain.port, "tls": self.port, "dir": self.dir}
+            + "".join(
                 "    server n%d 127.0.0.1:%d ssl ca-file %s\n" % (i, node.port, site.ca_file)
-                for i, node in enumerate(self.nodes)))
+                for i, node in enumerate(self.nodes)
+            ),
+        )
         with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(["haproxy", "-db", "-f", self.dir + "/haproxy.cfg"],
-                                            stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                ["haproxy", "-db", "-f", self.dir + "/haproxy.cfg"], stdout=log, stderr=log
+            )
         self.wait_ready()
         self.moves, self.is_over, self.at_rest = 0, threading.Event(), threading.Lock()
 
@@ -118,8 +155,12 @@ class Balancer(Daemon):
             if first <= slot_of("demo") < first + MOVED_SLOTS:  # the tag of the collection's keys
                 continue
             with self.at_rest, contextlib.suppress(AssertionError):  # the map was only a hint
-                self.cluster("move", "%d-%d" % (first, first + MOVED_SLOTS - 1), "--to",
-                             random.choice("abc".replace(owner, "")))
+                self.cluster(
+                    "move",
+                    "%d-%d" % (first, first + MOVED_SLOTS - 1),
+                    "--to",
+                    random.choice("abc".replace(owner, "")),
+                )
                 self.moves += 1
 
 
@@ -136,20 +177,35 @@ def run_test(name):
     """Returns the last line of its first failure, or None."""
     result = unittest.TestResult()
     unittest.defaultTestLoader.loadTestsFromName(name).run(result)
-    return next((re.findall(r"^\w*(?:Error|Exception).*", text, re.M)[-1:] or [text]
-                 for _, text in result.failures + result.errors), [None])[0]
+    return next(
+        (
+            re.findall(r"^\w*(?:Error|Exception).*", text, re.M)[-1:] or [text]
+            for _, text in result.failures + result.errors
+        ),
+        [None],
+    )[0]
 
 
 def run_collection(balancer):
     status, output = run_tool(
-        "newman", "run", path_of(CONTRACT_COLLECTION),
-        "--ssl-extra-ca-certs", balancer.certificate,
-        "--env-var", "baseUrl=https://127.0.0.1:%d" % balancer.port, "--env-var", "token=all",
-        "--color", "off", "--timeout-request", "30000")
+        "newman",
+        "run",
+        path_of(CONTRACT_COLLECTION),
+        "--ssl-extra-ca-certs",
+        balancer.certificate,
+        "--env-var",
+        "baseUrl=https://127.0.0.1:%d" % balancer.port,
+        "--env-var",
+        "token=all",
+        "--color",
+        "off",
+        "--timeout-request",
+        "30000",
+    )
     failed = re.findall(r'inside "(.*)"', output)
     if status == 0 or (failed and all(map(is_excepted, failed))):
         return None
-    return output[max(output.rfind("┘"), 0):]
+    return output[max(output.rfind("┘"), 0) :]
 
 
 def adopt(balancer):
@@ -211,8 +267,10 @@ def main(parts):
         balancer.is_over.set()
         mover.join()
         balancer.kill()
-    print("%s; %d moves" % (", ".join("%d %s" % (n, what) for what, n in figures.items()),
-                            balancer.moves))
+    print(
+        "%s; %d moves"
+        % (", ".join("%d %s" % (n, what) for what, n in figures.items()), balancer.moves)
+    )
     return figures["failed"] > 0 or balancer.moves == 0
 
 

@@ -54,14 +54,16 @@ class Open(RecipeCase):
     def test_tofu(self):
         """A second apply is refused while the first holds the lock, and learns whose that is. An
         apply whose lock has been broken fails, and does not change the state."""
+
         def apply_too(holder):
             self.assertIn(holder, self.shell("tofu apply -auto-approve", succeeds=False))
 
         self.write("backend.tf", self.recipe("OpenTofu and Terraform", "tofu")[0])
         self.shell("tofu init")
         self.apply_while("a", apply_too, succeeds=True)
-        self.apply_while("b", lambda holder: self.shell("tofu force-unlock -force " + holder),
-                         succeeds=False)
+        self.apply_while(
+            "b", lambda holder: self.shell("tofu force-unlock -force " + holder), succeeds=False
+        )
 
     def assert_second_build_is_a_hit(self, build, clean, result, hit):
         """The result is random, so only a cache can give it twice."""
@@ -73,37 +75,53 @@ class Open(RecipeCase):
 
     def test_gradle(self):
         """A build after a clean takes its result from varved, since there is no local cache."""
-        self.write("settings.gradle", self.recipe("Gradle", "gradle")[0] +
-                   "buildCache { local { enabled = false } }\n")
+        self.write(
+            "settings.gradle",
+            self.recipe("Gradle", "gradle")[0] + "buildCache { local { enabled = false } }\n",
+        )
         self.write("build.gradle", GRADLE_TASK)
-        self.assert_second_build_is_a_hit("gradle -g home --no-daemon --build-cache make",
-                                          "rm -r build .gradle", "build/out", "FROM-CACHE")
+        self.assert_second_build_is_a_hit(
+            "gradle -g home --no-daemon --build-cache make",
+            "rm -r build .gradle",
+            "build/out",
+            "FROM-CACHE",
+        )
 
     def test_bazel(self):
         """A build after `bazel clean` takes its result from varved."""
         self.write("project/.bazelrc", self.recipe("Bazel", "bazel")[0])
         self.write("project/WORKSPACE", "")
         self.write("project/make.bzl", BAZEL_RULE)
-        self.write("project/BUILD", 'load(":make.bzl", "make")\nmake(name = "it")\n'
-                   'platform(name = "here")\n')
+        self.write(
+            "project/BUILD",
+            'load(":make.bzl", "make")\nmake(name = "it")\nplatform(name = "here")\n',
+        )
         bazel = "cd project && bazel --batch "
         self.assert_second_build_is_a_hit(
-            bazel + "build --host_platform=:here --platforms=:here :it", bazel + "clean",
-            "project/bazel-bin/out", "1 remote cache hit")
+            bazel + "build --host_platform=:here --platforms=:here :it",
+            bazel + "clean",
+            "project/bazel-bin/out",
+            "1 remote cache hit",
+        )
 
     def test_nix(self):
         """A path that one nix store has copied to varved arrives unchanged in another."""
         netrc, copy = self.recipe("nix", "nix")
-        self.env["NIX_CONFIG"] = ("experimental-features = nix-command\nbuild-users-group =\n"
-                                  "substituters =\nnetrc-file = %s" % self.write("netrc", netrc))
+        self.env["NIX_CONFIG"] = (
+            "experimental-features = nix-command\nbuild-users-group =\n"
+            "substituters =\nnetrc-file = %s" % self.write("netrc", netrc)
+        )
         data = random.randbytes(2 << 20)
         (self.home / "data").write_bytes(data)
         path = self.shell("nix-store --store ~/first --add data").split()[-1]
 
         self.shell(copy.replace("./result", "--store ~/first " + path))
         self.shell("rm -r .cache")  # what nix remembers of varved's content
-        self.shell(copy.replace("--to", "--from").replace(
-            "./result", "--no-check-sigs --store ~/second " + path))
+        self.shell(
+            copy.replace("--to", "--from").replace(
+                "./result", "--no-check-sigs --store ~/second " + path
+            )
+        )
 
         self.assertTrue((self.home / "second" / path[1:]).read_bytes() == data)
 

@@ -32,14 +32,19 @@ def etcd_killed(machine):
 
 def cut_off(machine):
     others = [other for other in machine.group.machines if other is not machine]
-    return machine.site.cut_links([pair for other in others
-                                   for pair in ((machine, other), (other, machine))])
+    return machine.site.cut_links(
+        [pair for other in others for pair in ((machine, other), (other, machine))]
+    )
 
 
-FAULTS = {"varved killed": killed, "etcd killed": etcd_killed, "cut off": cut_off,
-          "unplugged": lambda machine: machine.site.unplug(machine),
-          "varved frozen": lambda machine: frozen(machine.node),
-          "etcd frozen": lambda machine: frozen(machine.member)}
+FAULTS = {
+    "varved killed": killed,
+    "etcd killed": etcd_killed,
+    "cut off": cut_off,
+    "unplugged": lambda machine: machine.site.unplug(machine),
+    "varved frozen": lambda machine: frozen(machine.node),
+    "etcd frozen": lambda machine: frozen(machine.member),
+}
 
 
 def longest_gap_s(balancer, fault, machine):

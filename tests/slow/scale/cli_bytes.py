@@ -46,14 +46,26 @@ class Client(unittest.TestCase):
         while len(keys) < count:
             keys.add(source.randbytes(2 + source.getrandbits(5)))
         tomorrow = int(time.time()) + 86400
-        items = [(key, harness.b64(source.randbytes(source.getrandbits(6))),
-                  None if i % 3 else tomorrow + i) for i, key in enumerate(keys)]
-        lines = ['{"key64":"%s","value":"%s"%s}\n'
-                 % (harness.url64(key), value, ',"expires_at":%d' % expiry if expiry else "")
-                 for key, value, expiry in items]
+        items = [
+            (
+                key,
+                harness.b64(source.randbytes(source.getrandbits(6))),
+                None if i % 3 else tomorrow + i,
+            )
+            for i, key in enumerate(keys)
+        ]
+        lines = [
+            '{"key64":"%s","value":"%s"%s}\n'
+            % (harness.url64(key), value, ',"expires_at":%d' % expiry if expiry else "")
+            for key, value, expiry in items
+        ]
 
-        subprocess.run([varve_path(), "--url", self.server, "import"], check=True, text=True,
-                       input="".join(lines) + '{"count":%d}\n' % len(items))
+        subprocess.run(
+            [varve_path(), "--url", self.server, "import"],
+            check=True,
+            text=True,
+            input="".join(lines) + '{"count":%d}\n' % len(items),
+        )
         other = self.start_server()
         self.pipe([self.server, "export"], [self.directory, "import"])
         self.pipe([self.directory, "export"], [other, "import"])
@@ -61,13 +73,16 @@ class Client(unittest.TestCase):
 
         self.assertEqual(json.loads(lines.pop())["count"], len(items))
         for item, expected in zip(map(json.loads, lines), sorted(items), strict=True):
-            key = (item["key"].encode() if "key" in item
-                   else base64.urlsafe_b64decode(item["key64"] + "=="))
+            key = (
+                item["key"].encode()
+                if "key" in item
+                else base64.urlsafe_b64decode(item["key64"] + "==")
+            )
             self.assertEqual((key, item["value"], item.get("expires_at")), expected)
 
     def test_values_from_empty_to_the_largest_pass_through_pipes_unchanged(self):
         """The sizes lie around the powers of four, of which 4^12 is the limit for a value."""
-        sizes = {4 ** power + step for power in range(13) for step in (-1, 0, 1)}
+        sizes = {4**power + step for power in range(13) for step in (-1, 0, 1)}
         sizes.remove(VALUE_BYTES_MAX + 1)
         values = {"v/%d" % size: random.Random(size).randbytes(size) for size in sorted(sizes)}
 
@@ -84,8 +99,13 @@ class Client(unittest.TestCase):
             self.assertTrue(self.varve(self.directory, "get", "1/" + key) == value, key)
 
     def tmux(self, *args):
-        return subprocess.run(["tmux", "-u", "-f", os.devnull, "-S", "tmux", *args], check=True,
-                              cwd=self.folder, stdout=subprocess.PIPE, text=True).stdout
+        return subprocess.run(
+            ["tmux", "-u", "-f", os.devnull, "-S", "tmux", *args],
+            check=True,
+            cwd=self.folder,
+            stdout=subprocess.PIPE,
+            text=True,
+        ).stdout
 
     def wait_for(self, text):
         """Waits until the terminal has received `text`. Returns all bytes since the last call."""
@@ -105,8 +125,19 @@ class Client(unittest.TestCase):
         """Its prompt is "ready> ". `recording` has all bytes that its terminal receives."""
         (self.folder / "received").touch()
         self.recording = self.enterContext(open(self.folder / "received", "rb"))
-        self.tmux("new-session", "-d", "-x", "200", "env", "-i", "TERM=screen", "LANG=C.UTF-8",
-                  "VARVE_URL=" + self.server, "PATH=" + os.path.dirname(varve_path()), "/bin/sh")
+        self.tmux(
+            "new-session",
+            "-d",
+            "-x",
+            "200",
+            "env",
+            "-i",
+            "TERM=screen",
+            "LANG=C.UTF-8",
+            "VARVE_URL=" + self.server,
+            "PATH=" + os.path.dirname(varve_path()),
+            "/bin/sh",
+        )
         self.addCleanup(self.tmux, "kill-server")
         self.tmux("pipe-pane", "cat >>" + shlex.quote(self.recording.name))
         self.type("PS1=ready'> '\n")
@@ -115,18 +146,36 @@ class Client(unittest.TestCase):
         # These sequences set the title to "taken", and the colour to red by ESC [ and by CSI.
         attack = b"\x1b]2;taken\x07\x1b[31m\xc2\x9b31m"
         for key in (b"k/" + attack, b"k/" + bytes(range(256)), b"k/v", b"c/\xc2\x9b31m"):
-            self.varve(self.server, "put", "--key64", harness.url64(key),
-                       given=attack + bytes(range(256)))
+            self.varve(
+                self.server, "put", "--key64", harness.url64(key), given=attack + bytes(range(256))
+            )
         self.start_shell_in_tmux()
 
         # Each command that shows keys or values, then a question, and completions in the shell.
-        received = [self.type("varve %s\n" % command) for command in (
-            "get k/v", "get --json k/v", "ls", "ls -l", "ls --dirs k/", "ls --json", "export",
-            "ls -v --json", "get --key64 " + harness.url64(attack))]
-        received += [self.type("varve del --prefix k/\n", b"?"), self.type("n\n"),
-                     self.type("varve shell\n", b"varve> "), self.type("GET k/v\n", b"varve> "),
-                     self.type("get k/\t", b"varve> "), self.type("v\n", b"varve> "),
-                     self.type("get c\t\n", b"varve> "), self.type("QUIT\n")]
+        received = [
+            self.type("varve %s\n" % command)
+            for command in (
+                "get k/v",
+                "get --json k/v",
+                "ls",
+                "ls -l",
+                "ls --dirs k/",
+                "ls --json",
+                "export",
+                "ls -v --json",
+                "get --key64 " + harness.url64(attack),
+            )
+        ]
+        received += [
+            self.type("varve del --prefix k/\n", b"?"),
+            self.type("n\n"),
+            self.type("varve shell\n", b"varve> "),
+            self.type("GET k/v\n", b"varve> "),
+            self.type("get k/\t", b"varve> "),
+            self.type("v\n", b"varve> "),
+            self.type("get c\t\n", b"varve> "),
+            self.type("QUIT\n"),
+        ]
 
         for data in received:
             # The line editor clears its own line, and moves the cursor in it.

@@ -29,20 +29,24 @@ def write(node, writer, numbers):
 def load(pool, nodes, size):
     """Writes `size` bytes. Returns {key: value} of each writer's last put."""
     numbers = range(size // VALUE_BYTES // WRITERS)
-    jobs = [pool.submit(write, nodes[i % len(nodes)], "load/%02d" % i, numbers)
-            for i in range(WRITERS)]
+    jobs = [
+        pool.submit(write, nodes[i % len(nodes)], "load/%02d" % i, numbers) for i in range(WRITERS)
+    ]
     return dict(job.result() for job in jobs)
 
 
 def wipe_under_load(pool, wiped, others):
     """Deletes a node's store while the others take writes, and waits until it is ready again. The
     writers overwrite a few keys, so the disks do not fill up however long this takes."""
+
     def numbers():
         return itertools.takewhile(lambda _: not is_over, itertools.cycle(range(100)))
 
     is_over, deadline = False, time.monotonic() + FETCH_S_MAX
-    jobs = [pool.submit(write, others[i % len(others)], "more/%02d" % i, numbers())
-            for i in range(WRITERS)]
+    jobs = [
+        pool.submit(write, others[i % len(others)], "more/%02d" % i, numbers())
+        for i in range(WRITERS)
+    ]
     try:
         wiped.kill()
         wiped.delete_data()
@@ -57,8 +61,7 @@ def wipe_under_load(pool, wiped, others):
 
 
 def main(mib):
-    with contextlib.closing(Site()) as site, \
-            concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
+    with contextlib.closing(Site()) as site, concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
         nodes = site.group("load", etcd_entry_bytes="256KiB").start().nodes
         began = time.monotonic()
         samples = load(pool, nodes, mib * MIB)
@@ -67,12 +70,15 @@ def main(mib):
         fetched = time.monotonic()
 
         for key, value in samples.items():
-            assert nodes[2].until(lambda key=key, value=value:
-                                  nodes[2].request("GET", key).body == value)
+            assert nodes[2].until(
+                lambda key=key, value=value: nodes[2].request("GET", key).body == value
+            )
         log = nodes[2].log()
         rounds = 1 + log.count("fetching what has changed") + log.count("discards its store")
-        print("%d MiB at %.0f MiB/s without a refusal; a wiped node was ready after %.0f s and %d "
-              "rounds of fetching" % (mib, mib / (loaded - began), fetched - loaded, rounds))
+        print(
+            "%d MiB at %.0f MiB/s without a refusal; a wiped node was ready after %.0f s and %d "
+            "rounds of fetching" % (mib, mib / (loaded - began), fetched - loaded, rounds)
+        )
 
 
 if __name__ == "__main__":

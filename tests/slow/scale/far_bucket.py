@@ -15,8 +15,9 @@ class FarBucket(ServerCase):
         """Restores to the new folder `name`, checks the result, and returns the seconds."""
         command = self.tool_command("restore", self.dir / name)
         begun = time.monotonic()
-        subprocess.run([program or command[0], *command[1:]], env=harness.clean_env(self.env),
-                       check=True)
+        subprocess.run(
+            [program or command[0], *command[1:]], env=harness.clean_env(self.env), check=True
+        )
         seconds = time.monotonic() - begun
         content = export(self.dir / name)
         # forge_changes has written one key for each object, and the key "last" in all of them.

@@ -47,8 +47,12 @@ class Import(harness.ProcessCase):
 
     def varve(self, *args, launcher=()):
         """Returns the CompletedProcess of a command that must succeed, however long it takes."""
-        done = subprocess.run([*launcher, varve_path(), "--url", self.daemon.url, *args],
-                              capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            [*launcher, varve_path(), "--url", self.daemon.url, *args],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         self.assertEqual(done.returncode, 0, done.stderr)
         return done
 

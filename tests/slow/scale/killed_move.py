@@ -37,8 +37,12 @@ class KilledMove(harness.ProcessCase):
         with self.daemon.connect() as connection:
             while not stop.is_set():
                 number = (self.last_moved() + random.randrange(HOT_KEYS)) % KEYS
-                response = connection.request("PUT", "/raw/old/%07d" % number,
-                                              b"%d" % (counters[number] + 1), [("If-Match", "*")])
+                response = connection.request(
+                    "PUT",
+                    "/raw/old/%07d" % number,
+                    b"%d" % (counters[number] + 1),
+                    [("If-Match", "*")],
+                )
                 if response.status != 412:  # 412: the key has moved
                     self.assertLess(response.status, 300)
                     counters[number] += 1
@@ -46,8 +50,9 @@ class KilledMove(harness.ProcessCase):
 
     def move_and_kill_beyond(self, number):
         """Returns how many keys the command has skipped because the writer had changed them."""
-        with subprocess.Popen([varve_path(), "--url", self.daemon.url, *MOVE],
-                              stderr=subprocess.PIPE) as move:
+        with subprocess.Popen(
+            [varve_path(), "--url", self.daemon.url, *MOVE], stderr=subprocess.PIPE
+        ) as move:
             harness.until(lambda: self.last_moved() > number)
             move.kill()
             _, messages = move.communicate()

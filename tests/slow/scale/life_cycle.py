@@ -35,8 +35,16 @@ SPACE_BUSY, SPACE_AT_REST, MEMTABLE_BYTES = 2.5, 1.3, 64 * MIB
 WRITTEN_PER_CLIENT_BYTE = 55  # the bound also allows for freed bytes; this check is stricter
 RUNS_MAX, BYTES_PER_FILE_MIN = 19, 2 * MIB
 
-HEADS = ["step", "seconds", "reads in ms: median, 99 %, maximum", "writes in ms, likewise",
-         "varved's memory in MiB", "the command's", "the store's disk in GB", "all disk in GB"]
+HEADS = [
+    "step",
+    "seconds",
+    "reads in ms: median, 99 %, maximum",
+    "writes in ms, likewise",
+    "varved's memory in MiB",
+    "the command's",
+    "the store's disk in GB",
+    "all disk in GB",
+]
 
 
 def format_latencies(seconds):
@@ -73,34 +81,52 @@ class LifeCycle:
         daemon.tls = harness.client_context(ca_file)
         backup_dir = self.dir / "backups"
         backup_dir.mkdir()
-        daemon.args = ["--secret-file", secret, "--peer-url", daemon.url,
-                       "--backup-dir", backup_dir]
+        daemon.args = [
+            "--secret-file",
+            secret,
+            "--peer-url",
+            daemon.url,
+            "--backup-dir",
+            backup_dir,
+        ]
         daemon.launcher = [launcher]
         daemon.start()
-        self.env = {"VARVE_URL": daemon.url, "VARVE_CACERT": str(ca_file),
-                    "VARVE_CLIENT_TOKEN": self.admin_token}
+        self.env = {
+            "VARVE_URL": daemon.url,
+            "VARVE_CACERT": str(ca_file),
+            "VARVE_CLIENT_TOKEN": self.admin_token,
+        }
 
     def start_command(self, program, *args, **streams):
         path = pathlib.Path(harness.varved_path()).with_name(program)
-        self.commands.append(subprocess.Popen([path, *map(str, args)], stdin=subprocess.DEVNULL,
-                                              env=harness.clean_env(self.env), **streams))
+        self.commands.append(
+            subprocess.Popen(
+                [path, *map(str, args)],
+                stdin=subprocess.DEVNULL,
+                env=harness.clean_env(self.env),
+                **streams,
+            )
+        )
         return self.commands[-1]
 
     def output_of(self, program, *args):
         """Runs a command that must succeed. Returns what it has printed, on both streams."""
-        process = self.start_command(program, *args, stdout=subprocess.PIPE,
-                                     stderr=subprocess.STDOUT, text=True)
+        process = self.start_command(
+            program, *args, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        )
         output = process.communicate()[0]
         assert process.returncode == 0, f"{program} {args}: {output}"
         return output
 
     def create_token(self, name, scopes):
-        return re.search(r"(?m)^varve\S+$", self.output_of("varve", "token", "create", name,
-                                                           "--scopes", scopes))[0]
+        return re.search(
+            r"(?m)^varve\S+$", self.output_of("varve", "token", "create", name, "--scopes", scopes)
+        )[0]
 
     def request(self, method, target):
-        response = self.daemon.request(method, target, None,
-                                       [("Authorization", "Bearer " + self.admin_token)])
+        response = self.daemon.request(
+            method, target, None, [("Authorization", "Bearer " + self.admin_token)]
+        )
         assert response.status < 300, response
         return response
 
@@ -109,14 +135,23 @@ class LifeCycle:
 
     def wait_until_bucket_has(self, revision):
         """There is no deadline, because a base takes as long as the store is large."""
-        while not any(span["first_revision"] <= revision <= span["last_revision"]
-                      for span in self.bucket_spans()):
+        while not any(
+            span["first_revision"] <= revision <= span["last_revision"]
+            for span in self.bucket_spans()
+        ):
             time.sleep(1)
 
     def bucket_spans(self):
         """The periods that the bucket can restore."""
-        process = self.start_command("varve", "backup", "ls", self.bucket, "--json",
-                                     stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        process = self.start_command(
+            "varve",
+            "backup",
+            "ls",
+            self.bucket,
+            "--json",
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+        )
         output = process.communicate()[0]
         return json.loads(output)["spans"] if output else []
 
@@ -124,8 +159,9 @@ class LifeCycle:
 
     def make_first_base(self):
         with open(self.dir / "backup.log", "wb") as log:
-            self.backup = self.start_command("varve", "backup", "to", self.bucket, "--keep=14d",
-                                             stderr=log)
+            self.backup = self.start_command(
+                "varve", "backup", "to", self.bucket, "--keep=14d", stderr=log
+            )
         while not self.bucket_spans():
             assert self.backup.poll() is None, "the backup has exited"
             time.sleep(1)
@@ -145,8 +181,16 @@ class LifeCycle:
         self.wait_until_bucket_has(self.mistake)
 
     def undo(self):
-        self.output_of("varve", "backup", "undo", self.bucket, DELETED_PREFIX, "--yes",
-                       "--until", self.mistake - 1)
+        self.output_of(
+            "varve",
+            "backup",
+            "undo",
+            self.bucket,
+            DELETED_PREFIX,
+            "--yes",
+            "--until",
+            self.mistake - 1,
+        )
         self.clients.deleted_prefix = None
 
     def restore(self):
@@ -181,10 +225,19 @@ class LifeCycle:
         working.result()
 
         latencies, failures = self.clients.take_figures()
-        print("| %s | %.1f | %s | %s | %d | %s | %.1f | %.1f |" % (
-            name, seconds, format_latencies(latencies["read"]),
-            format_latencies(latencies["write"]), peaks["varved"] // MIB,
-            peaks["command"] // MIB or "", peaks["store"] / GB, peaks["all"] / GB))
+        print(
+            "| %s | %.1f | %s | %s | %d | %s | %.1f | %.1f |"
+            % (
+                name,
+                seconds,
+                format_latencies(latencies["read"]),
+                format_latencies(latencies["write"]),
+                peaks["varved"] // MIB,
+                peaks["command"] // MIB or "",
+                peaks["store"] / GB,
+                peaks["all"] / GB,
+            )
+        )
         assert self.daemon.alive(), "varved has exited"
         assert interrupts_clients or not failures, f"requests have failed: {failures[:3]}"
         assert peaks["all"] <= self.disk_bytes_max, "the files take too much disk"
@@ -196,9 +249,12 @@ class LifeCycle:
             return 0
 
         running = [process for process in commands if process.returncode is None]
-        return collections.Counter(varved=memory_of(self.daemon.process),
-                                   command=max(map(memory_of, running), default=0),
-                                   store=disk_bytes(self.daemon.data_dir), all=disk_bytes(self.dir))
+        return collections.Counter(
+            varved=memory_of(self.daemon.process),
+            command=max(map(memory_of, running), default=0),
+            store=disk_bytes(self.daemon.data_dir),
+            all=disk_bytes(self.dir),
+        )
 
     def check_bounds(self, space_factor, extra_bytes):
         """Returns a sentence with the figures."""
@@ -207,12 +263,16 @@ class LifeCycle:
         live_bytes = self.records.count * RECORD_BYTES
         table_bytes, files = stats["disk"]["table_bytes"], stats["disk"]["tables"]
         runs = sum(level["runs"] for level in stats["levels"])
-        written = sum(life["compaction"]["flush_bytes"] + life["compaction"]["bytes_written"]
-                      for life in lives) / sum(life["store"]["user_write_bytes"] for life in lives)
+        written = sum(
+            life["compaction"]["flush_bytes"] + life["compaction"]["bytes_written"]
+            for life in lives
+        ) / sum(life["store"]["user_write_bytes"] for life in lives)
 
-        figures = ("The tables take %.2f times the live data, in %d runs and %d files, and %.2f "
-                   "bytes were written for each byte put."
-                   % (table_bytes / live_bytes, runs, files, written))
+        figures = (
+            "The tables take %.2f times the live data, in %d runs and %d files, and %.2f "
+            "bytes were written for each byte put."
+            % (table_bytes / live_bytes, runs, files, written)
+        )
         assert table_bytes <= space_factor * live_bytes + extra_bytes, figures
         assert written <= WRITTEN_PER_CLIENT_BYTE, figures
         assert runs <= RUNS_MAX and files <= table_bytes / BYTES_PER_FILE_MIN + 2 * runs, figures
@@ -253,10 +313,15 @@ class LifeCycle:
 
         self.step("coming to rest", self.wait_until_at_rest)
         at_rest = self.check_bounds(SPACE_AT_REST, 0)
-        self.step("export and check the store", self.check_export, self.daemon.url,
-                  self.records.versions)
-        self.step("export and check the restore", self.check_export, self.restored,
-                  self.records.versions_at(self.restored_revision))
+        self.step(
+            "export and check the store", self.check_export, self.daemon.url, self.records.versions
+        )
+        self.step(
+            "export and check the restore",
+            self.check_export,
+            self.restored,
+            self.records.versions_at(self.restored_revision),
+        )
         assert len(self.bucket_spans()) == 1, "the backup has a gap"
         print(f"\nAfter the load: {busy}\nAt rest: {at_rest}")
         print(f"{len(self.records.writes):,} acknowledged writes after the load; none is lost.")

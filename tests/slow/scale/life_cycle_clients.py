@@ -56,7 +56,8 @@ class Records:
             item, version = json.loads(next(lines)), versions.get(number, 0)
             assert item.get("key") == self.key(number), f"{item} in place of record {number}"
             assert base64.b64decode(item["value"]) == self.value(number, version), (
-                f"record {number} is not in version {version}")
+                f"record {number} is not in version {version}"
+            )
         assert json.loads(next(lines)).get("count") == self.count, "there are more records"
 
 
@@ -95,12 +96,14 @@ class Clients:
         records = self.records
         with self.daemon.connect() as conn:
             for start in starts:
-                numbers = [i * PRIME % records.count
-                           for i in range(start, start + RECORDS_PER_BATCH)]
+                numbers = [
+                    i * PRIME % records.count for i in range(start, start + RECORDS_PER_BATCH)
+                ]
                 body = b'{"ops":[%s]}' % b",".join(
                     b'{"op":"put","key":"%s","value":"%s"}'
                     % (records.key(number).encode(), base64.b64encode(records.value(number, 0)))
-                    for number in numbers)
+                    for number in numbers
+                )
 
                 began = time.monotonic()
                 response = conn.request("POST", "/kv/batch", body, self.fields + JSON)
@@ -110,10 +113,13 @@ class Clients:
     # Steady reads and writes
 
     def start(self):
-        self.running = [self.threads.submit(self.repeat, "read", self.read, READERS, i)
-                        for i in range(READERS)]
-        self.running += [self.threads.submit(self.repeat, "write", self.write, WRITERS, i)
-                         for i in range(WRITERS)]
+        self.running = [
+            self.threads.submit(self.repeat, "read", self.read, READERS, i) for i in range(READERS)
+        ]
+        self.running += [
+            self.threads.submit(self.repeat, "write", self.write, WRITERS, i)
+            for i in range(WRITERS)
+        ]
 
     def stop(self):
         self.must_stop.set()

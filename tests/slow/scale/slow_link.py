@@ -43,8 +43,11 @@ def catch_up(machine, leader, bits_per_s, lacked_bytes):
 
     received = machine.received_bytes() - before
     text = "ready after %.0f s, with %d MB received for %d MB of data and a snapshot of %d MB" % (
-        time.monotonic() - began, received / MEGABYTE, lacked_bytes / MEGABYTE,
-        snapshot_bytes / MEGABYTE)
+        time.monotonic() - began,
+        received / MEGABYTE,
+        lacked_bytes / MEGABYTE,
+        snapshot_bytes / MEGABYTE,
+    )
     assert any(has_snapshot), "etcd has needed no snapshot; " + text
     assert len(pids) == 1, "etcd was restarted; %s\n%s" % (text, machine.node.log())
     assert received <= 2 * (lacked_bytes + snapshot_bytes), text

@@ -51,8 +51,9 @@ class Follower:
             self.copies.pop(change.key, None)
             return
         expires_at = change.expires_at.timestamp() if change.expires_at else float("inf")
-        self.copies[change.key] = Copy(len(change.key) + len(change.value),
-                                       zlib.crc32(change.value), expires_at)
+        self.copies[change.key] = Copy(
+            len(change.key) + len(change.value), zlib.crc32(change.value), expires_at
+        )
         self.puts[folder_of(change.key)] += 1
 
     def live(self):
@@ -68,8 +69,10 @@ class Clients:
 
     def __init__(self, nodes, token):
         self.nodes, self.token = nodes, token
-        self.dbs = [varve.connect(node.address_url, token=token, ssl_context=node.site.tls)
-                    for node in nodes]
+        self.dbs = [
+            varve.connect(node.address_url, token=token, ssl_context=node.site.tls)
+            for node in nodes
+        ]
         self.acknowledged = []  # the folder of each put; appending is thread-safe
         self.lock_turns = [0] * LOCKS
         self.jobs_added = self.jobs_done = 0
@@ -124,15 +127,17 @@ class Clients:
     def read_cache(self):
         """On a new connection, like a compiler's cache. The object may have been evicted."""
         key, checksum = random.choice(self.objects)
-        answer = random.choice(self.nodes).request("GET", "/raw/" + key, None,
-                                                   bearer_token(self.token))
+        answer = random.choice(self.nodes).request(
+            "GET", "/raw/" + key, None, bearer_token(self.token)
+        )
         assert answer.status == 404 or zlib.crc32(answer.body) == checksum, answer
 
     def fill_cache(self):
         key = f"builds/{random.getrandbits(128):032x}"
         value = random.randbytes(random.randrange(CACHE_OBJECT_BYTES_MAX))
-        answer = random.choice(self.nodes).request("PUT", "/raw/" + key, value,
-                                                   bearer_token(self.token))
+        answer = random.choice(self.nodes).request(
+            "PUT", "/raw/" + key, value, bearer_token(self.token)
+        )
         assert answer.status == 200, answer
         self.acknowledged.append("builds")
         self.objects.append((key, zlib.crc32(value)))
@@ -147,14 +152,27 @@ class Clients:
     def run(self, phase, seconds):
         """Runs the clients of the phase "busy" or "quiet", and raises the first error of any."""
         steps_per_s = {
-            "busy": [(self.update_under_lock, 3)] * 3 + [
-                (self.add_job, 30), (self.do_jobs, 10), (self.use_session, 50),
-                (self.fill_cache, 20), (self.subscribe_briefly, 2)],
-            "quiet": [(self.update_under_lock, 1), (self.add_job, 1), (self.do_jobs, 1),
-                      (self.use_session, 1), (self.read_cache, 1), (self.subscribe_briefly, 0.1)],
+            "busy": [(self.update_under_lock, 3)] * 3
+            + [
+                (self.add_job, 30),
+                (self.do_jobs, 10),
+                (self.use_session, 50),
+                (self.fill_cache, 20),
+                (self.subscribe_briefly, 2),
+            ],
+            "quiet": [
+                (self.update_under_lock, 1),
+                (self.add_job, 1),
+                (self.do_jobs, 1),
+                (self.use_session, 1),
+                (self.read_cache, 1),
+                (self.subscribe_briefly, 0.1),
+            ],
         }[phase]
-        with random.choice(self.nodes).resp(anonymous=True) as self.redis, \
-                concurrent.futures.ThreadPoolExecutor(len(steps_per_s)) as pool:
+        with (
+            random.choice(self.nodes).resp(anonymous=True) as self.redis,
+            concurrent.futures.ThreadPoolExecutor(len(steps_per_s)) as pool,
+        ):
             self.redis.call("auth", self.token)
             for job in [pool.submit(repeat, step, rate, seconds) for step, rate in steps_per_s]:
                 job.result()

@@ -26,7 +26,8 @@ def kind_of(owner):
     if owner.endswith("etcd"):
         return "etcd", "tab:orange"
     return {"backup": ("backup", "tab:green"), "follower": ("", "black")}.get(
-        owner, ("varved", "tab:blue"))
+        owner, ("varved", "tab:blue")
+    )
 
 
 def draw(axes, samples, unit, names):
@@ -37,14 +38,19 @@ def draw(axes, samples, unit, names):
             kind, colour = kind_of(owner)
             values = [sample["figures"][name][owner] / unit for sample in samples]
             label = kind if style == "solid" else name
-            lines[label], = axes.plot(minutes, values, color=colour, linestyle=style, linewidth=1)
+            (lines[label],) = axes.plot(minutes, values, color=colour, linestyle=style, linewidth=1)
     axes.legend(lines.values(), lines.keys(), fontsize="small", loc="upper left", ncols=3)
 
     axes.set_ylim(0, axes.get_ylim()[1] * 1.2)  # room for the legend
     axes.set_xlim(0, minutes[-1])
     for phase, colour in PHASE_COLOURS.items():
-        axes.fill_between(minutes, *axes.get_ylim(), color=colour, linewidth=0,
-                          where=[sample["phase"] == phase for sample in samples])
+        axes.fill_between(
+            minutes,
+            *axes.get_ylim(),
+            color=colour,
+            linewidth=0,
+            where=[sample["phase"] == phase for sample in samples],
+        )
 
 
 def main(samples_path, picture_path):
@@ -57,8 +63,10 @@ def main(samples_path, picture_path):
     for axes, (title, unit, names) in zip(figure.subplots(4, 2, sharex=True).flat, PLOTS):
         axes.set_title(title, loc="left", fontsize="medium")
         draw(axes, samples, unit, names)
-    figure.supxlabel("Minutes. Busy phases are grey, quiet ones light grey, and idle ones white.",
-                     fontsize="medium")
+    figure.supxlabel(
+        "Minutes. Busy phases are grey, quiet ones light grey, and idle ones white.",
+        fontsize="medium",
+    )
     figure.savefig(picture_path, dpi=90)
 
 

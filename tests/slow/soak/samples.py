@@ -18,8 +18,12 @@ MEMTABLE_BYTES = 64 * MIB
 SPACE_BUSY, SPACE_AT_REST, WRITE_FACTOR = 2.5, 1.3, 42
 
 # What must level off, with the noise that is allowed for: a factor, and an amount on top of it.
-LEVELS = {"memory": (1.15, 16 * MIB), "descriptors": (1.15, 8), "threads": (1, 3),
-          "disk": (1.25, 0)}
+LEVELS = {
+    "memory": (1.15, 16 * MIB),
+    "descriptors": (1.15, 8),
+    "threads": (1, 3),
+    "disk": (1.25, 0),
+}
 # The newest base, one for the retention period, and one in case the clock has jumped.
 BASES_KEPT = 3
 IDLE_BACKUP_MEMORY_MAX = 32 * MIB
@@ -40,7 +44,8 @@ def measure_node(node):
         "tables written": metrics["flush_bytes_total"] + metrics["compaction_written_bytes_total"],
         "clients wrote": metrics["user_write_bytes_total"],
         "block cache": metrics["cache_bytes"],
-        "open tables": metrics["tables_open"]}
+        "open tables": metrics["tables_open"],
+    }
 
 
 def is_idle_end(sample):
@@ -74,15 +79,20 @@ def find_growth(samples):
     """Compares the last cycle with those of the first half, when busy and when idle. The cycles
     are alike, so what grows in an hour continues for months."""
     last_cycle = samples[-1]["cycle"]
-    moments = {"busy": [sample for sample in samples if sample["phase"] == "busy"],
-               "idle": [sample for sample in samples if is_idle_end(sample)]}
-    for (when, chosen), (name, (factor, amount)) in itertools.product(moments.items(),
-                                                                      LEVELS.items()):
+    moments = {
+        "busy": [sample for sample in samples if sample["phase"] == "busy"],
+        "idle": [sample for sample in samples if is_idle_end(sample)],
+    }
+    for (when, chosen), (name, (factor, amount)) in itertools.product(
+        moments.items(), LEVELS.items()
+    ):
         for owner in samples[-1]["figures"][name]:
             # Means, because it is chance whether a sample meets a short peak.
-            means = [statistics.mean(sample["figures"][name][owner] for sample in cycle)
-                     for _, cycle in itertools.groupby(chosen, lambda sample: sample["cycle"])]
-            before, now = max(means[:last_cycle // 2 + 1]), means[-1]
+            means = [
+                statistics.mean(sample["figures"][name][owner] for sample in cycle)
+                for _, cycle in itertools.groupby(chosen, lambda sample: sample["cycle"])
+            ]
+            before, now = max(means[: last_cycle // 2 + 1]), means[-1]
             if now > before * factor + amount:
                 yield f"{name} of {owner} grows: when {when}, from {before:,.0f} to {now:,.0f}"
 
@@ -117,6 +127,12 @@ def find_work_without_cause(samples):
 
 def find_problems(samples):
     """Returns a sentence for each promise that the samples break."""
-    checks = (find_alerts, find_broken_bounds, find_growth, find_unpruned, find_kept_buffers,
-              find_work_without_cause)
+    checks = (
+        find_alerts,
+        find_broken_bounds,
+        find_growth,
+        find_unpruned,
+        find_kept_buffers,
+        find_work_without_cause,
+    )
     return sorted({problem for check in checks for problem in check(samples)})

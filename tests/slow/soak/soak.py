@@ -44,10 +44,13 @@ class Soak(BucketCase):
 
     def test_server(self):
         """README.md lists what must hold. The node runs as a single server, with TLS."""
-        node, = self.nodes = self.site.group("server", 1).nodes
+        (node,) = self.nodes = self.site.group("server", 1).nodes
         self.members = []
-        node.settings = SETTINGS | {"secret_file": self.site.secret_file, "peer_url": node.url,
-                                    "resp_listen": node.settings["resp_listen"]}
+        node.settings = SETTINGS | {
+            "secret_file": self.site.secret_file,
+            "peer_url": node.url,
+            "resp_listen": node.settings["resp_listen"],
+        }
         self.add_backup_dir(node).start()
         self.soak()
 
@@ -88,10 +91,16 @@ class Soak(BucketCase):
         bucket.hook = lambda method, key: self.bucket_requests.append(method)
         self.use_encryption()
 
-        env = self.env | {"VARVE_CACERT": self.site.ca_file,
-                          "VARVE_CLIENT_TOKEN": self.create_token("backup", "backup")}
-        options = ["--interval=10s", f"--every={CYCLE_S + 10}s", f"--keep={CYCLE_S + 10}s",
-                   *self.key_args]
+        env = self.env | {
+            "VARVE_CACERT": self.site.ca_file,
+            "VARVE_CLIENT_TOKEN": self.create_token("backup", "backup"),
+        }
+        options = [
+            "--interval=10s",
+            f"--every={CYCLE_S + 10}s",
+            f"--keep={CYCLE_S + 10}s",
+            *self.key_args,
+        ]
         urls = ",".join(node.address_url for node in self.nodes)
         self.sender = BackupProcess(urls, self.bucket, options, env).start()
         self.addCleanup(self.sender.remove)
@@ -99,21 +108,38 @@ class Soak(BucketCase):
     def start_prometheus(self):
         """With the shipped alerts. Returns when it has scraped every node."""
         settings = self.dir / "prometheus.yml"
-        settings.write_text(json.dumps({
-            "global": {"scrape_interval": "15s", "evaluation_interval": "15s"},
-            "rule_files": [str(harness.TOP / "config/monitoring/varve.rules.yml")],
-            "scrape_configs": [{
-                "job_name": "varve",
-                "scheme": "https",
-                "tls_config": {"ca_file": self.site.ca_file},
-                "authorization": {"credentials": self.create_token("prometheus", "metrics")},
-                "static_configs": [{"targets": [f"{n.host}:{n.port}" for n in self.nodes]}]}]}))
+        settings.write_text(
+            json.dumps(
+                {
+                    "global": {"scrape_interval": "15s", "evaluation_interval": "15s"},
+                    "rule_files": [str(harness.TOP / "config/monitoring/varve.rules.yml")],
+                    "scrape_configs": [
+                        {
+                            "job_name": "varve",
+                            "scheme": "https",
+                            "tls_config": {"ca_file": self.site.ca_file},
+                            "authorization": {
+                                "credentials": self.create_token("prometheus", "metrics")
+                            },
+                            "static_configs": [
+                                {"targets": [f"{n.host}:{n.port}" for n in self.nodes]}
+                            ],
+                        }
+                    ],
+                }
+            )
+        )
 
         self.prometheus_address = "127.0.0.1:%d" % harness.free_port()
         process = subprocess.Popen(
-            ["prometheus", f"--config.file={settings}", "--log.level=error",
-             f"--storage.tsdb.path={self.dir}/prometheus",
-             f"--web.listen-address={self.prometheus_address}"])
+            [
+                "prometheus",
+                f"--config.file={settings}",
+                "--log.level=error",
+                f"--storage.tsdb.path={self.dir}/prometheus",
+                f"--web.listen-address={self.prometheus_address}",
+            ]
+        )
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
 
@@ -122,6 +148,7 @@ class Soak(BucketCase):
                 return len(self.query("varve_build_info")) == len(self.nodes)
             except OSError:  # it is still starting
                 return False
+
         harness.until(has_scraped_all, "Prometheus scrapes all nodes")
 
     def query(self, metric):
@@ -148,13 +175,15 @@ class Soak(BucketCase):
         owners = {node.machine.name: measure_node(node) for node in self.nodes}
         for member in self.members:
             owners[member.machine.name + "'s etcd"] = measure_process(member.pid) | {
-                "disk": disk_bytes(member.data_dir)}
+                "disk": disk_bytes(member.data_dir)
+            }
         owners["backup"] = measure_process(self.sender.process.pid) | {
             "log lines": self.sender.log().count("\n"),
             "bucket": disk_bytes(self.folder),
             "bases": len(list(self.folder.glob("*/base/*"))),
             "changes": sum(map(disk_bytes, self.folder.glob("*/changes"))),
-            "bucket requests": len(self.bucket_requests)}
+            "bucket requests": len(self.bucket_requests),
+        }
         owners["follower"] = {"live": sum(copy.size for copy in self.follower.live().values())}
 
         figures = collections.defaultdict(dict)
@@ -162,8 +191,14 @@ class Soak(BucketCase):
             for name, value in values.items():
                 figures[name][owner] = value
         alerts = [(labels["alertname"], labels["alertstate"]) for labels in self.query("ALERTS")]
-        self.samples.append({"minute": (time.monotonic() - self.began) / 60, **when,
-                             "alerts": alerts, "figures": figures})
+        self.samples.append(
+            {
+                "minute": (time.monotonic() - self.began) / 60,
+                **when,
+                "alerts": alerts,
+                "figures": figures,
+            }
+        )
         with open(os.environ["SOAK_SAMPLES"], "a", encoding="utf-8") as file:
             print(json.dumps(self.samples[-1]), file=file)
 

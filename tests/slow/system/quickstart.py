@@ -20,8 +20,13 @@ STOP_TIMEOUT_S = 60
 
 
 def curl(*args):
-    result = subprocess.run(["curl", "-s", "-w", "\n%{http_code}", *args], capture_output=True,
-                            text=True, check=True, timeout=60)
+    result = subprocess.run(
+        ["curl", "-s", "-w", "\n%{http_code}", *args],
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
+    )
     body, _, status = result.stdout.rpartition("\n")
     return int(status), body
 
@@ -45,39 +50,90 @@ def modified_at_ms(key):
 
 def first_visit():
     put = curl("-X", "PUT", "-d", '{"value":"aGk="}', ADDRESS + "/kv/user/1")
-    first = expect_json(put, 200,
-                        lambda d: {"key": "user/1", "revision": d["revision"]})["revision"]
-    expect_json(curl(ADDRESS + "/kv/user/1"), 200,
-                {"key": "user/1", "value": "aGk=", "encoding": "base64", "revision": first,
-                 "modified_at_ms": modified_at_ms("user/1")})
+    first = expect_json(put, 200, lambda d: {"key": "user/1", "revision": d["revision"]})[
+        "revision"
+    ]
+    expect_json(
+        curl(ADDRESS + "/kv/user/1"),
+        200,
+        {
+            "key": "user/1",
+            "value": "aGk=",
+            "encoding": "base64",
+            "revision": first,
+            "modified_at_ms": modified_at_ms("user/1"),
+        },
+    )
     expect(curl(ADDRESS + "/kv/user/1?raw"), (200, "hi"))
-    put = curl("-X", "PUT", "-H", "Content-Type: application/octet-stream", "--data-binary", "raw",
-               ADDRESS + "/kv/user/2")
-    second = expect_json(put, 200,
-                         lambda d: {"key": "user/2", "revision": d["revision"]})["revision"]
+    put = curl(
+        "-X",
+        "PUT",
+        "-H",
+        "Content-Type: application/octet-stream",
+        "--data-binary",
+        "raw",
+        ADDRESS + "/kv/user/2",
+    )
+    second = expect_json(put, 200, lambda d: {"key": "user/2", "revision": d["revision"]})[
+        "revision"
+    ]
     expect(second > first, True)
-    items = [{"key": "user/1", "value": "hi", "encoding": "utf8", "revision": first},
-             {"key": "user/2", "value": "raw", "encoding": "utf8", "revision": second}]
+    items = [
+        {"key": "user/1", "value": "hi", "encoding": "utf8", "revision": first},
+        {"key": "user/2", "value": "raw", "encoding": "utf8", "revision": second},
+    ]
     items = [item | {"modified_at_ms": modified_at_ms(item["key"])} for item in items]
-    expect_json(curl(ADDRESS + "/kv/range?prefix=user/&encoding=utf8"), 200,
-                lambda d: {"items": items, "count": 2, "truncated": False,
-                           "revision": d["revision"]})
-    page = expect_json(curl(ADDRESS + "/kv/range?prefix=user/&encoding=utf8&limit=1"), 200,
-                       lambda d: {"items": items[:1], "count": 1, "truncated": True,
-                                  "next_cursor": d["next_cursor"], "revision": d["revision"]})
-    expect_json(curl("-G", "--data-urlencode", "cursor=" + page["next_cursor"], "-d",
-                     "encoding=utf8",
-                     ADDRESS + "/kv/range"), 200,
-                lambda d: {"items": items[1:], "count": 1, "truncated": False,
-                           "revision": d["revision"]})
-    ops = ('{"ops":[{"op":"put","key":"a","value":"MQ=="},{"op":"get","key":"a"},'
-           '{"op":"get","key":"none"},{"op":"delete","key":"user/2"}]}')
-    expect_json(curl("-X", "POST", "-d", ops, ADDRESS + "/kv/batch"), 200,
-                lambda d: {"revision": d["revision"],
-                           "results": [{"op": "put"},
-                                       {"op": "get", "found": True, "value": "MQ==",
-                                        "encoding": "base64", "revision": d["revision"]},
-                                       {"op": "get", "found": False}, {"op": "delete"}]})
+    expect_json(
+        curl(ADDRESS + "/kv/range?prefix=user/&encoding=utf8"),
+        200,
+        lambda d: {"items": items, "count": 2, "truncated": False, "revision": d["revision"]},
+    )
+    page = expect_json(
+        curl(ADDRESS + "/kv/range?prefix=user/&encoding=utf8&limit=1"),
+        200,
+        lambda d: {
+            "items": items[:1],
+            "count": 1,
+            "truncated": True,
+            "next_cursor": d["next_cursor"],
+            "revision": d["revision"],
+        },
+    )
+    expect_json(
+        curl(
+            "-G",
+            "--data-urlencode",
+            "cursor=" + page["next_cursor"],
+            "-d",
+            "encoding=utf8",
+            ADDRESS + "/kv/range",
+        ),
+        200,
+        lambda d: {"items": items[1:], "count": 1, "truncated": False, "revision": d["revision"]},
+    )
+    ops = (
+        '{"ops":[{"op":"put","key":"a","value":"MQ=="},{"op":"get","key":"a"},'
+        '{"op":"get","key":"none"},{"op":"delete","key":"user/2"}]}'
+    )
+    expect_json(
+        curl("-X", "POST", "-d", ops, ADDRESS + "/kv/batch"),
+        200,
+        lambda d: {
+            "revision": d["revision"],
+            "results": [
+                {"op": "put"},
+                {
+                    "op": "get",
+                    "found": True,
+                    "value": "MQ==",
+                    "encoding": "base64",
+                    "revision": d["revision"],
+                },
+                {"op": "get", "found": False},
+                {"op": "delete"},
+            ],
+        },
+    )
     expect(curl(ADDRESS + "/kv/user/2")[0], 404)
     expect(curl("-X", "DELETE", ADDRESS + "/kv/a"), (204, ""))
     expect(curl(ADDRESS + "/kv/a")[0], 404)
@@ -89,16 +145,23 @@ def second_visit():
 
 
 def serves():
-    return subprocess.run(["curl", "-sf", "-o", "/dev/null", ADDRESS + "/health/ready"],
-                          check=False).returncode == 0
+    return (
+        subprocess.run(
+            ["curl", "-sf", "-o", "/dev/null", ADDRESS + "/health/ready"], check=False
+        ).returncode
+        == 0
+    )
 
 
 def run(command, timeout, visit):
     if serves():
         sys.exit("something listens on %s already" % ADDRESS)
     process = subprocess.Popen(
-        command, stdin=subprocess.DEVNULL, start_new_session=True,
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
+        command,
+        stdin=subprocess.DEVNULL,
+        start_new_session=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+    )
     try:
         deadline = time.monotonic() + timeout
         while not serves():

@@ -26,7 +26,11 @@ ROUNDS_PER_STEP = 20  # of each client
 # nothing, so a call that fails ends it. Python's also holds a lock, follows its own changes, and
 # writes a value that needs several entries of the log.
 CLIENTS = {
-    "python": [sys.executable, "-u", "-c", """
+    "python": [
+        sys.executable,
+        "-u",
+        "-c",
+        """
 import itertools, os, varve
 name, db = os.environ["NAME"], varve.connect()
 commits = iter(db.watch(name + "/", initial=True))
@@ -43,8 +47,13 @@ with db.lock(name + "-lock", ttl=30) as lock:
             assert db.get(name + "-large").value == large
         assert not lock.lost.is_set()
         print(number)
-"""],
-    "js": ["node", "--input-type=module", "-e", """
+""",
+    ],
+    "js": [
+        "node",
+        "--input-type=module",
+        "-e",
+        """
 import assert from "node:assert";
 import { existsSync } from "node:fs";
 const { connect } = await import(process.env.SOURCES + "/api/clients/js/src/index.js");
@@ -55,23 +64,32 @@ for (let number = 1; !existsSync("enough"); number++) {
   assert.equal(await db.add(name), number);
   console.log(`${number}`);
 }
-"""],
-    "shell": ["sh", "-ec", """
+""",
+    ],
+    "shell": [
+        "sh",
+        "-ec",
+        """
 until [ -e enough ]; do
     number=$((number + 1))
     varve put $NAME/$number $number
     [ "$(varve get $NAME/$number) $(varve incr $NAME)" = "$number $number" ]
     echo $number
 done
-"""],
+""",
+    ],
 }
 
 
 def programs_of(release):
     """Within this context, the harness runs the programs of that release."""
-    return unittest.mock.patch.dict(os.environ, {
-        name.upper().replace("-", "_"): release.programs + "/" + name
-        for name in ("varved", "varve", "varve-tool")})
+    return unittest.mock.patch.dict(
+        os.environ,
+        {
+            name.upper().replace("-", "_"): release.programs + "/" + name
+            for name in ("varved", "varve", "varve-tool")
+        },
+    )
 
 
 def start_with(release, daemon):
@@ -88,10 +106,15 @@ class Load:
         for release in OLD, NEW:
             for kind, command in CLIENTS.items():
                 name = f"{folder.name}-{release.name}-{kind}"
-                env = clean_env({"NAME": name, "SOURCES": release.sources,
-                                 "VARVE_URL": url_of(*daemons),
-                                 "PYTHONPATH": release.sources + "/api/clients/python/src",
-                                 "PATH": release.programs + ":" + os.environ["PATH"]})
+                env = clean_env(
+                    {
+                        "NAME": name,
+                        "SOURCES": release.sources,
+                        "VARVE_URL": url_of(*daemons),
+                        "PYTHONPATH": release.sources + "/api/clients/python/src",
+                        "PATH": release.programs + ":" + os.environ["PATH"],
+                    }
+                )
                 command = [*launcher_of(daemons[0]), "env", "--chdir", folder, *command]
                 with open(folder / name, "wb") as output:
                     self.processes[name] = subprocess.Popen(command, env=env, stdout=output)
@@ -135,8 +158,9 @@ class Upgrade(BucketCase):
         daemon, written = self.add_backup_dir(Daemon(["--memtable-entries=1000"])), {}
         stop, kill = daemon.stop, daemon.kill
 
-        for step, (release, end) in enumerate([(OLD, stop), (NEW, stop), (OLD, kill), (NEW, kill),
-                                               (OLD, kill)]):
+        for step, (release, end) in enumerate(
+            [(OLD, stop), (NEW, stop), (OLD, kill), (NEW, kill), (OLD, kill)]
+        ):
             start_with(release, daemon)
             with programs_of(release):
                 sender = self.start_backup([daemon], "--every=5s")
@@ -191,9 +215,11 @@ class Access(unittest.TestCase):
     def assert_status(self, status, token, nodes):
         """Checks how each node responds to a put with this token."""
         for node in nodes:
+
             def put():
                 found = node.request("PUT", "/raw/k", b"v", bearer_token(token)).status
                 return found != 503 and found  # a node that is not ready yet is asked again
+
             self.assertEqual(node.until(put), status)
 
     def test_each_release_changes_the_tokens_of_a_mixed_cluster(self):

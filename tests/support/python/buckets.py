@@ -45,8 +45,10 @@ def format_utc(time_ms):
 
 def url_of(*daemons):
     """The URLs of these daemons, separated by commas."""
-    return ",".join(daemon.url if isinstance(daemon, Node) else "http://127.0.0.1:%d" % daemon.port
-                    for daemon in daemons)
+    return ",".join(
+        daemon.url if isinstance(daemon, Node) else "http://127.0.0.1:%d" % daemon.port
+        for daemon in daemons
+    )
 
 
 def launcher_of(daemon):
@@ -61,39 +63,60 @@ def export(place):
     assert done.returncode == 0, done.stderr
     content = {}
     for item in map(json.loads, done.stdout.splitlines()[:-1]):
-        key = item["key"].encode() if "key" in item else base64.urlsafe_b64decode(
-            item["key64"] + "==")
-        content[key] = (base64.b64decode(item["value"]), item["modified_at_ms"],
-                        item.get("expires_at_ms", item.get("expires_at", 0) * 1000))
+        key = (
+            item["key"].encode()
+            if "key" in item
+            else base64.urlsafe_b64decode(item["key64"] + "==")
+        )
+        content[key] = (
+            base64.b64decode(item["value"]),
+            item["modified_at_ms"],
+            item.get("expires_at_ms", item.get("expires_at", 0) * 1000),
+        )
     return content
 
 
 def pack_object(name, lines):
     """An object as FORMAT.md describes it. Its frame of zstd has uncompressed blocks."""
-    plain = b"".join(json.dumps(line, separators=(",", ":")).encode() + b"\n"
-                     for line in [{"object": name}, *lines])
+    plain = b"".join(
+        json.dumps(line, separators=(",", ":")).encode() + b"\n"
+        for line in [{"object": name}, *lines]
+    )
     size = 128 << 10  # the most that a block may have
-    blocks = [plain[at:at + size] for at in range(0, len(plain), size)]
+    blocks = [plain[at : at + size] for at in range(0, len(plain), size)]
 
     # RFC 8878: the magic number, the flags for one segment with a size of 4 bytes, and that size.
     # The header of a block has 3 bytes: its size, and in the lowest bit whether it is the last.
-    return b"\x28\xb5\x2f\xfd\xa0" + struct.pack("<I", len(plain)) + b"".join(
-        struct.pack("<I", len(block) << 3 | (number == len(blocks)))[:3] + block
-        for number, block in enumerate(blocks, 1))
+    return (
+        b"\x28\xb5\x2f\xfd\xa0"
+        + struct.pack("<I", len(plain))
+        + b"".join(
+            struct.pack("<I", len(block) << 3 | (number == len(blocks)))[:3] + block
+            for number, block in enumerate(blocks, 1)
+        )
+    )
 
 
 def forge_changes(folder, revisions, value=str, time_ms=None):
     """Adds an object of changes for each revision to a bucket with one history, as if a server had
     set the keys "last" and "kREVISION" to `value(revision)`. Returns the paths."""
-    history, = [path.parent.name for path in folder.glob("*/changes")]
+    (history,) = [path.parent.name for path in folder.glob("*/changes")]
     time_ms, paths = time_ms or int(time.time() * 1000), []
     for revision in revisions:
         name = "%s/changes/%016d-%016d-%d.zst" % (history, revision - 1, revision, time_ms)
-        put = {"op": "put", "value": value(revision), "encoding": "utf8", "revision": revision,
-               "time_ms": time_ms}
+        put = {
+            "op": "put",
+            "value": value(revision),
+            "encoding": "utf8",
+            "revision": revision,
+            "time_ms": time_ms,
+        }
         paths.append(folder / name)
-        paths[-1].write_bytes(pack_object(name, [put | {"key": "k%d" % revision, "more": True},
-                                                 put | {"key": "last"}]))
+        paths[-1].write_bytes(
+            pack_object(
+                name, [put | {"key": "k%d" % revision, "more": True}, put | {"key": "last"}]
+            )
+        )
     return paths
 
 
@@ -107,8 +130,18 @@ class BackupProcess:
     """A `varve backup to`, which can be killed and started again."""
 
     def __init__(self, url, bucket, args, env, launcher=()):
-        self.command = [*launcher, varve_path(), "--url", url, "backup", "to", str(bucket),
-                        "--interval=1s", "--keep=14d", *args]  # the last value counts
+        self.command = [
+            *launcher,
+            varve_path(),
+            "--url",
+            url,
+            "backup",
+            "to",
+            str(bucket),
+            "--interval=1s",
+            "--keep=14d",
+            *args,
+        ]  # the last value counts
         self.env = harness.clean_env(env)
         self.output = tempfile.NamedTemporaryFile("ab")
         self.process = None
@@ -116,20 +149,26 @@ class BackupProcess:
 
     def start(self):
         self.log_start = len(self.log())
-        self.process = subprocess.Popen(self.command, env=self.env, stdin=subprocess.DEVNULL,
-                                        stdout=self.output, stderr=self.output)
+        self.process = subprocess.Popen(
+            self.command,
+            env=self.env,
+            stdin=subprocess.DEVNULL,
+            stdout=self.output,
+            stderr=self.output,
+        )
         return self
 
     def log(self):
         return pathlib.Path(self.output.name).read_text(encoding="utf-8")
 
     def has_opened_bucket(self):
-        return "sending the changes after" in self.log()[self.log_start:]
+        return "sending the changes after" in self.log()[self.log_start :]
 
     def until(self, holds):
         def holds_while_it_runs():
             assert self.process.poll() is None, "it has exited:\n" + self.log()
             return holds()
+
         return harness.until(holds_while_it_runs, self.log)
 
     def kill(self):
@@ -179,6 +218,7 @@ class BucketCase(unittest.TestCase):
     def start_clone(self, daemon):
         """Starts a second server on a snapshot of the disk of `daemon`, which is stopped or idle.
         The manifest is linked, because the store would recognize a copy by a new file there."""
+
         def copy(source, target):
             is_manifest = os.path.basename(source).startswith("manifest")
             (os.link if is_manifest else shutil.copy)(source, target)
@@ -193,15 +233,27 @@ class BucketCase(unittest.TestCase):
 
     def start_backup(self, daemons, *args):
         """Starts `varve backup to` for these daemons, and returns its BackupProcess."""
-        sender = BackupProcess(url_of(*daemons), self.bucket, [*args, *self.key_args], self.env,
-                               launcher_of(daemons[0])).start()
+        sender = BackupProcess(
+            url_of(*daemons),
+            self.bucket,
+            [*args, *self.key_args],
+            self.env,
+            launcher_of(daemons[0]),
+        ).start()
         self.addCleanup(sender.remove)
         return sender
 
     def spans(self):
         """The periods that the bucket can restore, as `varve backup ls` lists them."""
-        done = run_varve("http://127.0.0.1:1", "backup", "ls", str(self.bucket), "--json",
-                         *self.key_args, env=self.env)
+        done = run_varve(
+            "http://127.0.0.1:1",
+            "backup",
+            "ls",
+            str(self.bucket),
+            "--json",
+            *self.key_args,
+            env=self.env,
+        )
         return json.loads(done.stdout)["spans"] if done.stdout else []
 
     def can_restore(self, revision):
@@ -211,8 +263,9 @@ class BucketCase(unittest.TestCase):
         if objects != self.listed[0] or not self.listed[1]:
             time.sleep(0.1)
             self.listed = objects, self.spans()
-        return any(span["first_revision"] <= revision <= span["last_revision"]
-                   for span in self.listed[1])
+        return any(
+            span["first_revision"] <= revision <= span["last_revision"] for span in self.listed[1]
+        )
 
     def object_sizes(self):
         """{path: size} of the bases and changes in all buckets."""
@@ -221,14 +274,25 @@ class BucketCase(unittest.TestCase):
                 return {path: path.stat().st_size for path in self.dir.rglob("*.zst")}
 
     def tool_command(self, command, *args):
-        return [os.path.join(os.path.dirname(varve_path()), "varve-tool"), command,
-                str(self.bucket), *map(str, args), *self.key_args]
+        return [
+            os.path.join(os.path.dirname(varve_path()), "varve-tool"),
+            command,
+            str(self.bucket),
+            *map(str, args),
+            *self.key_args,
+        ]
 
     def run_tool(self, command, *args, code=0):
         """Runs restore or drill on the bucket, and returns all that it prints."""
-        done = subprocess.run(self.tool_command(command, *args), env=harness.clean_env(self.env),
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                              timeout=300, check=False)
+        done = subprocess.run(
+            self.tool_command(command, *args),
+            env=harness.clean_env(self.env),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=300,
+            check=False,
+        )
         self.assertEqual(done.returncode, code, done.stdout)
         self.assertNotRegex(done.stdout, harness.SANITIZER_REPORT)
         for text in SECRETS:
@@ -250,23 +314,46 @@ class BucketCase(unittest.TestCase):
 
     def restored_timelines(self):
         """The content of each timeline that a plain restore offers, as {its name: content}."""
-        return {line: self.restored_content("--history", line)
-                for line in re.findall(r"the timeline (\S+)",
-                                       self.assert_restore_fails(code=ToolExit.USAGE))}
+        return {
+            line: self.restored_content("--history", line)
+            for line in re.findall(
+                r"the timeline (\S+)", self.assert_restore_fails(code=ToolExit.USAGE)
+            )
+        }
 
     def versions(self, key, *args, code=0):
         """The rows of `varve backup versions`, with their values as bytes."""
-        done = run_varve("http://127.0.0.1:1", "backup", "versions", str(self.bucket), "--json",
-                         "--key64", *map(str, args), *self.key_args, "--", harness.url64(key),
-                         env=self.env)
+        done = run_varve(
+            "http://127.0.0.1:1",
+            "backup",
+            "versions",
+            str(self.bucket),
+            "--json",
+            "--key64",
+            *map(str, args),
+            *self.key_args,
+            "--",
+            harness.url64(key),
+            env=self.env,
+        )
         self.assertEqual(done.returncode, code, done.stderr)
-        return [row | {"value": base64.b64decode(row["value"]) if "value" in row else None}
-                for row in map(json.loads, done.stdout.splitlines())]
+        return [
+            row | {"value": base64.b64decode(row["value"]) if "value" in row else None}
+            for row in map(json.loads, done.stdout.splitlines())
+        ]
 
     def undo_into(self, daemon, *args, code=0):
         """Runs `varve backup undo` from the bucket, and returns what it says."""
-        done = run_varve(url_of(daemon), "backup", "undo", str(self.bucket), "--yes",
-                         *self.key_args, *map(str, args), env=self.env)
+        done = run_varve(
+            url_of(daemon),
+            "backup",
+            "undo",
+            str(self.bucket),
+            "--yes",
+            *self.key_args,
+            *map(str, args),
+            env=self.env,
+        )
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stderr.decode()
 
@@ -276,8 +363,10 @@ class BucketCase(unittest.TestCase):
         self.addCleanup(server.server_close)
         self.addCleanup(server.shutdown)
         self.bucket = "s3://bucket/shop"
-        self.env |= {**AWS_KEYS,
-                     "AWS_ENDPOINT_URL": "http://127.0.0.1:%d" % server.server_address[1]}
+        self.env |= {
+            **AWS_KEYS,
+            "AWS_ENDPOINT_URL": "http://127.0.0.1:%d" % server.server_address[1],
+        }
         return server
 
 
@@ -307,7 +396,7 @@ class ServerCase(BucketCase):
     def leave_no_commit_to_compare(self):
         """Empties the only object of changes, as if the server had no longer had its last commit
         when the backup began. The next write then begins a gap."""
-        beginning, = self.objects("changes")
+        (beginning,) = self.objects("changes")
         beginning.write_bytes(pack_object(str(beginning.relative_to(self.folder)), []))
 
     def back_up_until(self, revision, *args, daemons=None):
@@ -339,9 +428,14 @@ class ServerCase(BucketCase):
         sender = self.start_backup([self.daemon], "--every=1s")
         sender.until(lambda: "sending the changes" in sender.log())
         revision = self.put("base")
-        sender.until(lambda: len(self.objects("base")) > count and
-                     any(int(path.name.split("-")[1]) >= revision
-                         for path in self.objects("changes")))
+        sender.until(
+            lambda: (
+                len(self.objects("base")) > count
+                and any(
+                    int(path.name.split("-")[1]) >= revision for path in self.objects("changes")
+                )
+            )
+        )
         sender.stop()
         return sender
 
@@ -375,19 +469,25 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
         """Clients are killed in the middle of requests."""
 
     def page(self, query):
-        keys = sorted(str(path.relative_to(self.root)) for path in self.root.rglob("*")
-                      if path.is_file())
+        keys = sorted(
+            str(path.relative_to(self.root)) for path in self.root.rglob("*") if path.is_file()
+        )
         after = query.get("start-after", "") if self.knows_start_after else ""
-        keys = [key for key in keys if key.startswith(query["prefix"])
-                and key > query.get("continuation-token", after)]
-        is_truncated, keys = len(keys) > self.page_size, keys[:self.page_size]
+        keys = [
+            key
+            for key in keys
+            if key.startswith(query["prefix"]) and key > query.get("continuation-token", after)
+        ]
+        is_truncated, keys = len(keys) > self.page_size, keys[: self.page_size]
         text = "<ListBucketResult><IsTruncated>%s</IsTruncated>" % str(is_truncated).lower()
         if is_truncated:
             text += "<NextContinuationToken>%s</NextContinuationToken>" % keys[-1]
         for key in keys:
             info = (self.root / key).stat()
-            text += ("<Contents><Key>%s</Key><LastModified>%s</LastModified><Size>%d</Size>"
-                     "</Contents>" % (key, format_utc(int(info.st_mtime * 1000)), info.st_size))
+            text += (
+                "<Contents><Key>%s</Key><LastModified>%s</LastModified><Size>%d</Size>"
+                "</Contents>" % (key, format_utc(int(info.st_mtime * 1000)), info.st_size)
+            )
         # XML may write any character as an entity, in names and in tokens.
         text = text.replace("-", "&#45;")
         return self.change_page(text + "</ListBucketResult>").encode()
@@ -418,21 +518,30 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
 
     def has_right_signature(self):
         """Whether AWS's own library signs the request in the same way, with AWS_KEYS."""
-        auth, awsrequest, credentials = (importlib.import_module("botocore." + name)
-                                         for name in ("auth", "awsrequest", "credentials"))
+        auth, awsrequest, credentials = (
+            importlib.import_module("botocore." + name)
+            for name in ("auth", "awsrequest", "credentials")
+        )
         given = dict(re.findall(r"(\w+)=([^, ]+)", self.headers["Authorization"]))
         region = given["Credential"].split("/")[2]
 
         # S3 also refuses a request that has left any of its own fields unsigned.
-        names = {"host", *given["SignedHeaders"].split(";"),
-                 *(name.lower() for name in self.headers if name.lower().startswith("x-amz-"))}
-        request = awsrequest.AWSRequest(self.command, "http://" + self.headers["Host"] + self.path,
-                                        {name: self.headers[name] for name in names})
+        names = {
+            "host",
+            *given["SignedHeaders"].split(";"),
+            *(name.lower() for name in self.headers if name.lower().startswith("x-amz-")),
+        }
+        request = awsrequest.AWSRequest(
+            self.command,
+            "http://" + self.headers["Host"] + self.path,
+            {name: self.headers[name] for name in names},
+        )
         request.context["timestamp"] = self.headers["X-Amz-Date"]
         signer = auth.S3SigV4Auth(credentials.Credentials(*AWS_KEYS.values()), "s3", region)
         text = signer.string_to_sign(request, signer.canonical_request(request))
-        return (given["Credential"] == signer.scope(request)
-                and given["Signature"] == signer.signature(text, request))
+        return given["Credential"] == signer.scope(request) and given[
+            "Signature"
+        ] == signer.signature(text, request)
 
     def do_GET(self):
         target = urllib.parse.urlsplit(self.path)
@@ -448,8 +557,10 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
         elif isinstance(status, tuple):
             status, body = status
         else:  # like S3, it repeats parts of the request
-            body = ("<Error><Code>Refused</Code><Message>%s</Message></Error>"
-                    % self.headers["Authorization"]).encode()
+            body = (
+                "<Error><Code>Refused</Code><Message>%s</Message></Error>"
+                % self.headers["Authorization"]
+            ).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         if body == WEB_PAGE:
@@ -484,7 +595,8 @@ class Lifecycle(http.server.ThreadingHTTPServer):
             return ""
         name = "GLACIER" if key in self.archived else "GLACIER_IR"  # the second can be read
         return re.sub("<StorageClass>.*</StorageClass>", "", entry[0]).replace(
-            "</Key>", "</Key><StorageClass>%s</StorageClass>" % name)
+            "</Key>", "</Key><StorageClass>%s</StorageClass>" % name
+        )
 
 
 class LifecycleHandler(http.server.BaseHTTPRequestHandler):
@@ -548,7 +660,7 @@ class LinkHandler(socketserver.BaseRequestHandler):
                     source.sendall(b"HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\n\r\n")
                     break
                 if luck < 0.15:
-                    sink.sendall(data[:len(data) // 2])
+                    sink.sendall(data[: len(data) // 2])
                     break
                 time.sleep(luck / 2 if luck < 0.5 else 0)
                 sink.sendall(data)

@@ -16,14 +16,26 @@ from harness import require_program
 TIMEOUT_S = 90
 # A name for 127.0.0.1 that the browser does not trust as it trusts localhost.
 INSECURE_HOST = "store.example"
-FLAGS = ["--headless", "--remote-debugging-pipe", "--disable-gpu", "--disable-quic",
-         "--no-first-run", "--disable-background-networking", "--disable-component-update",
-         "--disable-sync", "--disable-extensions", "--disable-dev-shm-usage", "--no-proxy-server",
-         "--disable-breakpad", "--password-store=basic", "--hide-scrollbars",
-         "--disable-features=BackForwardCache,SpareRendererForSitePerProcess,RenderDocument",
-         "--disable-ipc-flooding-protection",  # tests follow over 200 links in ten seconds
-         "--host-resolver-rules=MAP %s 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, "
-         "EXCLUDE localhost" % INSECURE_HOST]
+FLAGS = [
+    "--headless",
+    "--remote-debugging-pipe",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--disable-extensions",
+    "--disable-dev-shm-usage",
+    "--no-proxy-server",
+    "--disable-breakpad",
+    "--password-store=basic",
+    "--hide-scrollbars",
+    "--disable-features=BackForwardCache,SpareRendererForSitePerProcess,RenderDocument",
+    "--disable-ipc-flooding-protection",  # tests follow over 200 links in ten seconds
+    "--host-resolver-rules=MAP %s 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, "
+    "EXCLUDE localhost" % INSECURE_HOST,
+]
 # The code of each key, and the text that it types.
 KEYS = {"Tab": (9, ""), "Enter": (13, "\r"), "Escape": (27, ""), "/": (191, "/")}
 MODIFIERS = {"": 0, "Control": 2, "Meta": 4}  # the bits of Input.dispatchKeyEvent
@@ -47,9 +59,18 @@ class Browser:
             # because it puts a Unix socket there, whose path must be short.
             self.process = subprocess.Popen(
                 ["sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >&2', "sh", program, *flags],
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, start_new_session=True,
-                env={"PATH": os.environ["PATH"], "HOME": self.dir, "TMPDIR": ".",
-                     "LANG": "C.UTF-8"}, cwd=self.dir)
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                start_new_session=True,
+                env={
+                    "PATH": os.environ["PATH"],
+                    "HOME": self.dir,
+                    "TMPDIR": ".",
+                    "LANG": "C.UTF-8",
+                },
+                cwd=self.dir,
+            )
         self.pending, self.calls, self.tabs = b"", 0, {}
 
     def close(self):
@@ -99,8 +120,9 @@ class Tab:
     def __init__(self, browser):
         self.browser, self.faults, self.requests, self.accepts = browser, [], [], True
         self.target = browser.call("Target.createTarget", url="about:blank")["targetId"]
-        self.session = browser.call("Target.attachToTarget", targetId=self.target,
-                                    flatten=True)["sessionId"]
+        self.session = browser.call("Target.attachToTarget", targetId=self.target, flatten=True)[
+            "sessionId"
+        ]
         browser.tabs[self.session] = self
         for domain in ("Runtime", "Log", "Network", "Page"):
             self.call(domain + ".enable")
@@ -132,15 +154,27 @@ class Tab:
             self.faults.append(params["entry"]["text"])
 
     def set_viewport(self, width=1180, height=800, scheme="light", scale=1):
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height,
-                  deviceScaleFactor=scale, mobile=False)
-        self.call("Emulation.setEmulatedMedia",
-                  features=[{"name": "prefers-color-scheme", "value": scheme}])
+        self.call(
+            "Emulation.setDeviceMetricsOverride",
+            width=width,
+            height=height,
+            deviceScaleFactor=scale,
+            mobile=False,
+        )
+        self.call(
+            "Emulation.setEmulatedMedia",
+            features=[{"name": "prefers-color-scheme", "value": scheme}],
+        )
 
     def run(self, script):
         """Evaluates JavaScript in the page, and returns its value."""
-        result = self.call("Runtime.evaluate", expression=script, returnByValue=True,
-                           awaitPromise=True, userGesture=True)
+        result = self.call(
+            "Runtime.evaluate",
+            expression=script,
+            returnByValue=True,
+            awaitPromise=True,
+            userGesture=True,
+        )
         if "exceptionDetails" in result:
             raise BrowserError("%s: %s" % (script, result["result"].get("description")))
         return result["result"].get("value")
@@ -156,8 +190,10 @@ class Tab:
             except BrowserError as error:
                 result = error
             if time.monotonic() > deadline:
-                raise BrowserError("never true: %s\nlast: %s\nfaults: %s\npage: %.2000s"
-                                   % (script, result, self.faults, self.text("body")))
+                raise BrowserError(
+                    "never true: %s\nlast: %s\nfaults: %s\npage: %.2000s"
+                    % (script, result, self.faults, self.text("body"))
+                )
             time.sleep(pause)
             pause = min(pause * 1.5, 0.25)
 
@@ -171,13 +207,17 @@ class Tab:
 
     def go(self, fragment):
         """Follows a link within the page."""
-        self.run("""location.hash == %s || new Promise((resolve) => {
+        self.run(
+            """location.hash == %s || new Promise((resolve) => {
             addEventListener('hashchange', () => resolve(), {once: true});
-            location.hash = %s})""" % (json.dumps(fragment), json.dumps(fragment)))
+            location.hash = %s})"""
+            % (json.dumps(fragment), json.dumps(fragment))
+        )
 
     def texts(self, selector):
-        return self.run("[...document.querySelectorAll(%s)].map((e) => e.textContent)"
-                        % json.dumps(selector))
+        return self.run(
+            "[...document.querySelectorAll(%s)].map((e) => e.textContent)" % json.dumps(selector)
+        )
 
     def text(self, selector):
         return "".join(self.texts(selector))
@@ -185,8 +225,10 @@ class Tab:
     @staticmethod
     def finder(selector, text):
         """JavaScript for the first visible element that matches the selector and has the text."""
-        return ("[...document.querySelectorAll(%s)].find((e) => e.checkVisibility() && "
-                "e.textContent.includes(%s))" % (json.dumps(selector), json.dumps(text)))
+        return (
+            "[...document.querySelectorAll(%s)].find((e) => e.checkVisibility() && "
+            "e.textContent.includes(%s))" % (json.dumps(selector), json.dumps(text))
+        )
 
     def wait_for_text(self, text, selector="body"):
         """Waits until a visible element that matches the selector contains the text."""
@@ -206,9 +248,16 @@ class Tab:
         modifier, _, key = keys.rpartition("+")
         code, text = KEYS[key]
         for kind in ("keyDown", "keyUp"):
-            self.call("Input.dispatchKeyEvent", type=kind, key=key, code=key, autoRepeat=is_held,
-                      modifiers=MODIFIERS[modifier], windowsVirtualKeyCode=code,
-                      text="" if modifier else text)
+            self.call(
+                "Input.dispatchKeyEvent",
+                type=kind,
+                key=key,
+                code=key,
+                autoRepeat=is_held,
+                modifiers=MODIFIERS[modifier],
+                windowsVirtualKeyCode=code,
+                text="" if modifier else text,
+            )
 
     def paste(self):
         """Returns the text in the clipboard, without changing the page."""

@@ -22,8 +22,8 @@ import time
 from cluster import DAMAGES, QUIET_DAMAGES, cut_power
 from exit_status import VarvedExit
 from harness import SANITIZER_REPORT, until
-from http_client import ProtocolError
 from history import RAW_FIELD
+from http_client import ProtocolError
 from nemesis import ALWAYS
 from workload import LASTING_S, try_request
 
@@ -38,19 +38,33 @@ SLOW_BITS_PER_S = (2000000, 20000000)  # the clients' large values need more tha
 # things are those of the fault's machine, or after the word "all" those of each machine. Only
 # "copies" exists once: it is the right to destroy a store or a member.
 KINDS = {
-    "cut_both_ways": (6, ""), "cut_one_way": (6, ""), "cut_one_link": (4, ""),
-    "slow_link": (5, "link"), "cut_behind_balancer": (3, "all %s copies link" % EVERYTHING),
-    "kill_node": (6, "node"), "kill_member": (5, "etcd"), "pause_node": (5, "node"),
-    "pause_member": (4, "etcd"), "pause_machine": (2, "node etcd"), "full_disk": (4, "disk"),
-    "failing_disk": (3, "node disk"), "set_clock": (4, "all clock"), "power_cut": (5, EVERYTHING),
-    "pause_leader": (6, "all etcd"), "grow_and_shrink": (1, "copies"),
+    "cut_both_ways": (6, ""),
+    "cut_one_way": (6, ""),
+    "cut_one_link": (4, ""),
+    "slow_link": (5, "link"),
+    "cut_behind_balancer": (3, "all %s copies link" % EVERYTHING),
+    "kill_node": (6, "node"),
+    "kill_member": (5, "etcd"),
+    "pause_node": (5, "node"),
+    "pause_member": (4, "etcd"),
+    "pause_machine": (2, "node etcd"),
+    "full_disk": (4, "disk"),
+    "failing_disk": (3, "node disk"),
+    "set_clock": (4, "all clock"),
+    "power_cut": (5, EVERYTHING),
+    "pause_leader": (6, "all etcd"),
+    "grow_and_shrink": (1, "copies"),
     "all_disks_fill_up": (1, "all node disk"),
-    "suspend_machine": (2, "node etcd"), "restart_with_wrong_clock": (2, "all clock node"),
-    "power_cut_of_all": (2, "all " + EVERYTHING), "rolling_restart": (1, "all " + EVERYTHING),
-    "long_absence": (1, "node disk copies"), "damaged_table": (2, "node disk copies"),
+    "suspend_machine": (2, "node etcd"),
+    "restart_with_wrong_clock": (2, "all clock node"),
+    "power_cut_of_all": (2, "all " + EVERYTHING),
+    "rolling_restart": (1, "all " + EVERYTHING),
+    "long_absence": (1, "node disk copies"),
+    "damaged_table": (2, "node disk copies"),
     "kill_during_fetch": (2, "node disk copies"),
     "power_cut_during_fetch": (2, EVERYTHING + " copies"),
-    "hung_member": (3, "etcd"), "damaged_member": (3, EVERYTHING + " copies"),
+    "hung_member": (3, "etcd"),
+    "damaged_member": (3, EVERYTHING + " copies"),
     "quiet_damage": (4, EVERYTHING + " copies"),
     "quiet_damage_in_power_outage": (2, "all %s copies" % EVERYTHING),
     "replace_machine": (1, EVERYTHING + " copies"),
@@ -60,8 +74,13 @@ KINDS = {
 OUTVOTED = "differs from a majority"  # a node logs this if it finds its etcd damaged
 STORE_DIFFERS = re.compile(r"(this store|the store of \S+) differs from")  # no fault may cause that
 # What a wiped machine logs before each step of joining.
-JOIN_STEPS = ("replaces an earlier one", "removed the earlier member", "joining etcd as",
-              "do not reach this one's etcd yet|receives the log|: fetching", ": fetching")
+JOIN_STEPS = (
+    "replaces an earlier one",
+    "removed the earlier member",
+    "joining etcd as",
+    "do not reach this one's etcd yet|receives the log|: fetching",
+    ": fetching",
+)
 
 
 class ClusterFaults:
@@ -74,7 +93,7 @@ class ClusterFaults:
         self.spares = [group.add_machine(), group.add_machine()]
         del group.machines[-2:], group.nodes[-2:]
 
-        self.active = {}   # thread: what it holds
+        self.active = {}  # thread: what it holds
         self.waiting = {}  # thread: since when it waits for the cluster
         self.errors = []
         self.events = []
@@ -88,9 +107,12 @@ class ClusterFaults:
 
     def kinds(self):
         """The kinds of faults that this site allows."""
-        return [kind for kind in KINDS
-                if (self.site.has_links or not kind.startswith(("cut", "slow_link"))) and
-                (self.site.has_disks or kind != "all_disks_fill_up")]
+        return [
+            kind
+            for kind in KINDS
+            if (self.site.has_links or not kind.startswith(("cut", "slow_link")))
+            and (self.site.has_disks or kind != "all_disks_fill_up")
+        ]
 
     def strike(self, kind):
         """Starts a fault as soon as it may. Mostly it hits the machine that the previous one has
@@ -104,8 +126,11 @@ class ClusterFaults:
             held = self.check_health()
             waited_s = time.monotonic() - min(self.waiting.copy().values(), default=math.inf)
             for machine in (self.victim, *self.machines):
-                needs = {(other if thing != "copies" else None, thing) for thing in things
-                         for other in (self.machines if "all" in things else [machine])}
+                needs = {
+                    (other if thing != "copies" else None, thing)
+                    for thing in things
+                    for other in (self.machines if "all" in things else [machine])
+                }
                 if len(self.active) < AT_ONCE and waited_s < PATIENCE_S and not needs & held:
                     thread = threading.Thread(target=self._run, args=(kind, machine), daemon=True)
                     self.active[thread] = needs
@@ -117,8 +142,10 @@ class ClusterFaults:
         """Waits until all faults have ended, and all nodes are ready."""
         while self.check_health() or self.active:
             time.sleep(0.05)
-        until(lambda: not self.check_health() and self._are_ready(self.machines),
-              "all nodes are ready")
+        until(
+            lambda: not self.check_health() and self._are_ready(self.machines),
+            "all nodes are ready",
+        )
 
     def check_health(self):
         """Raises the error of a fault, or of a program that has ended. Returns what is held."""
@@ -140,8 +167,9 @@ class ClusterFaults:
             self.errors.append(error)
 
     def _note(self, text):
-        self.events.append("%s.%03d %s" % (time.strftime("%H:%M:%S", time.gmtime()),
-                                           time.time() % 1 * 1000, text))
+        self.events.append(
+            "%s.%03d %s" % (time.strftime("%H:%M:%S", time.gmtime()), time.time() % 1 * 1000, text)
+        )
 
     def _let_fault_last(self):
         time.sleep(self.random.uniform(0.1, 1) * self.longest_s)
@@ -171,8 +199,10 @@ class ClusterFaults:
                 raise AssertionError("%s has ended with %d" % (program.log_path, status))
 
     def _wait_ready(self, machine):
-        self._until(lambda: self._expect_running(machine.node) or self._are_ready([machine]),
-                    machine.name + " is ready")
+        self._until(
+            lambda: self._expect_running(machine.node) or self._are_ready([machine]),
+            machine.name + " is ready",
+        )
 
     # Links.
 
@@ -181,15 +211,16 @@ class ClusterFaults:
             self._let_fault_last()
 
     def _links(self, machine):
-        return [pair for other in self._others(machine)
-                for pair in ((machine, other), (other, machine))]
+        return [
+            pair for other in self._others(machine) for pair in ((machine, other), (other, machine))
+        ]
 
     def cut_both_ways(self, machine):
         self._cut(self._links(machine))
 
     def cut_one_way(self, machine):
         """Cuts all outgoing links, or all incoming ones. They alternate in the list."""
-        self._cut(self._links(machine)[self.random.randrange(2)::2])
+        self._cut(self._links(machine)[self.random.randrange(2) :: 2])
 
     def cut_one_link(self, machine):
         self._cut(self.random.sample(self._links(machine), self.random.randint(1, 2)))
@@ -242,6 +273,7 @@ class ClusterFaults:
 
     def hung_member(self, machine):
         """Nobody resumes it, so its node has to restart it."""
+
         def is_gone():
             try:
                 os.kill(pid, signal.SIGSTOP)  # each time, since pause_leader may have resumed it
@@ -268,15 +300,16 @@ class ClusterFaults:
         self._wait_for_copies()
         machine.node.kill()
         other = self._others(machine)[0]
-        revision = self._until(lambda: other.member.try_request("kv/range",
-                                                                key="AA==").get("header"),
-                               "etcd responds")["revision"]
+        revision = self._until(
+            lambda: other.member.try_request("kv/range", key="AA==").get("header"), "etcd responds"
+        )["revision"]
 
         def is_trimmed():
             try_request(other.node, "PUT", "/kv/ballast/0", random.randbytes(50000), [RAW_FIELD])
             time.sleep(0.3)
-            return "compacted" in str(other.member.try_request("kv/range", key="AA==",
-                                                               revision=revision))
+            return "compacted" in str(
+                other.member.try_request("kv/range", key="AA==", revision=revision)
+            )
 
         self._until(is_trimmed, "the log is trimmed")
         machine.node.start(wait=False)
@@ -287,8 +320,11 @@ class ClusterFaults:
 
     def set_clock(self, _):
         machine = self.wrong_clock
-        machine.node.switches.set("clock_set", self.random.choice((-1, 1)) *
-                                  self.random.choice((2, 60, 3600, 2 * LASTING_S, 30 * 86400)))
+        machine.node.switches.set(
+            "clock_set",
+            self.random.choice((-1, 1))
+            * self.random.choice((2, 60, 3600, 2 * LASTING_S, 30 * 86400)),
+        )
         self._let_fault_last()
         machine.node.switches.set("clock_set", 0)
 
@@ -304,13 +340,16 @@ class ClusterFaults:
         for node in restarting:
             node.start(wait=False)
         self._pause(*others, at_least_s=2)
-        self._until(lambda: self._expect_running(*others) or self._are_ready(self._others(machine)),
-                    "the other nodes are ready")
+        self._until(
+            lambda: self._expect_running(*others) or self._are_ready(self._others(machine)),
+            "the other nodes are ready",
+        )
         self._wait_ready(machine)
         machine.node.switches.set("clock_set", 0)
 
     def suspend_machine(self, machine):
         """Like a virtual machine that is migrated: its uptime does not count the pause."""
+
         def lose_uptime():
             self.uptime_lost_ms[machine] += int(1000 * (time.monotonic() - began))
             machine.node.switches.set("uptime_lost", self.uptime_lost_ms[machine])
@@ -328,6 +367,7 @@ class ClusterFaults:
 
     def all_disks_fill_up(self, _):
         """Clients fill them, at all nodes at once. A delete must pass, and make room for puts."""
+
         def put(node):
             key = "/kv/bulk/%016x" % self.random.getrandbits(64)
             return try_request(node, "PUT", key, random.randbytes(BULK_VALUE_BYTES), [RAW_FIELD])
@@ -336,23 +376,29 @@ class ClusterFaults:
             self._expect_running(*nodes)
             with concurrent.futures.ThreadPoolExecutor(2 * len(nodes)) as pool:
                 list(pool.map(put, 2 * nodes))
-            return any((answer := try_request(node, "GET", "/stats")) and
-                       answer.json()["cluster"]["room_bytes"] < 6 * BULK_VALUE_BYTES
-                       for node in nodes)
+            return any(
+                (answer := try_request(node, "GET", "/stats"))
+                and answer.json()["cluster"]["room_bytes"] < 6 * BULK_VALUE_BYTES
+                for node in nodes
+            )
 
         nodes = self.group.nodes
         self._wait_for_copies()
         for node in nodes:
             node.disk.leave_free(BULK_FREE_BYTES)
         self._until(is_full, "the disks are full")
-        self._until(lambda: try_request(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
-                    "a delete passes")
+        self._until(
+            lambda: try_request(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
+            "a delete passes",
+        )
         for node in nodes:
             self._until(lambda node=node: put(node), "a put passes again")
         for node in nodes:
             node.free_disk()
-        self._until(lambda: try_request(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
-                    "the rest is deleted")
+        self._until(
+            lambda: try_request(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
+            "the rest is deleted",
+        )
 
     def failing_disk(self, machine):
         """The node may close its store, which must be intact afterwards, even after a power cut."""
@@ -372,8 +418,11 @@ class ClusterFaults:
     def _cut_power(self, machines):
         """A machine without power closes no connection."""
         self._expect_running(*(machine.node for machine in machines))
-        with self.site.cut_links(self._links(machines[0])) if self.site.has_links \
-                else contextlib.nullcontext():
+        with (
+            self.site.cut_links(self._links(machines[0]))
+            if self.site.has_links
+            else contextlib.nullcontext()
+        ):
             cut_power(machines)
             self._let_fault_last()
         for machine in machines:
@@ -404,8 +453,9 @@ class ClusterFaults:
         for path in glob.glob(node.data_dir + "/*.sst"):
             with open(path, "r+b") as table:
                 at = self.random.randrange(max(1, os.path.getsize(path)))
-                os.pwrite(table.fileno(), bytes(~b & 255 for b in os.pread(table.fileno(), 8, at)),
-                          at)
+                os.pwrite(
+                    table.fileno(), bytes(~b & 255 for b in os.pread(table.fileno(), 8, at)), at
+                )
         node.start(wait=False)
         self._let_fault_last()
         try_request(node, "POST", "/admin/compact")
@@ -426,8 +476,10 @@ class ClusterFaults:
             self._let_fault_last()
             self.power_cut(machine)
 
-        self._until(lambda: self._expect_running(machine.node) or member.old_data() != before,
-                    "the damaged data is put aside")
+        self._until(
+            lambda: self._expect_running(machine.node) or member.old_data() != before,
+            "the damaged data is put aside",
+        )
         self._wait_ready(machine)
         self._remove_old_data(member)
 
@@ -449,8 +501,10 @@ class ClusterFaults:
         for one in machines:
             one.start()
 
-        self._until(lambda: self._expect_running(machine.node) or
-                    machine.node.responds_ok("/health/ready"), "its member is verified")
+        self._until(
+            lambda: self._expect_running(machine.node) or machine.node.responds_ok("/health/ready"),
+            "its member is verified",
+        )
         self.outvoted[machine] += machine.node.log().count(OUTVOTED) - before
         self._remove_old_data(machine.member)
 
@@ -496,8 +550,10 @@ class ClusterFaults:
         self._wait_for_copies()
         self._wipe(machine)
         if self.random.random() < 0.5:
-            self._until(lambda: self._remove(machine, self.random.choice(self._others(machine))),
-                        "the node is removed")
+            self._until(
+                lambda: self._remove(machine, self.random.choice(self._others(machine))),
+                "the node is removed",
+            )
             node.settings["node_name"] = "%s-%d" % (machine.name, node.starts)
         node.start(wait=False)
         self._wait_ready(machine)
@@ -510,8 +566,10 @@ class ClusterFaults:
             self._wait_ready(spare)
         self._let_fault_last()
         for spare in self.spares:
-            self._until(lambda spare=spare: self._remove(spare, self.random.choice(self.machines)),
-                        "the node is removed")
+            self._until(
+                lambda spare=spare: self._remove(spare, self.random.choice(self.machines)),
+                "the node is removed",
+            )
             spare.wipe()
 
     def power_cut_during_join(self, machine):
@@ -524,8 +582,9 @@ class ClusterFaults:
         machine.node.start(wait=False)
         self._until(lambda: re.search(step + "|: ready", machine.node.log()[seen:]), step)
         self._note("%s: %s" % (machine.name, step))
-        self._cut_power(self.random.choice(
-            ([machine], [machine], self._others(machine)[:1], self.machines)))
+        self._cut_power(
+            self.random.choice(([machine], [machine], self._others(machine)[:1], self.machines))
+        )
         self._wait_for_copies()
 
     def power_cut_during_removal(self, machine):
@@ -551,8 +610,10 @@ class ClusterFaults:
     def check_logs(self):
         """Fails if a node has replaced a healthy etcd, or has logged that a store differs."""
         for machine in self.machines:
-            if (machine.member.old_data() or
-                    machine.node.log().count(OUTVOTED) != self.outvoted[machine]):
+            if (
+                machine.member.old_data()
+                or machine.node.log().count(OUTVOTED) != self.outvoted[machine]
+            ):
                 raise AssertionError("%s has given up a healthy member" % machine.name)
         for node in self.group.nodes:
             for line in node.log().splitlines():

@@ -49,14 +49,21 @@ class Engine:
 
         for name in ("usr/bin", "proc", "dev", "etc"):
             (self.root / name).mkdir(parents=True)
-        programs = {"varved": varved_path(), "varve": varve_path(), "varve-tool": tool_path(),
-                    "etcd": require_program("etcd")}
+        programs = {
+            "varved": varved_path(),
+            "varve": varve_path(),
+            "varve-tool": tool_path(),
+            "etcd": require_program("etcd"),
+        }
         for name, path in programs.items():
             shutil.copy(path, self.root / "usr/bin" / name)
-        listed = subprocess.run(["ldd", *programs.values()], capture_output=True, text=True,
-                                check=False).stdout  # etcd may be a static program
-        subprocess.run(["cp", "-L", "--parents", "-t", self.root,
-                        *set(re.findall(r"(/\S+) \(0x", listed))], check=True)
+        listed = subprocess.run(
+            ["ldd", *programs.values()], capture_output=True, text=True, check=False
+        ).stdout  # etcd may be a static program
+        subprocess.run(
+            ["cp", "-L", "--parents", "-t", self.root, *set(re.findall(r"(/\S+) \(0x", listed))],
+            check=True,
+        )
 
     def volume(self, name, owner, mode):
         path = self.dir / "volumes" / name
@@ -77,8 +84,10 @@ class Engine:
         (self.dir / "hosts").replace(self.root / "etc/hosts")
 
     def _command(self, spec, host):
-        steps = [["mount", "-t", "proc", "proc", "%s/proc" % self.root],
-                 ["mount", "--rbind", "/dev", "%s/dev" % self.root]]
+        steps = [
+            ["mount", "-t", "proc", "proc", "%s/proc" % self.root],
+            ["mount", "--rbind", "/dev", "%s/dev" % self.root],
+        ]
         for source, target, mode in spec.mounts:
             point = self.root / target.lstrip("/")
             (point if source.is_dir() else point.parent).mkdir(parents=True, exist_ok=True)
@@ -86,17 +95,40 @@ class Engine:
             steps.append(["mount", "-o", "bind," + mode, str(source), str(point)])
 
         variables = [*instruction("ENV").split(), *map("=".join, spec.env.items())]
-        steps.append(["exec", "env", "-i", *variables, shutil.which("unshare"),
-                      "--root=%s" % self.root, "--setuid=%d" % self.user[0],
-                      "--setgid=%d" % self.user[1], *spec.command])
-        return [*host.launcher, "unshare", "--mount", "--pid", "--fork", "sh", "-ec",
-                "\n".join(map(shlex.join, steps))]
+        steps.append(
+            [
+                "exec",
+                "env",
+                "-i",
+                *variables,
+                shutil.which("unshare"),
+                "--root=%s" % self.root,
+                "--setuid=%d" % self.user[0],
+                "--setgid=%d" % self.user[1],
+                *spec.command,
+            ]
+        )
+        return [
+            *host.launcher,
+            "unshare",
+            "--mount",
+            "--pid",
+            "--fork",
+            "sh",
+            "-ec",
+            "\n".join(map(shlex.join, steps)),
+        ]
 
     def run(self, spec, host=None):
         """Runs a container to its end, and returns the subprocess.CompletedProcess."""
-        return subprocess.run(self._command(spec, host or self._new_host()), capture_output=True,
-                              stdin=subprocess.DEVNULL, text=True, timeout=COMMAND_TIMEOUT_S,
-                              check=False)
+        return subprocess.run(
+            self._command(spec, host or self._new_host()),
+            capture_output=True,
+            stdin=subprocess.DEVNULL,
+            text=True,
+            timeout=COMMAND_TIMEOUT_S,
+            check=False,
+        )
 
     def execute(self, name, command):
         running = self.running[name]
@@ -108,8 +140,13 @@ class Engine:
             return
         host = self._new_host()
         with open(self.dir / (name + ".log"), "ab") as log:
-            process = subprocess.Popen(self._command(spec, host), stdin=subprocess.DEVNULL,
-                                       stdout=log, stderr=log, start_new_session=True)
+            process = subprocess.Popen(
+                self._command(spec, host),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
         self.undo.callback(self._end, process, signal.SIGKILL)
         self.running[name] = Running(spec, host, process)
         self._publish_names()
@@ -128,6 +165,7 @@ class Engine:
 
     def until(self, holds):
         """No container may exit meanwhile."""
+
         def check():
             assert all(one.process.poll() is None for one in self.running.values()), self.logs()
             return holds()
@@ -135,8 +173,9 @@ class Engine:
         return until(check, self.logs)
 
     def logs(self):
-        return "\n".join("%s:\n%s" % (path.name, path.read_text()[-3000:])
-                         for path in self.dir.glob("*.log"))
+        return "\n".join(
+            "%s:\n%s" % (path.name, path.read_text()[-3000:]) for path in self.dir.glob("*.log")
+        )
 
 
 class Compose:
@@ -155,8 +194,11 @@ class Compose:
             path = self.dir / self.file["secrets"][secret]["file"]
             os.chown(path, HOST_USER, HOST_USER)
             mounts.append((path, "/run/secrets/" + secret, "ro"))
-        return Spec(service["environment"], mounts,
-                    command or self.engine.entrypoint + service.get("command", []))
+        return Spec(
+            service["environment"],
+            mounts,
+            command or self.engine.entrypoint + service.get("command", []),
+        )
 
     def is_healthy(self, name):
         form, *command = self.services[name]["healthcheck"]["test"]
@@ -175,8 +217,13 @@ class Compose:
             case ["docker", "compose", "stop", *_]:
                 for name in reversed(names):
                     self.engine.stop(name, int(self.services[name]["stop_grace_period"][:-1]))
-            case (["docker", "compose", "exec", "-T", name, *command] |
-                  ["docker", "compose", "exec", name, *command]):
+            case ["docker", "compose", "exec", "-T", name, *command] | [
+                "docker",
+                "compose",
+                "exec",
+                name,
+                *command,
+            ]:
                 return self.engine.execute(name, command)
             case ["docker", "compose", "run", "--rm", "--entrypoint", program, name, *arguments]:
                 return self.engine.run(self.spec(name, [program, *arguments]))
@@ -188,8 +235,8 @@ class Compose:
 class Kubernetes:
     def __init__(self, engine, folder):
         self.engine, self.dir = engine, folder
-        self.objects = {}   # by (kind, name)
-        self.pods = {}      # those of a StatefulSet; name: (host name, the pod's spec)
+        self.objects = {}  # by (kind, name)
+        self.pods = {}  # those of a StatefulSet; name: (host name, the pod's spec)
         self.finished = {}  # other pods; name: CompletedProcess
 
     def create_secret(self, name, key, path):
@@ -206,23 +253,38 @@ class Kubernetes:
             env |= self.objects["ConfigMap", source["configMapRef"]["name"]]["data"]
         for one in container["env"]:
             is_name = one.get("valueFrom") == {"fieldRef": {"fieldPath": "metadata.name"}}
-            env[one["name"]] = name if is_name else re.sub(
-                r"\$\((\w+)\)", lambda found: env[found[1]], one["value"])
+            env[one["name"]] = (
+                name
+                if is_name
+                else re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], one["value"])
+            )
         return env
 
     def spec(self, name, pod, claims=()):
         sources = {claim: "%s-%s" % (claim, name) for claim in claims}
         for one in pod["volumes"]:
-            sources[one["name"]] = ("secret-" + one["secret"]["secretName"] if "secret" in one
-                                    else one["persistentVolumeClaim"]["claimName"])
+            sources[one["name"]] = (
+                "secret-" + one["secret"]["secretName"]
+                if "secret" in one
+                else one["persistentVolumeClaim"]["claimName"]
+            )
 
         # A new volume belongs to root, and only fsGroup lets the pod write to it.
-        container, = pod["containers"]
+        (container,) = pod["containers"]
         owner = (0, pod["securityContext"].get("fsGroup", 0))
-        mounts = [(self.engine.volume(sources[one["name"]], owner, 0o2775), one["mountPath"],
-                   "ro" if one.get("readOnly") else "rw") for one in container["volumeMounts"]]
-        return Spec(self.variables(name, container), mounts,
-                    container.get("command", self.engine.entrypoint) + container.get("args", []))
+        mounts = [
+            (
+                self.engine.volume(sources[one["name"]], owner, 0o2775),
+                one["mountPath"],
+                "ro" if one.get("readOnly") else "rw",
+            )
+            for one in container["volumeMounts"]
+        ]
+        return Spec(
+            self.variables(name, container),
+            mounts,
+            container.get("command", self.engine.entrypoint) + container.get("args", []),
+        )
 
     def start_pods(self, name):
         """Starts all missing ones at once and publishes their names, as the file must ask for."""
@@ -244,8 +306,11 @@ class Kubernetes:
         host_name, pod = self.pods[name]
         get = pod["containers"][0][probe]["httpGet"]
         assert get["scheme"] == "HTTPS"
-        conn = http.client.HTTPSConnection(self.engine.running[host_name].host.address, get["port"],
-                                           context=ssl._create_unverified_context())
+        conn = http.client.HTTPSConnection(
+            self.engine.running[host_name].host.address,
+            get["port"],
+            context=ssl._create_unverified_context(),
+        )
         with contextlib.closing(conn), contextlib.suppress(OSError):
             conn.request("GET", get["path"])
             return conn.getresponse().status == 200

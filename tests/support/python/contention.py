@@ -10,17 +10,22 @@ LOCKED = 423  # the HTTP status while somebody else holds the lock
 def assert_concurrent_adds(case, daemons, key, rounds, clients=32):
     """Many clients add to one key at once. Each add must succeed, and get a sum that no other
     gets."""
+
     def add(number):
         with daemons[number % len(daemons)].connect() as conn:
-            return [conn.request("POST", "/kv/batch", {"ops": [{"op": "add", "key": key, "by": 3}]})
-                    for _ in range(rounds)]
+            return [
+                conn.request("POST", "/kv/batch", {"ops": [{"op": "add", "key": key, "by": 3}]})
+                for _ in range(rounds)
+            ]
 
     with concurrent.futures.ThreadPoolExecutor(clients) as pool:
         answers = sum(pool.map(add, range(clients)), [])
     case.assertEqual([answer for answer in answers if answer.status != 200], [])
     total = 3 * clients * rounds
-    case.assertEqual(sorted(int(answer.json()["results"][0]["value"]) for answer in answers),
-                     list(range(3, total + 1, 3)))
+    case.assertEqual(
+        sorted(int(answer.json()["results"][0]["value"]) for answer in answers),
+        list(range(3, total + 1, 3)),
+    )
     for daemon in daemons:
         case.assertEqual(daemon.request("GET", "/raw/" + key).body, b"%d" % total)
 
@@ -33,6 +38,7 @@ def lock_info(name):
 def count_under_lock(daemons, path, rounds):
     """A client for each daemon raises the number in `path`, `rounds` times. Only the key's lock
     keeps them from losing an update. Returns the final number."""
+
     def count(number, daemon):
         name = "client-%d" % number
         with daemon.connect() as conn:
@@ -41,8 +47,11 @@ def count_under_lock(daemons, path, rounds):
                     time.sleep(0.005)
                 old = conn.request("GET", path)
                 new = b"%d" % (int(old.body) + 1 if old.status == 200 else 1)
-                statuses = [status, conn.request("POST", path + "?ID=" + name, new).status,
-                            conn.request("UNLOCK", path, lock_info(name)).status]
+                statuses = [
+                    status,
+                    conn.request("POST", path + "?ID=" + name, new).status,
+                    conn.request("UNLOCK", path, lock_info(name)).status,
+                ]
                 assert statuses == [200] * 3, statuses
 
     with concurrent.futures.ThreadPoolExecutor(len(daemons)) as pool:

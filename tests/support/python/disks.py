@@ -21,14 +21,27 @@ class SmallDisk:
 
     def __init__(self, test, path, size_mib, mounts=()):
         os.mkdir(path)
-        command = [*require_namespaces("--mount"), "sh", "-ec", HOLDER, path, str(size_mib),
-                   *mounts]
+        command = [
+            *require_namespaces("--mount"),
+            "sh",
+            "-ec",
+            HOLDER,
+            path,
+            str(size_mib),
+            *mounts,
+        ]
         holder = test.enterContext(
-            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        )
         test.assertEqual(holder.stdout.readline(), b"\n", "the disk is not mounted")
         self.path, self.dir = str(path), pathlib.Path("/proc/%d/root%s" % (holder.pid, path))
-        self.launcher = ["nsenter", "--user", "--mount", "--preserve-credentials",
-                         "--target=%d" % holder.pid]
+        self.launcher = [
+            "nsenter",
+            "--user",
+            "--mount",
+            "--preserve-credentials",
+            "--target=%d" % holder.pid,
+        ]
 
     def free_mib(self):
         return shutil.disk_usage(self.dir).free >> 20

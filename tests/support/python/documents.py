@@ -38,9 +38,16 @@ def read_yaml(*parts):
 def run_tool(name, *args, **options):
     """Returns the exit status and the complete output."""
     program = require_program(name)
-    done = subprocess.run([program, *args], cwd=ROOT, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, timeout=TOOL_TIMEOUT_S, check=False,
-                          env={**os.environ, **TOOL_ENV}, **options)
+    done = subprocess.run(
+        [program, *args],
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        timeout=TOOL_TIMEOUT_S,
+        check=False,
+        env={**os.environ, **TOOL_ENV},
+        **options,
+    )
     return done.returncode, done.stdout.decode()
 
 
@@ -56,8 +63,12 @@ def requests_of(item, trail=()):
 
 def script_of(item, listen):
     """The text of a Postman item's script for the event `listen`, such as "test"."""
-    return "\n".join(line for event in item.get("event", []) if event["listen"] == listen
-                     for line in event["script"]["exec"])
+    return "\n".join(
+        line
+        for event in item.get("event", [])
+        if event["listen"] == listen
+        for line in event["script"]["exec"]
+    )
 
 
 class ProblemKind(NamedTuple):
@@ -74,8 +85,10 @@ def problem_kinds():
     rows = re.findall(r'X\(\w+,\s*"(\w+)",\s*(\d+),\s*(true|false),\s*(\d+),\s*"([^"]*)"\)', table)
     if len(rows) != table.count("X("):
         raise AssertionError("src/service/message/problem.h: cannot read PROBLEM_MAP")
-    return {code: ProblemKind(int(status), closes == "true", int(retry), title)
-            for code, status, closes, retry, title in rows}
+    return {
+        code: ProblemKind(int(status), closes == "true", int(retry), title)
+        for code, status, closes, retry, title in rows
+    }
 
 
 class OpenApi:
@@ -110,8 +123,10 @@ class Operation:
         self.id = self.node["operationId"]
         given = item.get("parameters", []) + self.node.get("parameters", [])
         self.parameters = [api.resolve(parameter) for parameter in given]
-        self.responses = {int(status): api.resolve(response)
-                          for status, response in self.node["responses"].items()}
+        self.responses = {
+            int(status): api.resolve(response)
+            for status, response in self.node["responses"].items()
+        }
         self.bodies = api.resolve(self.node.get("requestBody", {})).get("content", {})
 
     def parameter(self, name):

@@ -41,8 +41,7 @@ WAIT_TIMEOUT_S = 120
 LOG_TAIL_BYTES = 8000
 # A daemon stops at once, and has several event loops on any machine. It keeps a connection that a
 # test has opened, however long that test takes until its first request.
-DEFAULTS = {"VARVE_DRAIN_DELAY": "0", "VARVE_HTTP_THREADS": "2",
-            "VARVE_HEADER_TIMEOUT": "10m"}
+DEFAULTS = {"VARVE_DRAIN_DELAY": "0", "VARVE_HTTP_THREADS": "2", "VARVE_HEADER_TIMEOUT": "10m"}
 PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
 PORTS_PER_BLOCK = 50
 OPEN_FILES = 8192
@@ -125,8 +124,10 @@ def succeeds(action):
 
 
 def require_ipv6():
-    require(succeeds(lambda: socket.create_server(("::1", 0), family=socket.AF_INET6).close()),
-            "there is no IPv6 on loopback")
+    require(
+        succeeds(lambda: socket.create_server(("::1", 0), family=socket.AF_INET6).close()),
+        "there is no IPv6 on loopback",
+    )
 
 
 def require_setfsuid(uid):
@@ -193,13 +194,15 @@ OWN_PORTS_LOCK = threading.Lock()
 
 def free_port(offsets=ONE_PORT):
     """No other test gets this port, not even before its server has started or while it is down."""
+
     def is_free(port):
         with socket.socket() as probe:
             return can_bind(probe, port)
 
     with OWN_PORTS_LOCK:
-        return next(port for port in OWN_PORTS[offsets]
-                    if all(is_free(port + offset) for offset in offsets))
+        return next(
+            port for port in OWN_PORTS[offsets] if all(is_free(port + offset) for offset in offsets)
+        )
 
 
 def forget_ports():
@@ -270,8 +273,9 @@ def until(holds, what="the condition never holds"):
     with keep_connections():
         while not (result := holds()):
             if time.monotonic() > deadline:
-                raise AssertionError("not within %d s: %s"
-                                     % (WAIT_TIMEOUT_S, what() if callable(what) else what))
+                raise AssertionError(
+                    "not within %d s: %s" % (WAIT_TIMEOUT_S, what() if callable(what) else what)
+                )
             time.sleep(pause_s)
             pause_s = min(pause_s * 1.2, 0.05)
     return result
@@ -279,8 +283,15 @@ def until(holds, what="the condition never holds"):
 
 def run_varved(*args, env=None, timeout=30):
     """Runs the daemon's program until it exits, for flags that do not start the server."""
-    return subprocess.run([varved_path(), *args], env=clean_env(env), stdin=subprocess.DEVNULL,
-                          capture_output=True, text=True, timeout=timeout, check=False)
+    return subprocess.run(
+        [varved_path(), *args],
+        env=clean_env(env),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=timeout,
+        check=False,
+    )
 
 
 def make_certificate(folder, name="server", hosts=(), is_ca=True):
@@ -289,10 +300,31 @@ def make_certificate(folder, name="server", hosts=(), is_ca=True):
     require_program("openssl")
     marks = [] if is_ca else ["-addext", "basicConstraints=critical,CA:FALSE"]
     paths = [os.path.join(folder, name + ending) for ending in (".pem", ".key")]
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
-                    "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=" + name, "-addext",
-                    ",DNS:".join(["subjectAltName=IP:127.0.0.1", *hosts]), "-days", "30", *marks,
-                    "-out", paths[0], "-keyout", paths[1]], check=True, capture_output=True)
+    subprocess.run(
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:prime256v1",
+            "-nodes",
+            "-subj",
+            "/CN=" + name,
+            "-addext",
+            ",DNS:".join(["subjectAltName=IP:127.0.0.1", *hosts]),
+            "-days",
+            "30",
+            *marks,
+            "-out",
+            paths[0],
+            "-keyout",
+            paths[1],
+        ],
+        check=True,
+        capture_output=True,
+    )
     return paths
 
 
@@ -381,11 +413,23 @@ class Daemon:
         """Without `streams` the daemon starts with descriptors 0 to 2 closed, as some init
         scripts do."""
         command = [] if streams else ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"]
-        command += [*self.launcher, self.program or varved_path(), "--listen",
-                    "%s:%d" % (self.host, self.port), "--data-dir", self.data_dir, *self.args]
+        command += [
+            *self.launcher,
+            self.program or varved_path(),
+            "--listen",
+            "%s:%d" % (self.host, self.port),
+            "--data-dir",
+            self.data_dir,
+            *self.args,
+        ]
         with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(command, env=clean_env(DEFAULTS | (self.env or {})),
-                                            stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+            self.process = subprocess.Popen(
+                command,
+                env=clean_env(DEFAULTS | (self.env or {})),
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+            )
         if wait:
             self.wait_ready()
         return self
@@ -393,8 +437,10 @@ class Daemon:
     def responds_ok(self, target):
         """Whether a GET gets status 200. The daemon need not listen yet, but must not exit."""
         if self.process.poll() is not None:
-            raise AssertionError("varved exited with %d during its start\n%s"
-                                 % (self.process.returncode, self.log_tail()))
+            raise AssertionError(
+                "varved exited with %d during its start\n%s"
+                % (self.process.returncode, self.log_tail())
+            )
         try:
             return self.request("GET", target).status == 200
         except (OSError, ProtocolError):
@@ -416,8 +462,9 @@ class Daemon:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            raise AssertionError("varved did not end in %d s\n%s"
-                                 % (STOP_TIMEOUT_S, self.log_tail())) from None
+            raise AssertionError(
+                "varved did not end in %d s\n%s" % (STOP_TIMEOUT_S, self.log_tail())
+            ) from None
 
     def stop(self):
         """Stops the daemon with SIGTERM, like an init system. It must exit with status 0."""
@@ -448,8 +495,10 @@ class Daemon:
 
     def wait_for_log_lines(self, mark):
         """The lines with `mark`. Waits for the first, because a separate thread writes the log."""
-        return self.until(lambda: [line for line in self.log().splitlines() if mark in line],
-                          "no line with %r in the log" % mark)
+        return self.until(
+            lambda: [line for line in self.log().splitlines() if mark in line],
+            "no line with %r in the log" % mark,
+        )
 
     def remove(self):
         """A sanitizer's report would be lost with the log, so it is raised."""
@@ -458,7 +507,7 @@ class Daemon:
         shutil.rmtree(self.dir, ignore_errors=True)
         report = SANITIZER_REPORT.search(log)
         if report:
-            raise AssertionError(log[log.rfind("\n", 0, report.start()) + 1:][:LOG_TAIL_BYTES])
+            raise AssertionError(log[log.rfind("\n", 0, report.start()) + 1 :][:LOG_TAIL_BYTES])
 
     def connect(self):
         return Connection(self.port, self.tls, self.host)
@@ -479,12 +528,12 @@ def b64(data):
 
 
 def crc32c(data):
-    crc = 0xffffffff
+    crc = 0xFFFFFFFF
     for byte in data:
         crc ^= byte
         for _ in range(8):
-            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)  # Castagnoli's polynomial, reversed
-    return crc ^ 0xffffffff
+            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)  # Castagnoli's polynomial, reversed
+    return crc ^ 0xFFFFFFFF
 
 
 def url64(data):
@@ -554,8 +603,12 @@ class Case(unittest.TestCase):
 
     def put(self, key, value, query=""):
         """Puts a raw value, checks the response, and returns the revision."""
-        answer = self.request("PUT", "/kv/" + percent(key) + query, value,
-                              [("Content-Type", "application/octet-stream")])
+        answer = self.request(
+            "PUT",
+            "/kv/" + percent(key) + query,
+            value,
+            [("Content-Type", "application/octet-stream")],
+        )
         self.assertEqual(answer.status, 200, answer)
         document = answer.json()
         self.assertEqual(document, {**key_member(key), "revision": document["revision"]})
@@ -637,8 +690,9 @@ class Case(unittest.TestCase):
                 self.assertEqual(conn.request("GET", "/health/live").status, 200)
         return problem
 
-    def assert_rejected_but_open(self, method, target, status, body=None, headers=(), code=None,
-                                 names=None):
+    def assert_rejected_but_open(
+        self, method, target, status, body=None, headers=(), code=None, names=None
+    ):
         """Like assert_rejected, but the connection must stay open."""
         with self.connect() as conn:
             answer = conn.request(method, target, body, headers)

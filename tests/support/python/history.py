@@ -35,7 +35,7 @@ RECENT = 6  # number of revisions of a key that a client remembers, most of them
 RAW_FIELD = ("Content-Type", "application/octet-stream")
 RETRY_S = 0.01
 RESP_REFUSALS = ("LOADING", "BUSY", "OOM", "EXECABORT", "ERR max number of clients")
-HANG_S = 50      # shorter than the timeout of the clients
+HANG_S = 50  # shorter than the timeout of the clients
 HISTORY_S = 600  # a limit in case all requests are refused
 # Error codes after which the request had no effect. The second set only occurs with injected
 # faults.
@@ -54,22 +54,22 @@ class Run:
         self.value_bytes = 3000 if switches else 0  # a maximum; large values cause many flushes
         self.begin = time.monotonic()
         self.sent = 0
-        self.asked = 0     # time of the last request to /health
-        self.told = 0      # time when /health last reported a problem
+        self.asked = 0  # time of the last request to /health
+        self.told = 0  # time when /health last reported a problem
         self.waiting = {}  # client: since when it waits for the response to a write
-        self.events = []   # (time, action) of the nemesis
+        self.events = []  # (time, action) of the nemesis
         self.keys = ["%s/%02d" % (name, number) for number in range(keys)]
         self.count = count
         self.lock = threading.Lock()
         self.started = 0
         self.ops = []
         self.unanswered = []  # (op, generation of the process that received it)
-        self.unknown = []     # the same for requests with the error outcome_unknown
+        self.unknown = []  # the same for requests with the error outcome_unknown
         self.errors = []
         self.generation = 0  # counts the daemon's processes
         self.resp_port = getattr(daemon, "resp_port", None)
-        self.ended_at = []   # when each process had ended
-        self.ready_at = []   # when the next process was ready
+        self.ended_at = []  # when each process had ended
+        self.ready_at = []  # when the next process was ready
 
     def claim(self):
         """Returns the number of the next request, or None after the last one."""
@@ -109,8 +109,9 @@ class Run:
             raise AssertionError("varved has exited unexpectedly")
         now = time.monotonic()
         if now - self.begin > HISTORY_S:
-            raise AssertionError("%d of %d requests in %d s"
-                                 % (self.started, self.count, HISTORY_S))
+            raise AssertionError(
+                "%d of %d requests in %d s" % (self.started, self.count, HISTORY_S)
+            )
 
         # /health is asked only once a write has waited for a while, and then not too often.
         since = min(list(self.waiting.values()), default=now)
@@ -135,8 +136,15 @@ class Filler:
     def work(self):
         connection = None
         while not self.run.is_over():
-            ops = [{"op": "put", "key": "fill/%04d" % self.random.randrange(FILL_KEYS),
-                    "value": "x" * FILL_BYTES, "encoding": "utf8"} for _ in range(FILL_BATCH)]
+            ops = [
+                {
+                    "op": "put",
+                    "key": "fill/%04d" % self.random.randrange(FILL_KEYS),
+                    "value": "x" * FILL_BYTES,
+                    "encoding": "utf8",
+                }
+                for _ in range(FILL_BATCH)
+            ]
             self.run.waiting[self] = time.monotonic()
             try:
                 connection = connection or self.run.daemon.connect()
@@ -282,8 +290,18 @@ class Client:
     def _draw(self):
         """Returns (parts, condition, bytes of the request, function that parses the response)."""
         # The relative frequency of each kind.
-        kinds = {"get": 26, "put": 22, "delete": 8, "put_if": 12, "delete_if": 4, "get_if": 3,
-                 "batch": 12, "check": 8, "scan": 5, "delete_range": 2}
+        kinds = {
+            "get": 26,
+            "put": 22,
+            "delete": 8,
+            "put_if": 12,
+            "delete_if": 4,
+            "get_if": 3,
+            "batch": 12,
+            "check": 8,
+            "scan": 5,
+            "delete_range": 2,
+        }
         if self.run.switches:  # more requests that read before they write
             kinds |= {"get": 13, "put": 8, "put_if": 35, "check": 20}
         kind = self.random.choices(list(kinds), list(kinds.values()))[0]
@@ -304,8 +322,14 @@ class Client:
 
     def _part(self):
         key = self._key()
-        return self.random.choice((("put", key, self._value()), ("get", key),
-                                   ("put", key, self._value()), ("delete", key)))
+        return self.random.choice(
+            (
+                ("put", key, self._value()),
+                ("get", key),
+                ("put", key, self._value()),
+                ("delete", key),
+            )
+        )
 
     def _key(self):
         return self.random.choice(self.run.keys)
@@ -328,10 +352,18 @@ class Client:
     def _draw_get(self):
         key = self._key()
         if self.random.random() < 0.5:
-            return ([("get", key)], None, make_request("GET", "/kv/%s?raw" % percent(key.encode())),
-                    read_raw)
-        return ([("get", key)], None, make_request("GET", "/kv?key=" + percent(key.encode())),
-                read_json)
+            return (
+                [("get", key)],
+                None,
+                make_request("GET", "/kv/%s?raw" % percent(key.encode())),
+                read_raw,
+            )
+        return (
+            [("get", key)],
+            None,
+            make_request("GET", "/kv?key=" + percent(key.encode())),
+            read_json,
+        )
 
     def _draw_get_if(self):
         key = self._key()
@@ -339,8 +371,12 @@ class Client:
         if not known:
             return self._draw_get()
         tags = ", ".join('"%d"' % revision for revision in known)
-        return ([("get", key)], ("none", known),
-                make_request("GET", "/kv/%s?raw" % key, None, [("If-None-Match", tags)]), read_raw)
+        return (
+            [("get", key)],
+            ("none", known),
+            make_request("GET", "/kv/%s?raw" % key, None, [("If-None-Match", tags)]),
+            read_raw,
+        )
 
     def _draw_put(self, condition=None, headers=()):
         key, value = self._key(), self._value()
@@ -376,7 +412,7 @@ class Client:
         keys = self.run.keys
         first = self.random.randrange(len(keys))
         last = min(first + self.random.choice((0, 1, 3, 30)), len(keys) - 1)
-        return keys[first], self.random.choice((keys[last] + "0", *keys[last + 1:last + 2]))
+        return keys[first], self.random.choice((keys[last] + "0", *keys[last + 1 : last + 2]))
 
     def _draw_delete_range(self):
         start, end = self._range()
@@ -399,8 +435,9 @@ class Client:
         return ("match", {known}), [("If-Match", '"%d"' % known)]
 
     def _draw_batch(self, checks=0):
-        parts = [("check", key, self._known(key))
-                 for key in self.random.sample(self.run.keys, checks)]
+        parts = [
+            ("check", key, self._known(key)) for key in self.random.sample(self.run.keys, checks)
+        ]
         parts += [self._part() for _ in range(self.random.randint(1, 4))]
         if self.random.random() < 0.1:
             parts.append(("delete_range", *self._range()))
@@ -429,8 +466,12 @@ class Client:
         query = self.random.choice(("", "&reverse=true"))
         target = "/kv/range?prefix=%s/%s" % (self.run.name, query)
         keys = self.run.keys
-        return [("get", key) for key in keys], None, make_request("GET", target), \
-            lambda answer: read_page(answer, keys)
+        return (
+            [("get", key) for key in keys],
+            None,
+            make_request("GET", target),
+            lambda answer: read_page(answer, keys),
+        )
 
 
 def pad(value):
@@ -446,6 +487,7 @@ def unpad(data):
 
 
 # Conversion of responses to outcomes. Responses that the interface does not allow are errors.
+
 
 def expect(answer, *statuses):
     if answer.status not in statuses:
@@ -498,8 +540,10 @@ def read_batch(answer):
     document = answer.json()
     if answer.status == 412:
         return "failed", {op["index"]: op["current_revision"] for op in document["failed_ops"]}
-    results = [None if result["op"] != "get" else value_of(result) if result["found"] else ABSENT
-               for result in document["results"]]
+    results = [
+        None if result["op"] != "get" else value_of(result) if result["found"] else ABSENT
+        for result in document["results"]
+    ]
     return "done", document["revision"], results
 
 
@@ -527,11 +571,14 @@ def record(daemon, name, count, seed, kinds, switches=None):
     source = random.Random(seed)
     run = Run(daemon, name, count, source.choice(FAULT_KEYS) if switches else KEYS, switches)
     marks = sorted(source.sample(range(count // 10, count), len(kinds)))
-    clients = [threading.Thread(target=Client(run, number, source.random()).work)
-               for number in range(CLIENTS)]
+    clients = [
+        threading.Thread(target=Client(run, number, source.random()).work)
+        for number in range(CLIENTS)
+    ]
     if switches:
-        clients += [threading.Thread(target=Filler(run, source.random()).work)
-                    for _ in range(FILLERS)]
+        clients += [
+            threading.Thread(target=Filler(run, source.random()).work) for _ in range(FILLERS)
+        ]
     nemesis = Nemesis(run, switches, source)
     follower = Follower(run, unpad)
     for client in clients:

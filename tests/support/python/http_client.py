@@ -44,6 +44,7 @@ class Response:
             if len(names) != len(set(names)):
                 raise ProtocolError("repeated JSON member in %r" % self.body)
             return dict(pairs)
+
         return json.loads(self.body.decode("utf-8"), object_pairs_hook=refuse_repeated)
 
     def says_close(self):
@@ -81,7 +82,7 @@ class Connection:
 
     def send_slowly(self, data, piece=1):
         for at in range(0, len(data), piece):
-            self.send(data[at:at + piece])
+            self.send(data[at : at + piece])
 
     def shutdown_write(self):
         """Closes the sending side of the socket, without a TLS close message."""
@@ -155,8 +156,9 @@ class Connection:
             # slow.
             piece = self.socket.recv(1 << 16)
         except TimeoutError:
-            raise ProtocolError("no answer in %d s, received %r"
-                                % (self.socket.gettimeout(), self.pending[:300])) from None
+            raise ProtocolError(
+                "no answer in %d s, received %r" % (self.socket.gettimeout(), self.pending[:300])
+            ) from None
         except ConnectionResetError:
             piece = b""
         if not piece:
@@ -248,6 +250,6 @@ def chunked(data, sizes):
     out, at, turn = [], 0, 0
     while at < len(data):
         size = min(sizes[turn % len(sizes)], len(data) - at)
-        out.append(b"%x\r\n%s\r\n" % (size, data[at:at + size]))
+        out.append(b"%x\r\n%s\r\n" % (size, data[at : at + size]))
         at, turn = at + size, turn + 1
     return b"".join(out) + b"0\r\n\r\n"

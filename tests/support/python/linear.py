@@ -77,8 +77,14 @@ class Op:
         text = "; ".join(" ".join(str(word) for word in part) for part in self.parts)
         if self.condition:
             text += " if " + " ".join(str(word) for word in self.condition)
-        return "#%d client %d [%d, %d] %s -> %s" % (self.number, self.client, self.begin, self.end,
-                                                    text, self.outcome)
+        return "#%d client %d [%d, %d] %s -> %s" % (
+            self.number,
+            self.client,
+            self.begin,
+            self.end,
+            text,
+            self.outcome,
+        )
 
 
 def delete_range(keys, start, end):
@@ -95,9 +101,9 @@ class Revisions:
     """The revision of each value, as far as the responses reveal it."""
 
     def __init__(self, history):
-        self.of = {}          # value: revision
-        self.writer = {}      # value: Op that wrote it
-        self.taken = {}       # revision: Op that was acknowledged with it
+        self.of = {}  # value: revision
+        self.writer = {}  # value: Op that wrote it
+        self.taken = {}  # revision: Op that was acknowledged with it
         for op in history:
             for part in op.parts:
                 if part[0] == "put":
@@ -110,15 +116,18 @@ class Revisions:
         for op in history:
             self._spread(op)
         # The revisions whose values are all known.
-        self.known = {*self.taken, *(revision for value, revision in self.of.items()
-                                     if not self.writer[value].is_command)}
+        self.known = {
+            *self.taken,
+            *(revision for value, revision in self.of.items() if not self.writer[value].is_command),
+        }
 
     def _learn(self, op):
         _, revision, results = op.outcome
         if op.writes() and not op.is_command:
             if revision <= 0 or self.taken.setdefault(revision, op) is not op:
-                raise Violation("two commits of revision %d: %s; %s"
-                                % (revision, op, self.taken.get(revision)))
+                raise Violation(
+                    "two commits of revision %d: %s; %s" % (revision, op, self.taken.get(revision))
+                )
             for part in op.writes():
                 if part[0] == "put":
                     self._bind(part[2], revision, op)
@@ -148,8 +157,9 @@ class Revisions:
         """The revision of a write, or None if no response revealed it."""
         if op.outcome and not op.is_command:
             return op.outcome[1] if op.outcome[0] == "done" and op.writes() else None
-        return next((self.of[part[2]] for part in op.parts
-                     if part[0] == "put" and part[2] in self.of), None)
+        return next(
+            (self.of[part[2]] for part in op.parts if part[0] == "put" and part[2] in self.of), None
+        )
 
 
 def holds(condition, current):
@@ -186,8 +196,9 @@ class Antichain:
         return True
 
     def all(self):
-        return [(state, rest | chosen) for (state, rest), sets in self.sets.items()
-                for chosen in sets]
+        return [
+            (state, rest | chosen) for (state, rest), sets in self.sets.items() for chosen in sets
+        ]
 
 
 class Checker:
@@ -201,8 +212,9 @@ class Checker:
         self.revisions = Revisions(history)
         self.revision = {op.number: self.revisions.of_op(op) for op in history}
         # Unanswered operations whose revision no response names. They may have had no effect.
-        self.optional = {op.number for op in history
-                         if op.outcome is None and self.revision[op.number] is None}
+        self.optional = {
+            op.number for op in history if op.outcome is None and self.revision[op.number] is None
+        }
         self.idle = self._find_idle()
         self.searched = 0
         # Writes without revisions allow more orders.
@@ -213,22 +225,40 @@ class Checker:
         responses that match a value with an unknown revision could reveal such a put. If its
         keys have no such response, the put is not needed to explain the history. A put that
         expires may act as a delete."""
-        telling = {part[1] for op in self.history for index, part in enumerate(op.parts)
-                   if self._is_telling(op, index)}
-        seen = {result[1] for op in self.history if op.outcome and op.outcome[0] == "done"
-                for result in op.outcome[2] if result and result[0] == "value"}
-        return {number for number in self.optional
-                if all(part[0] != "delete" and part[1] not in telling and not expires(part[-1])
-                       and part[-1] not in seen
-                       for part in self.history[number].parts if part[0] != "check")}
+        telling = {
+            part[1]
+            for op in self.history
+            for index, part in enumerate(op.parts)
+            if self._is_telling(op, index)
+        }
+        seen = {
+            result[1]
+            for op in self.history
+            if op.outcome and op.outcome[0] == "done"
+            for result in op.outcome[2]
+            if result and result[0] == "value"
+        }
+        return {
+            number
+            for number in self.optional
+            if all(
+                part[0] != "delete"
+                and part[1] not in telling
+                and not expires(part[-1])
+                and part[-1] not in seen
+                for part in self.history[number].parts
+                if part[0] != "check"
+            )
+        }
 
     def _is_telling(self, op, index):
         """Whether this part's response may depend on a value whose revision is unknown."""
         if not op.outcome:
             return False
         if op.outcome[0] == "failed":
-            return bool(op.outcome[1].get(index)) and \
-                op.outcome[1][index] not in self.revisions.known
+            return (
+                bool(op.outcome[1].get(index)) and op.outcome[1][index] not in self.revisions.known
+            )
         return bool(op.condition) and op.condition[0] in ("match_any", "none")
 
     # The effect of an operation on a state: the new state, or None if the operation is impossible
@@ -350,23 +380,35 @@ class Checker:
         """The states in which one more value has expired, if a running operation can notice."""
         values, highest = state
         for place, value in enumerate(values):
-            if expires(value) and any(self.place[part[1]] == place
-                                      for op in running.values() for part in op.parts):
-                yield (*values[:place], None, *values[place + 1:]), highest
+            if expires(value) and any(
+                self.place[part[1]] == place for op in running.values() for part in op.parts
+            ):
+                yield (*values[:place], None, *values[place + 1 :]), highest
 
     def _take_reads(self, configuration, running):
         """Running operations whose response matches the state and that do not change it can take
         effect here. A command that deletes an absent key may also take effect later."""
         state, done = configuration
-        taken = {number for number, op in running.items()
-                 if number not in done and op.outcome and self.apply(state, op) == state
-                 and not (op.is_command and op.writes())}
+        taken = {
+            number
+            for number, op in running.items()
+            if number not in done
+            and op.outcome
+            and self.apply(state, op) == state
+            and not (op.is_command and op.writes())
+        }
         return state, done | taken
 
     def _lowest_open(self, running, done):
         """A write that has certainly taken effect precedes all writes with higher revisions."""
-        return min((self.revision[number] for number in running
-                    if number not in done and self.revision[number]), default=INFINITE)
+        return min(
+            (
+                self.revision[number]
+                for number in running
+                if number not in done and self.revision[number]
+            ),
+            default=INFINITE,
+        )
 
     def _explain(self, configurations, running, op):
         lines = ["no order explains %s" % op, "running:"]

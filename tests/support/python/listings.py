@@ -58,7 +58,8 @@ class Listing:
         if not self.after:
             return True
         return self.folder_of(key) != self.after and (
-            key < self.after if self.reverse else key > self.after)
+            key < self.after if self.reverse else key > self.after
+        )
 
     def expected(self, keys):
         names = {self.folder_of(key) or key for key in keys if self.includes(key)}
@@ -83,14 +84,23 @@ def draw(base, count, delimiters=("/", "a/")):
         else:
             start, end = sometimes(anywhere), sometimes(anywhere)
         if not (start and end and start > end):  # such a request is refused
-            result.append(Listing(prefix, start, end, sometimes(anywhere), sometimes(delimiters),
-                                  reverse=chance.random() < 0.5))
+            result.append(
+                Listing(
+                    prefix,
+                    start,
+                    end,
+                    sometimes(anywhere),
+                    sometimes(delimiters),
+                    reverse=chance.random() < 0.5,
+                )
+            )
     return result
 
 
 def target_of(listing, **more):
-    params = {name: "true" if value is True else value
-              for name, value in (listing.given() | more).items()}
+    params = {
+        name: "true" if value is True else value for name, value in (listing.given() | more).items()
+    }
     return "/kv/range?" + urlencode(params)
 
 
@@ -98,6 +108,7 @@ def check_over_http(case, request, base, count):
     """Checks `count` listings in each form: in pages that continue by `cursor`, in pages that
     continue by `after`, as a stream, and as a count. The keys must have been written.
     `request` is called like Daemon.request."""
+
     def get(listing, headers=(), **more):
         answer = request("GET", target_of(listing, **more), None, list(headers))
         case.assertEqual(answer.status, 200, (listing, answer))
@@ -124,5 +135,6 @@ def check_over_http(case, request, base, count):
         listing = listing.but(delimiter=None)  # only pages have folders
         *lines, _ = get(listing, [("Accept", "application/x-ndjson")]).body.splitlines()
         case.assertEqual(names_in(map(json.loads, lines)), listing.expected(keys), listing)
-        case.assertEqual(get(listing, count_only=True).json()["count"],
-                         len(listing.expected(keys)), listing)
+        case.assertEqual(
+            get(listing, count_only=True).json()["count"], len(listing.expected(keys)), listing
+        )

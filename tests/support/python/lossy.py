@@ -11,9 +11,11 @@ import time
 
 from harness import SharedTlsSocket
 
-BUSY = (b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: close\r\n"
-        b"Access-Control-Allow-Origin: *\r\nAccess-Control-Expose-Headers: Retry-After\r\n"
-        b'Content-Type: application/problem+json\r\nContent-Length: 15\r\n\r\n{"code":"busy"}')
+BUSY = (
+    b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: close\r\n"
+    b"Access-Control-Allow-Origin: *\r\nAccess-Control-Expose-Headers: Retry-After\r\n"
+    b'Content-Type: application/problem+json\r\nContent-Length: 15\r\n\r\n{"code":"busy"}'
+)
 
 
 class LossyProxy:
@@ -89,8 +91,9 @@ class LossyProxy:
     def _accept(self):
         with contextlib.suppress(OSError):
             while True:
-                threading.Thread(target=self._serve, args=self.listener.accept()[:1],
-                                 daemon=True).start()
+                threading.Thread(
+                    target=self._serve, args=self.listener.accept()[:1], daemon=True
+                ).start()
 
     def _connect(self):
         server = socket.create_connection(("127.0.0.1", self.port))
@@ -102,8 +105,9 @@ class LossyProxy:
         with contextlib.suppress(OSError), client, self._connect() as server:
             for end in (client, server):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            threading.Thread(target=self._pass_requests, args=(client, server, loses),
-                             daemon=True).start()
+            threading.Thread(
+                target=self._pass_requests, args=(client, server, loses), daemon=True
+            ).start()
             while (data := server.recv(1 << 16)) and not loses.is_set() and not self.loses_all:
                 self._send(client, data)
             client.shutdown(socket.SHUT_RDWR)

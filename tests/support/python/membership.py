@@ -58,8 +58,10 @@ def replace_etcd(node, script=None, version="3.4.23"):
     """From its next start, the node's etcd claims this version, and runs this shell script. Without
     a script it runs the real etcd."""
     program = pathlib.Path(node.dir, "etcd")
-    program.write_text('#!/bin/sh\n[ "$1" = --version ] && exec echo etcd Version: %s\n%s\n'
-                       % (version, script or "exec " + shutil.which("etcd")))
+    program.write_text(
+        '#!/bin/sh\n[ "$1" = --version ] && exec echo etcd Version: %s\n%s\n'
+        % (version, script or "exec " + shutil.which("etcd"))
+    )
     program.chmod(0o755)
     node.launcher = [*node.launcher, "env", "PATH=%s:%s" % (node.dir, os.environ["PATH"])]
 
@@ -73,8 +75,9 @@ class Writer:
     def write(self, node, count=5):
         for _ in range(count):
             key = "model/%d" % len(self.acknowledged)
-            answer = until(lambda key=key: try_request(node, "PUT", "/raw/" + key, key.encode()),
-                           node.log_tail)
+            answer = until(
+                lambda key=key: try_request(node, "PUT", "/raw/" + key, key.encode()), node.log_tail
+            )
             assert answer.status == 200, answer.body
             self.acknowledged.add(key)
 
@@ -97,26 +100,34 @@ class MembersCase(unittest.TestCase):
     def make_group(self, nodes, isolates=False, **settings):
         """Creates `self.group` with the nodes n0, n1 and so on, and does not start it."""
         site = open_site(self, isolates)
-        require(not isolates or site.has_disks and site.has_links,
-                "no file system or network namespace can be set up")
+        require(
+            not isolates or site.has_disks and site.has_links,
+            "no file system or network namespace can be set up",
+        )
         self.group = site.group("n", nodes, **settings)
         return self.group
 
     def wait_until_tolerates_failures(self, node, count):
         """Waits until the node is ready, and says that the cluster can lose `count` nodes."""
-        node.until(lambda: (seen := cluster_view(node)).get("state") == "ready" and
-                   seen["can_lose"] == count, "it can lose %d" % count)
+        node.until(
+            lambda: (
+                (seen := cluster_view(node)).get("state") == "ready" and seen["can_lose"] == count
+            ),
+            "it can lose %d" % count,
+        )
 
     def assert_exits(self, machine, text):
         """Asserts that the node exits for bad settings, logs `text`, and leaves no etcd."""
         machine.node.until(lambda: not machine.node.alive(), "it exits")
-        self.assertEqual(machine.node.process.returncode, VarvedExit.BAD_SETTINGS,
-                         machine.node.log_tail())
+        self.assertEqual(
+            machine.node.process.returncode, VarvedExit.BAD_SETTINGS, machine.node.log_tail()
+        )
         self.assertIn(text, machine.node.log_tail())
         self.assertIsNone(machine.member.find())
 
     def remove_node(self, asked, name):
         """Removes the node `name` from the cluster, by a request to the node `asked`."""
-        asked.until(lambda: asked.request("DELETE", "/admin/cluster/nodes/" + name).status
-                    in (204, 404))
+        asked.until(
+            lambda: asked.request("DELETE", "/admin/cluster/nodes/" + name).status in (204, 404)
+        )
         self.assertNotIn(name, etcd_members(asked))

@@ -23,18 +23,50 @@ from http_client import ProtocolError
 STALL_S = budget_choose(25, 20, 10)
 # In the order of enum kind in faults.c, which explains them. Each has 8 bytes in the file: its
 # value, and the count of the faults that it has injected.
-SWITCHES = ("read_fails", "read_damaged", "read_slow", "read_hangs", "write_fails",
-            "sync_fails", "sync_slow", "sync_hangs", "disk_full", "space_hangs", "open_fails",
-            "clock_jumps", "clock_set", "uptime_lost", "name_fails", "free_mib", "exec_hangs",
-            "cores", "memory_mib", "list_hangs", "no_tcp_counters", "file_sync_fails")
+SWITCHES = (
+    "read_fails",
+    "read_damaged",
+    "read_slow",
+    "read_hangs",
+    "write_fails",
+    "sync_fails",
+    "sync_slow",
+    "sync_hangs",
+    "disk_full",
+    "space_hangs",
+    "open_fails",
+    "clock_jumps",
+    "clock_set",
+    "uptime_lost",
+    "name_fails",
+    "free_mib",
+    "exec_hangs",
+    "cores",
+    "memory_mib",
+    "list_hangs",
+    "no_tcp_counters",
+    "file_sync_fails",
+)
 ALWAYS = 1000000  # a rate, in faults per million calls
 SPARE_FILES = 4  # free descriptors during a shortage
 # About how long a recovery takes if all its syncs are slow. A kill then falls between any two.
 SLOW_RECOVERY_S = 0.8
 # Relative frequency of each kind.
-KINDS = {"kill": 3, "terminate": 1, "pause": 2, "flush": 3, "compact": 4, "failing_reads": 3,
-         "damaged_reads": 3, "failing_write": 1, "failing_sync": 1, "slow_syncs": 1, "full_disk": 2,
-         "few_files": 2, "kill_recovery": 2}
+KINDS = {
+    "kill": 3,
+    "terminate": 1,
+    "pause": 2,
+    "flush": 3,
+    "compact": 4,
+    "failing_reads": 3,
+    "damaged_reads": 3,
+    "failing_write": 1,
+    "failing_sync": 1,
+    "slow_syncs": 1,
+    "full_disk": 2,
+    "few_files": 2,
+    "kill_recovery": 2,
+}
 
 
 class Switches:
@@ -54,8 +86,12 @@ class Switches:
         # The loader splits LD_PRELOAD at spaces, but not its search path.
         folder, library = os.path.split(require_built("FAULTS"))
         search_path = ":".join(filter(None, (folder, os.environ.get("LD_LIBRARY_PATH"))))
-        return {"LD_PRELOAD": library, "LD_LIBRARY_PATH": search_path, "FAULTS_FILE": self.path,
-                "ASAN_OPTIONS": ":".join(filter(None, (asan, "verify_asan_link_order=0")))}
+        return {
+            "LD_PRELOAD": library,
+            "LD_LIBRARY_PATH": search_path,
+            "FAULTS_FILE": self.path,
+            "ASAN_OPTIONS": ":".join(filter(None, (asan, "verify_asan_link_order=0"))),
+        }
 
     def set(self, name, per_million):
         """Makes the fault `name` hit this many of a million calls. Some switches take a value
@@ -123,8 +159,11 @@ class Nemesis:
         pid = self.daemon.process.pid
         before = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         used = len(os.listdir("/proc/%d/fd" % pid))
-        resource.prlimit(pid, resource.RLIMIT_NOFILE,
-                         (min(used + self.random.randrange(SPARE_FILES), before[0]), before[1]))
+        resource.prlimit(
+            pid,
+            resource.RLIMIT_NOFILE,
+            (min(used + self.random.randrange(SPARE_FILES), before[0]), before[1]),
+        )
         self._wait_for_requests(100)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, before)
 
@@ -140,8 +179,10 @@ class Nemesis:
         """Runs in its own thread, because it may wait for a compaction while writers are
         checked."""
         errors = []
-        targets = ["/admin/%s%s" % (what, self.random.choice(("", "?wait=true")))
-                   for _ in range(self.random.choice((1, 10, 50)))]
+        targets = [
+            "/admin/%s%s" % (what, self.random.choice(("", "?wait=true")))
+            for _ in range(self.random.choice((1, 10, 50)))
+        ]
         asking = threading.Thread(target=self._ask, args=(targets, errors))
         asking.start()
         while asking.is_alive():

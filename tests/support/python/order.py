@@ -88,15 +88,21 @@ class Order:
                 at += 1
             revision = self.revisions.of_op(op)
             if revision and revision <= highest:
-                raise Violation("revision %d is not above %d, which was returned before: %s"
-                                % (revision, highest, op))
+                raise Violation(
+                    "revision %d is not above %d, which was returned before: %s"
+                    % (revision, highest, op)
+                )
 
     def _told(self, op):
         """The highest revision that the response names, or 0."""
         if op.outcome[0] == "failed":
             return max((number or 0 for number in op.outcome[1].values()), default=0)
-        return max([op.outcome[1], *(result[2] or 0 for result in op.outcome[2]
-                                     if result and result[0] == "value")])
+        return max(
+            [
+                op.outcome[1],
+                *(result[2] or 0 for result in op.outcome[2] if result and result[0] == "value"),
+            ]
+        )
 
     def _check_answer(self, op):
         """A request must see the last commit below its own revision. A response without a
@@ -107,15 +113,19 @@ class Order:
             key = self.keys[part[1]]
             if part[0] in ("put", "delete"):
                 if op.condition and not self._may_hold(op, key, op.condition, revision):
-                    raise Violation("its condition did not hold at revision %d, after %s: %s"
-                                    % (revision, key.before(revision), op))
+                    raise Violation(
+                        "its condition did not hold at revision %d, after %s: %s"
+                        % (revision, key.before(revision), op)
+                    )
                 written.add(part[1])
             elif part[0] == "check":
                 condition = ("match", {part[2]}) if part[2] else ("none_any",)
                 below = revision if op.writes() else revision + 1
                 if not self._may_hold(op, key, condition, below):
-                    raise Violation("a check did not hold at revision %d, after %s: %s"
-                                    % (revision, key.before(below), op))
+                    raise Violation(
+                        "a check did not hold at revision %d, after %s: %s"
+                        % (revision, key.before(below), op)
+                    )
             elif result != UNCHANGED and part[1] not in written:
                 self._check_read(op, key, result, revision)
 
@@ -125,8 +135,11 @@ class Order:
         else:
             expected = key.ended_before(op.begin)
         if result == ABSENT:
-            right = expected[1] is None or expires(expected[1]) or \
-                self._is_hidden(op, key, expected[0], revision)
+            right = (
+                expected[1] is None
+                or expires(expected[1])
+                or self._is_hidden(op, key, expected[0], revision)
+            )
         else:
             found = self.revisions.current(result[1])
             right = found is None or (found == expected[0] if revision else found >= expected[0])
@@ -138,9 +151,16 @@ class Order:
     def _is_hidden(self, op, key, revision, limit):
         """Whether a delete may follow this revision: one with an unknown revision, or, for a
         response without a revision, one that ran at the same time."""
-        return any(other.begin <= op.end for other in key.unknown) or not limit and any(
-            number > revision and (value is None or expires(value)) and other.begin <= op.end
-            for number, value, other in key.commits[bisect.bisect_right(key.revisions, revision):])
+        return (
+            any(other.begin <= op.end for other in key.unknown)
+            or not limit
+            and any(
+                number > revision and (value is None or expires(value)) and other.begin <= op.end
+                for number, value, other in key.commits[
+                    bisect.bisect_right(key.revisions, revision) :
+                ]
+            )
+        )
 
     def _may_hold(self, op, key, condition, below):
         """Whether the condition can have been true just before the revision `below`."""

@@ -27,8 +27,10 @@ def metric(daemon, series, headers=()):
 def memory_mib(daemon, field):
     """A field of /proc/PID/status. VmHWM is the peak of resident memory, and RssAnon is what is
     resident now without mapped files. Skips the test if the kernel lacks that field."""
-    require(field + ":" in pathlib.Path("/proc/self/status").read_text(),
-            "/proc/PID/status has no " + field)
+    require(
+        field + ":" in pathlib.Path("/proc/self/status").read_text(),
+        "/proc/PID/status has no " + field,
+    )
     status = pathlib.Path("/proc/%d/status" % daemon.process.pid).read_text()
     return int(re.search(field + r":\s*(\d+) kB", status)[1]) // 1024
 

@@ -16,12 +16,20 @@ def run_varve(url, *args, given=b"", launcher=(), **more):
     """Runs varve with `given` as its input. Returns the CompletedProcess, whose output and errors
     are bytes."""
     env = harness.clean_env({"VARVE_URL": url, **more.pop("env", {})})
-    return subprocess.run([*launcher, varve_path(), *args], env=env, input=given,
-                          capture_output=True, timeout=TIMEOUT_S, check=False, **more)
+    return subprocess.run(
+        [*launcher, varve_path(), *args],
+        env=env,
+        input=given,
+        capture_output=True,
+        timeout=TIMEOUT_S,
+        check=False,
+        **more,
+    )
 
 
 def run_varve_tool(*args):
     """Returns the CompletedProcess. Its `stdout` has the errors too."""
     path = require_built("VARVE_TOOL")
-    return subprocess.run([path, *args], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          timeout=120, check=False)
+    return subprocess.run(
+        [path, *args], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=120, check=False
+    )

@@ -18,8 +18,22 @@ TIMEOUT_S = 280
 class RecipeCase(unittest.TestCase):
     """Each program has a token for its own prefix, which is also the token's text."""
 
-    prefixes = ("files", "ccache", "gradle", "bazel", "nix", "tofu", "rate", "leader", "jobs",
-                "flags", "cron", "shop", "users", "bank")
+    prefixes = (
+        "files",
+        "ccache",
+        "gradle",
+        "bazel",
+        "nix",
+        "tofu",
+        "rate",
+        "leader",
+        "jobs",
+        "flags",
+        "cron",
+        "shop",
+        "users",
+        "bank",
+    )
     has_tokens = False
     args = ()
 
@@ -28,9 +42,13 @@ class RecipeCase(unittest.TestCase):
         cls.daemon = Daemon(cls.args)
         cls.addClassCleanup(cls.daemon.remove)
         if cls.has_tokens:
-            write_private(cls.daemon.dir + "/tokens", "".join(
-                "%s read,write %s prefix=%s/\n" % (name, digest(name), name)
-                for name in cls.prefixes))
+            write_private(
+                cls.daemon.dir + "/tokens",
+                "".join(
+                    "%s read,write %s prefix=%s/\n" % (name, digest(name), name)
+                    for name in cls.prefixes
+                ),
+            )
             cls.daemon.args += ["--token-file", cls.daemon.dir + "/tokens"]
         cls.daemon.start()
 
@@ -58,9 +76,18 @@ class RecipeCase(unittest.TestCase):
 
     def shell(self, command, succeeds=True):
         """Runs a command, asserts whether it succeeds, and returns all its output."""
-        done = subprocess.run(command, shell=True, cwd=self.home, env=self.env, text=True,
-                              stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, timeout=TIMEOUT_S, check=False)
+        done = subprocess.run(
+            command,
+            shell=True,
+            cwd=self.home,
+            env=self.env,
+            text=True,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=TIMEOUT_S,
+            check=False,
+        )
         self.assertEqual(done.returncode == 0, succeeds, command + "\n" + done.stdout)
         return done.stdout
 

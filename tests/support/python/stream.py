@@ -125,8 +125,11 @@ def read_lines(conn):
 
 def effect(parts):
     """{key: its value after these parts, or None}"""
-    return {part[1]: part[2] if part[0] == "put" else None
-            for part in parts if part[0] in ("put", "delete")}
+    return {
+        part[1]: part[2] if part[0] == "put" else None
+        for part in parts
+        if part[0] in ("put", "delete")
+    }
 
 
 def check_stream(history, commits):
@@ -178,7 +181,15 @@ def check_unnumbered(history, revisions, sent, has_gaps):
     commands = [op for op in writers if op.is_command and not has_gaps]
     for op in commands:
         for key, value in effect(op.parts).items() if op.outcome else ():
-            if value and value not in seen and not any(
-                    other is not op and other.begin <= op.end and op.begin <= other.end
-                    and key in effect(other.parts) for other in commands):
+            if (
+                value
+                and value not in seen
+                and not any(
+                    other is not op
+                    and other.begin <= op.end
+                    and op.begin <= other.end
+                    and key in effect(other.parts)
+                    for other in commands
+                )
+            ):
                 raise Violation("the follower never got %r of %s" % (value, op))

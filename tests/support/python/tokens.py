@@ -23,13 +23,15 @@ def digest(token):
 def token_lines(tokens):
     """The text of a token file for {name: (scopes, token)}."""
     return "# name scopes digest\n" + "".join(
-        "%s %s %s\n" % (name, scopes, digest(token)) for name, (scopes, token) in tokens.items())
+        "%s %s %s\n" % (name, scopes, digest(token)) for name, (scopes, token) in tokens.items()
+    )
 
 
 def write_private(path, text, mode=0o600):
     """Writes a file that by default only its owner can read."""
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w",
-              encoding="utf-8") as file:
+    with open(
+        os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8"
+    ) as file:
         file.write(text)
     os.chmod(path, mode)
 
@@ -65,8 +67,9 @@ class AccessCase(ProcessCase):
 
     def request(self, name, method, target, body=None, headers=()):
         """Sends a request with the token that has this name in TOKENS, or with none."""
-        return self.daemon.request(method, target, body,
-                                   [*(bearer(name) if name else ()), *headers])
+        return self.daemon.request(
+            method, target, body, [*(bearer(name) if name else ()), *headers]
+        )
 
     def assert_refused(self, answer, status, code, challenge):
         Case.assert_problem(self, answer, status, code)

@@ -28,9 +28,13 @@ def measure_process(pid):
     fields = {name: int(value) for name, value in re.findall(r"(?m)^(\w+):\s+(\d+)", text)}
     # utime and stime; see proc(5).
     times = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
-    return {"memory": fields["VmRSS"] * 1024, "threads": fields["Threads"],
-            "descriptors": len(os.listdir(f"/proc/{pid}/fd")), "written": fields["write_bytes"],
-            "processor": sum(map(int, times)) / os.sysconf("SC_CLK_TCK")}
+    return {
+        "memory": fields["VmRSS"] * 1024,
+        "threads": fields["Threads"],
+        "descriptors": len(os.listdir(f"/proc/{pid}/fd")),
+        "written": fields["write_bytes"],
+        "processor": sum(map(int, times)) / os.sysconf("SC_CLK_TCK"),
+    }
 
 
 def disk_bytes(folder):

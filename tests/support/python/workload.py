@@ -18,8 +18,8 @@ import time
 
 import history
 from harness import until
-from http_client import ProtocolError, make_request
 from history import RAW_FIELD, pad, read_page, read_put
+from http_client import ProtocolError, make_request
 from linear import INFINITE, Op, TooManyOrders, Violation, check, expires
 from stream import Follower, check_stream
 
@@ -32,9 +32,16 @@ EARLY_S_MAX = 30  # a write may count from an old log time if its machine has be
 BALLAST_KEYS = 60
 LARGE_KEYS, LARGE_BYTES = 3, (60000, 300000)
 REFUSALS = history.REFUSALS | history.FAULT_REFUSALS | {"no_quorum"}
-RESP_REFUSALS = (*history.RESP_REFUSALS, "TRYAGAIN", "ERR no space", "ERR damaged data",
-                 "ERR the store is closed", "ERR the command was cancelled", "ERR input/output",
-                 "ERR out of file descriptors")
+RESP_REFUSALS = (
+    *history.RESP_REFUSALS,
+    "TRYAGAIN",
+    "ERR no space",
+    "ERR damaged data",
+    "ERR the store is closed",
+    "ERR the command was cancelled",
+    "ERR input/output",
+    "ERR out of file descriptors",
+)
 RESP_UNKNOWN = "ERR the write may or may not have happened"
 REFUSED = object()
 
@@ -54,8 +61,9 @@ class AnyNode:
         return next(self.turns).connect()
 
     def request(self, method, target):
-        return until(lambda: try_request(next(self.turns), method, target),
-                     "a response to " + target)
+        return until(
+            lambda: try_request(next(self.turns), method, target), "a response to " + target
+        )
 
 
 def try_request(node, method, target, body=None, headers=()):
@@ -125,8 +133,9 @@ class Client(history.Client):
             return super()._draw()
         key, value, ttl_ms = self._brief()
         condition, headers = self.random.choice(((None, ()), self._condition(key)))
-        request = make_request("PUT", "/kv/%s?ttl_ms=%d" % (key, ttl_ms), pad(value),
-                               [RAW_FIELD, *headers])
+        request = make_request(
+            "PUT", "/kv/%s?ttl_ms=%d" % (key, ttl_ms), pad(value), [RAW_FIELD, *headers]
+        )
         return [("put", key, value)], condition, request, read_put
 
     def _draw_command(self):
@@ -138,8 +147,11 @@ class Client(history.Client):
 
 def count_by_http(conn, key, adds):
     """Returns the counter's value, REFUSED, or None if the outcome is unknown."""
-    op = {"op": "add", "key": key, "ttl": LASTING_S} if adds else \
-        {"op": "get", "key": key, "encoding": "utf8"}
+    op = (
+        {"op": "add", "key": key, "ttl": LASTING_S}
+        if adds
+        else {"op": "get", "key": key, "encoding": "utf8"}
+    )
     answer = conn.request("POST", "/kv/batch", {"ops": [op]})
     if answer.json().get("code") in REFUSALS | {"outcome_unknown"}:
         return REFUSED if answer.json()["code"] in REFUSALS else None
@@ -153,7 +165,7 @@ def count_by_resp(conn, key, adds):
         reply = conn.pipeline([("multi",), ("incr", key), ("exec",)])[-1]
         reply = reply[0] if isinstance(reply, list) else reply
     else:
-        reply, = conn.pipeline([("incr" if adds else "get", key)])
+        (reply,) = conn.pipeline([("incr" if adds else "get", key)])
     if str(reply) == RESP_UNKNOWN:
         return None
     return REFUSED if str(reply).startswith((*RESP_REFUSALS, "EXECABORT")) else int(reply or 0)
@@ -169,8 +181,10 @@ class Run(history.Run):
         self.counts = {"%s-count/%d" % (name, i): [] for i in range(COUNTERS)}
         self.kept = {}  # key: Kept
         self.follower = RoamingFollower(self)
-        works = [Client(self, number, self.random.random()).work
-                 for number in range(CLIENTS_PER_NODE * len(nodes))]
+        works = [
+            Client(self, number, self.random.random()).work
+            for number in range(CLIENTS_PER_NODE * len(nodes))
+        ]
         works += [lambda node=node: self._repeat(self._count, node, 2) for node in nodes]
         works += [lambda node=node: self._repeat(self._keep, node, 3) for node in nodes]
         works += [lambda node=node: self._repeat(self._upload, node, 12) for node in 2 * nodes]
@@ -195,8 +209,9 @@ class Run(history.Run):
 
     def _count(self, node):
         key, adds = self.random.choice(list(self.counts)), self.random.random() < 0.7
-        connect, ask = self.random.choice([(node.connect, count_by_http),
-                                           (node.resp, count_by_resp)])
+        connect, ask = self.random.choice(
+            [(node.connect, count_by_http), (node.resp, count_by_resp)]
+        )
         begin, value = None, None
         with contextlib.suppress(OSError, ProtocolError), connect() as conn:
             begin = time.monotonic_ns()
@@ -209,9 +224,13 @@ class Run(history.Run):
         ttl = self.random.choice(("", "?ttl=%d" % LASTING_S, "?ttl_ms=%d000" % LASTING_S))
         if self.random.random() < 0.5:
             size = self.random.randrange(8000)
-            try_request(node, "PUT",
-                        "/kv/ballast/%d%s" % (self.random.randrange(BALLAST_KEYS), ttl),
-                        self.random.randbytes(size), [RAW_FIELD])
+            try_request(
+                node,
+                "PUT",
+                "/kv/ballast/%d%s" % (self.random.randrange(BALLAST_KEYS), ttl),
+                self.random.randbytes(size),
+                [RAW_FIELD],
+            )
             return
         key = "kept/%s/%016x" % (self.name, self.random.getrandbits(64))
         sent_s = time.time()
@@ -222,11 +241,19 @@ class Run(history.Run):
         """Writes a value that travels in parts, and reads one. Each ends with its own hash."""
         data = self.random.randbytes(self.random.randrange(*LARGE_BYTES))
         data += self.random.choice((b"", bytes(len(data))))  # half of them are compressed
-        try_request(node, "PUT", "/kv/large/%d" % self.random.randrange(LARGE_KEYS),
-                    data + hashlib.sha256(data).digest(), [RAW_FIELD])
+        try_request(
+            node,
+            "PUT",
+            "/kv/large/%d" % self.random.randrange(LARGE_KEYS),
+            data + hashlib.sha256(data).digest(),
+            [RAW_FIELD],
+        )
         answer = try_request(node, "GET", "/raw/large/%d" % self.random.randrange(LARGE_KEYS))
-        if answer and answer.status == 200 and \
-                hashlib.sha256(answer.body[:-32]).digest() != answer.body[-32:]:
+        if (
+            answer
+            and answer.status == 200
+            and hashlib.sha256(answer.body[:-32]).digest() != answer.body[-32:]
+        ):
             raise Violation("a large value was put together wrongly")
 
     def stop(self):
@@ -266,18 +293,25 @@ class Run(history.Run):
         unknown = [op for op, _ in self.unanswered + self.unknown if op.writes()]
         for op in unknown:
             # The client sends one request at a time, so its next one began after this one failed.
-            op.end = next(later.end for later in ops if later.begin > op.begin and
-                          (later.client == op.client or later is ops[-1]))
+            op.end = next(
+                later.end
+                for later in ops
+                if later.begin > op.begin and (later.client == op.client or later is ops[-1])
+            )
         return sorted(ops + unknown, key=lambda op: op.begin)
 
     def check(self, order):
         """Raises Violation, or returns figures. `order` is the Order of the cluster."""
         ops = self.settled()
         figures = collections.Counter(
-            requests=len(ops), commands=sum(op.is_command for op in ops),
-            unknown=sum(op.outcome is None for op in ops), followed=len(self.follower.commits),
+            requests=len(ops),
+            commands=sum(op.is_command for op in ops),
+            unknown=sum(op.outcome is None for op in ops),
+            followed=len(self.follower.commits),
             snapshots=sum(commit.is_snapshot for commit in self.follower.commits),
-            counted=sum(map(len, self.counts.values())), kept=len(self.kept))
+            counted=sum(map(len, self.counts.values())),
+            kept=len(self.kept),
+        )
         for counts in self.counts.values():
             check_counter(counts)
         order.check(ops)
@@ -319,8 +353,11 @@ def read_store(node):
 def check_expiries(items, kept):
     """The `kept` keys that expire have one time to live. So a later one must not expire sooner.
     None may expire much sooner than the test's clock says, as after a jump of log time."""
-    expiries = [(items[key].get("expires_at_ms", 1000 * items[key]["expires_at"]), key)
-                for key in sorted(kept, key=kept.get) if "expires_at" in items[key]]
+    expiries = [
+        (items[key].get("expires_at_ms", 1000 * items[key]["expires_at"]), key)
+        for key in sorted(kept, key=kept.get)
+        if "expires_at" in items[key]
+    ]
     for earlier, later in itertools.pairwise(expiries):
         if later[0] < earlier[0]:
             raise Violation("a key expires early: %s after %s" % (later, earlier))
@@ -340,9 +377,12 @@ def check_stores(nodes, kept):
         lost = [key for key in kept if first.get(key, {}).get("revision") != kept[key].revision]
         if lost:
             raise Violation("acknowledged writes are lost, or have expired early: %s" % lost[:10])
-        differences[:] = [(first.get(key), other.get(key)) for other in others
-                          for key in first.keys() | other.keys()
-                          if first.get(key) != other.get(key)]
+        differences[:] = [
+            (first.get(key), other.get(key))
+            for other in others
+            for key in first.keys() | other.keys()
+            if first.get(key) != other.get(key)
+        ]
         if differences:
             time.sleep(1)
         else:
@@ -352,5 +392,6 @@ def check_stores(nodes, kept):
     try:
         until(are_equal, "equal stores")
     except AssertionError as error:
-        raise Violation("%s: %d differences: %.2000s"
-                        % (error, len(differences), differences[:3])) from None
+        raise Violation(
+            "%s: %d differences: %.2000s" % (error, len(differences), differences[:3])
+        ) from None

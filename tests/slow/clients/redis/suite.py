@@ -15,8 +15,10 @@ UNITS = ("unit/type/string", "unit/type/incr", "unit/expire", "unit/scan", "unit
 PAGE = pathlib.Path(__file__).parents[4] / "api/guides/redis.md"
 # The tests stay as they are. Their harness must not delete Lua functions, and must not pass the
 # open transaction of a failed test on to the next one.
-EDITS = (("server.tcl", "r function flush", ""),
-         ("test.tcl", "incr ::num_failed", "incr ::num_failed; reconnect"))
+EDITS = (
+    ("server.tcl", "r function flush", ""),
+    ("test.tcl", "incr ::num_failed", "incr ::num_failed; reconnect"),
+)
 
 
 def read_table():
@@ -29,11 +31,33 @@ def read_table():
 def run(source, port, unit):
     """Returns a list of (verdict, name of the test, message)."""
     output = subprocess.run(
-        ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", port, "--single", unit,
-         "--clients", "1", "--singledb", "--durable", "--ignore-encoding", "--ignore-digest",
-         "--timeout", "120", "--tags", "-needs:debug -needs:repl -needs:config-maxmemory"],
-        cwd=source, env=os.environ | {"TERM": "dumb"}, stdout=subprocess.PIPE, text=True,
-        errors="replace", check=False).stdout
+        [
+            "tclsh",
+            "tests/test_helper.tcl",
+            "--host",
+            "127.0.0.1",
+            "--port",
+            port,
+            "--single",
+            unit,
+            "--clients",
+            "1",
+            "--singledb",
+            "--durable",
+            "--ignore-encoding",
+            "--ignore-digest",
+            "--timeout",
+            "120",
+            "--tags",
+            "-needs:debug -needs:repl -needs:config-maxmemory",
+        ],
+        cwd=source,
+        env=os.environ | {"TERM": "dumb"},
+        stdout=subprocess.PIPE,
+        text=True,
+        errors="replace",
+        check=False,
+    ).stdout
     if "[1/1 done]" not in output:
         sys.exit("%s\n%s did not end" % (output, unit))
     return re.findall(r"(?ms)^\[(ok|err|ignore)\]: ([^\n]*)(.*?)(?=^\[)", output)
@@ -45,12 +69,14 @@ def is_explained(title, message, commands, patterns):
         return False  # a failure between tests, which skips the rest of them
     unknown = re.search(r"ERR unknown command '(\w+)'", message)
     return (unknown and unknown[1].upper() in commands) or any(
-        fnmatch.fnmatchcase(name, pattern.replace("…", "*")) for pattern in patterns)
+        fnmatch.fnmatchcase(name, pattern.replace("…", "*")) for pattern in patterns
+    )
 
 
 def describe(counts):
-    return ", ".join("%d %s" % (counts[word], word)
-                     for word in ("passed", "explained", "unexplained", "skipped"))
+    return ", ".join(
+        "%d %s" % (counts[word], word) for word in ("passed", "explained", "unexplained", "skipped")
+    )
 
 
 def main(source, port):

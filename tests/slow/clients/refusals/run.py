@@ -27,15 +27,24 @@ from tokens import bearer
 
 HERE = pathlib.Path(__file__).resolve().parent
 BODIES = {
-    "small": b"x", "object": b"{}", "backup": b'{"name":"monday"}',
+    "small": b"x",
+    "object": b"{}",
+    "backup": b'{"name":"monday"}',
     "add": json.dumps({"ops": [{"op": "add", "key": "k", "by": 1}]}).encode(),
     "two-slots": json.dumps({"ops": [{"op": "get", "key": key} for key in "bc"]}).encode(),
     "large": bytes(states.LARGE_BYTES),
-    "over-value": bytes(VALUE_BYTES_MAX + 1), "over-body": bytes(BODY_BYTES_MAX + 1),
+    "over-value": bytes(VALUE_BYTES_MAX + 1),
+    "over-body": bytes(BODY_BYTES_MAX + 1),
     "over-batch": json.dumps({"ops": [{"op": "get", "key": "k"}] * (BATCH_OPS_MAX + 1)}).encode(),
     "over-result": json.dumps({"ops": [{"op": "get", "key": states.LARGEST_KEYS[0]}] * 2}).encode(),
-    "over-reads": json.dumps({"ops": [{"op": "check", "key": key, "revision": 1 + index}
-                                      for index, key in enumerate(states.LARGEST_KEYS)]}).encode(),
+    "over-reads": json.dumps(
+        {
+            "ops": [
+                {"op": "check", "key": key, "revision": 1 + index}
+                for index, key in enumerate(states.LARGEST_KEYS)
+            ]
+        }
+    ).encode(),
 }
 JSON = {"Content-Type": "application/json"}
 DIRECT = {"X-Varve-Forward": "no"}
@@ -51,8 +60,14 @@ REFUSALS = [
     (400, "invalid_body", "PUT", "/kv/k", "object", JSON),
     (400, "bad_framing", "PUT", "/kv/other", "large", {"Host": "localhost:http"}),
     (400, "unsupported_header", "PUT", "/kv/k", "large", {"Content-Range": "bytes 1-2/3"}),
-    (400, "digest_mismatch", "PUT", "/kv/k", "small",
-     {"Content-Digest": "sha-256=:%s:" % harness.b64(bytes(32))}),
+    (
+        400,
+        "digest_mismatch",
+        "PUT",
+        "/kv/k",
+        "small",
+        {"Content-Digest": "sha-256=:%s:" % harness.b64(bytes(32))},
+    ),
     (401, "unauthorized", "PUT", "/kv/k", "large", {"Authorization": ""}),
     (401, "invalid_token", "PUT", "/kv/k", "large", {"Authorization": "Bearer other"}),
     (403, "insufficient_scope", "PUT", "/kv/k", "large", dict(bearer("reader"))),
@@ -85,20 +100,25 @@ PHASES = {
         (409, "not_a_number", "POST", "/kv/batch", "add", JSON),
         (410, "history_gone", "GET", "/changes?wait=0&since=0", None, {}),
         (410, "history_changed", "GET", "/changes?wait=0&since=0000000000000001.1", None, {}),
-        (416, "range_not_satisfiable", "GET", "/raw/k", None, {"Range": "bytes=9-"})],
+        (416, "range_not_satisfiable", "GET", "/raw/k", None, {"Range": "bytes=9-"}),
+    ],
     states.in_a_group: [
         (400, "cross_slot", "POST", "/kv/batch", "two-slots", JSON),
         (400, "needs_group", "GET", "/changes?wait=0", None, {}),
         (409, "wrong_move", "GET", "/kv/range?move=other", None, {}),
         (421, "wrong_group", "PUT", "/kv/d", "large", DIRECT),
-        (428, "precondition_required", "PUT", "/admin/cluster/slots", "object", JSON)],
-    states.other_group_down: [(503, "slot_moving", "PUT", "/kv/k", "large", DIRECT),
-                              (503, "group_unavailable", "PUT", "/kv/d", "large", {})],
+        (428, "precondition_required", "PUT", "/admin/cluster/slots", "object", JSON),
+    ],
+    states.other_group_down: [
+        (503, "slot_moving", "PUT", "/kv/k", "large", DIRECT),
+        (503, "group_unavailable", "PUT", "/kv/d", "large", {}),
+    ],
     states.etcd_hangs: [(503, "no_quorum", *GET)],
     states.with_backup: [(409, "conflict", *BACKUP)],
     states.with_largest_values: [
         (413, "result_too_large", "POST", "/kv/batch", "over-result", JSON),
-        (413, "reads_too_large", "POST", "/kv/batch", "over-reads", JSON)],
+        (413, "reads_too_large", "POST", "/kv/batch", "over-reads", JSON),
+    ],
     states.compression_unknown: [(500, "internal", *GET)],
     states.reads_fail: [(500, "io_error", *GET)],
     states.table_damaged: [(500, "corruption", *GET)],
@@ -108,7 +128,8 @@ PHASES = {
     states.connections_used: [(503, "too_many_connections", *PUT)],
     states.opening: [(503, "recovering", *PUT)],
     states.stopping_in_compaction: [
-        (503, "draining", "POST", "/admin/compact?wait=true", None, {})],
+        (503, "draining", "POST", "/admin/compact?wait=true", None, {})
+    ],
     states.next_sync_fails: [(503, "outcome_unknown", "PUT", "/kv/k", "small", {})],
     states.sync_has_failed: [(503, "read_only", *PUT)],
     states.backup_folder_missing: [(503, "backup_failed", *BACKUP)],
@@ -136,20 +157,27 @@ http {
 
 
 def by_program(command, given):
-    done = subprocess.run(command, input=json.dumps(given), stdout=subprocess.PIPE, text=True,
-                          check=True, timeout=600)
+    done = subprocess.run(
+        command, input=json.dumps(given), stdout=subprocess.PIPE, text=True, check=True, timeout=600
+    )
     return map(json.loads, done.stdout.splitlines())
 
 
 def by_requests(session, one):
     request = session.prepare_request(
-        requests.Request(one["method"], one["url"], one["headers"], data=BODIES.get(one["file"])))
+        requests.Request(one["method"], one["url"], one["headers"], data=BODIES.get(one["file"]))
+    )
     return session.send(without_empty_fields(request, one), timeout=60)
 
 
 def by_httpx(session, one):
-    request = session.build_request(one["method"], one["url"], headers=one["headers"],
-                                    content=BODIES.get(one["file"]), timeout=60)
+    request = session.build_request(
+        one["method"],
+        one["url"],
+        headers=one["headers"],
+        content=BODIES.get(one["file"]),
+        timeout=60,
+    )
     return session.send(without_empty_fields(request, one))
 
 
@@ -204,9 +232,15 @@ def start_proxy(stack, name, varved_port):
 
 def check(client, route, port, refusals):
     """Yields for each refusal its code and "seen", "exempt" or "wrong"."""
-    given = [{"method": method, "file": body, "headers": USUAL | fields,
-              "url": "http://%s:%d%s" % (HOSTS.get(code, "127.0.0.1"), port, target)}
-             for _, code, method, target, body, fields in refusals]
+    given = [
+        {
+            "method": method,
+            "file": body,
+            "headers": USUAL | fields,
+            "url": "http://%s:%d%s" % (HOSTS.get(code, "127.0.0.1"), port, target),
+        }
+        for _, code, method, target, body, fields in refusals
+    ]
     for (status, code, *_), (seen, body) in zip(refusals, CLIENTS[client](given), strict=True):
         is_seen = seen == status and body.startswith("{") and json.loads(body)["code"] == code
         reason = EXEMPT.get((code, client)) or EXEMPT.get((code, route))
@@ -231,8 +265,11 @@ def run_phase(state, routes, rounds):
             for client, route in group:
                 results += check(client, route, routes[route], refusals)
     counts = collections.Counter(result for _, result in results)
-    print("%s: %d refusals seen as meant, %d wrong, %d exempt"
-          % (state.__name__, counts["seen"], counts["wrong"], counts["exempt"]), flush=True)
+    print(
+        "%s: %d refusals seen as meant, %d wrong, %d exempt"
+        % (state.__name__, counts["seen"], counts["wrong"], counts["exempt"]),
+        flush=True,
+    )
     return results
 
 

@@ -74,17 +74,23 @@ def with_a_key(server):
     server.start_with_table("--changes-keep=0", "--changes-keep-bytes=0")
     server.ask("PUT", "/kv/later", b"x")
     server.ask("POST", "/admin/flush?wait=true")
-    until(lambda: server.daemon.request("GET", "/changes?wait=0&since=0").status == 410,
-          "the changes are gone")
+    until(
+        lambda: server.daemon.request("GET", "/changes?wait=0&since=0").status == 410,
+        "the changes are gone",
+    )
 
 
 def start_node(server, timeout):
     """Starts a cluster of one node, and returns its etcd. It has no TLS, because the proxies are
     set up as in the guide, and speak plain HTTP to one port in all states."""
     site, port = server.enter_context(contextlib.closing(Site())), server.daemon.port
-    machine, = site.group("near", 1, cluster_timeout=timeout,
-                          peer_url="http://127.0.0.1:%d" % port,
-                          cluster_join="127.0.0.1:%d" % port).machines
+    (machine,) = site.group(
+        "near",
+        1,
+        cluster_timeout=timeout,
+        peer_url="http://127.0.0.1:%d" % port,
+        cluster_join="127.0.0.1:%d" % port,
+    ).machines
     machine.node.port = port
     server.daemon = machine.node.start()
     return machine.member
@@ -94,15 +100,25 @@ def start_group(server, timeout):
     """The node has the slot of the key "c", and imports that of "k" from a group that is down. That
     group also has the slot of "d"."""
     start_node(server, timeout)
-    slots = {"groups": {"near": [{"url": "http://127.0.0.1:%d" % server.daemon.port}],
-                        "far": [{"url": "http://127.0.0.1:1"}]},
-             "slots": [[0, 7499, "near"], [7500, 16383, "far"]],
-             "move": {"id": "m", "slots": [7500, 7999], "from": "far", "to": "near",
-                      "phase": "importing"}}
+    slots = {
+        "groups": {
+            "near": [{"url": "http://127.0.0.1:%d" % server.daemon.port}],
+            "far": [{"url": "http://127.0.0.1:1"}],
+        },
+        "slots": [[0, 7499, "near"], [7500, 16383, "far"]],
+        "move": {
+            "id": "m",
+            "slots": [7500, 7999],
+            "from": "far",
+            "to": "near",
+            "phase": "importing",
+        },
+    }
 
     def has_map():
         server.daemon.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
         return server.daemon.request("GET", "/cluster/slots").status == 200
+
     until(has_map, "the node has the map")
 
 
@@ -121,8 +137,9 @@ def etcd_hangs(server):
 def with_largest_values(server):
     """All but the first are small enough to lie in the blocks of their keys, so a check reads
     them."""
-    server.start("--compression=lz4", "--sync=false", "--block-bytes=1MiB",
-                 "--block-cache-bytes=1MiB")
+    server.start(
+        "--compression=lz4", "--sync=false", "--block-bytes=1MiB", "--block-cache-bytes=1MiB"
+    )
     for key in LARGEST_KEYS:
         server.ask("PUT", "/kv/" + key, bytes(16 * MIB if key == LARGEST_KEYS[0] else 3 * MIB))
     server.ask("POST", "/admin/flush?wait=true")
@@ -150,7 +167,7 @@ def table_damaged(server):
 def masked_crc(data):
     """The checksum of a block as a table stores it; see base/crc32c.h."""
     crc = harness.crc32c(data)
-    return struct.pack("<I", ((crc >> 15 | crc << 17) + 0xa282ead8) & 0xffffffff)
+    return struct.pack("<I", ((crc >> 15 | crc << 17) + 0xA282EAD8) & 0xFFFFFFFF)
 
 
 def compression_unknown(server):
@@ -163,26 +180,35 @@ def compression_unknown(server):
 
     # The block ends where its checksum follows. Its last byte names the compression.
     end = next(at for at in range(len(data)) if data.startswith(masked_crc(place + data[:at]), at))
-    block = data[:end - 1] + b"\x7f"
+    block = data[: end - 1] + b"\x7f"
     with table.open("r+b") as file:
         file.seek(TABLE_HEADER_BYTES)
         file.write(block + masked_crc(place + block))
 
 
 def body_budget_used(server):
-    server.start("--max-body-bytes=%d" % LARGE_BYTES, "--bodies-in-flight-bytes=%d" % LARGE_BYTES,
-                 "--request-timeout=3s")
+    server.start(
+        "--max-body-bytes=%d" % LARGE_BYTES,
+        "--bodies-in-flight-bytes=%d" % LARGE_BYTES,
+        "--request-timeout=3s",
+    )
     server.inject("sync_hangs")  # so the body stays, with no time limit
     request = http_client.make_request("PUT", "/kv/k", bytes(LARGE_BYTES), USUAL.items())
     server.enter_context(server.daemon.connect()).send(request)
-    until(lambda: b"body_bytes_in_flight %d\n" % LARGE_BYTES
-          in server.ask("GET", "/metrics").body, "the body")
+    until(
+        lambda: b"body_bytes_in_flight %d\n" % LARGE_BYTES in server.ask("GET", "/metrics").body,
+        "the body",
+    )
 
 
 def connections_used(server):
     server.start("--max-connections=1", "--idle-timeout=1h")
-    until(lambda: server.enter_context(server.daemon.connect())
-          .request("GET", "/kv/absent").status == 404, "the only connection")
+    until(
+        lambda: (
+            server.enter_context(server.daemon.connect()).request("GET", "/kv/absent").status == 404
+        ),
+        "the only connection",
+    )
 
 
 def memory_used(server):

@@ -28,8 +28,18 @@ class Disk:
 
     def power_on(self):
         self.process = subprocess.Popen(
-            ["nbdkit", "--exit-with-parent", "--unix", self.socket, "--filter=cache", "file",
-             self.image, "cache=writeback", "cache-min-block-size=4096"])
+            [
+                "nbdkit",
+                "--exit-with-parent",
+                "--unix",
+                self.socket,
+                "--filter=cache",
+                "file",
+                self.image,
+                "cache=writeback",
+                "cache-min-block-size=4096",
+            ]
+        )
         until(self.socket.exists, "nbdkit does not start")
 
     def power_off(self):
@@ -46,23 +56,48 @@ class Guest:
     def __init__(self, image, folder, disk):
         self.agent, self.console = folder / "agent.socket", folder / "console"
         self.ports = {port: free_port() for port in GUEST_PORTS}
-        forwards = "".join(",hostfwd=tcp:127.0.0.1:%d-:%d" % (host, guest)
-                           for guest, host in self.ports.items())
+        forwards = "".join(
+            ",hostfwd=tcp:127.0.0.1:%d-:%d" % (host, guest) for guest, host in self.ports.items()
+        )
         # A container may have the device although its processor cannot virtualize.
         flags = set(pathlib.Path("/proc/cpuinfo").read_text().split())
         has_kvm = pathlib.Path("/dev/kvm").exists() and bool(flags & {"vmx", "svm"})
-        self.process = subprocess.Popen([
-            "qemu-system-x86_64", "-nodefaults", "-display", "none", "-m", "2048",
-            "-accel", "kvm" if has_kvm else "tcg", "-serial", "file:%s" % self.console,
-            "-kernel", image / "kernel", "-initrd", image / "initrd",
-            "-append", "root=/dev/vda rw console=ttyS0 quiet " + FASTER_EMULATION,
-            "-drive", "file=%s/root.img,format=raw,if=virtio,snapshot=on" % image,
-            "-drive", "file=nbd:unix:%s,format=raw,if=virtio,werror=report" % disk.socket,
-            "-netdev", "user,id=net,restrict=on" + forwards,
-            "-device", "virtio-net-pci,netdev=net,romfile=", "-device", "virtio-rng-pci",
-            "-chardev", "socket,id=agent,server=on,wait=off,path=%s" % self.agent,
-            "-device", "virtio-serial",
-            "-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"])
+        self.process = subprocess.Popen(
+            [
+                "qemu-system-x86_64",
+                "-nodefaults",
+                "-display",
+                "none",
+                "-m",
+                "2048",
+                "-accel",
+                "kvm" if has_kvm else "tcg",
+                "-serial",
+                "file:%s" % self.console,
+                "-kernel",
+                image / "kernel",
+                "-initrd",
+                image / "initrd",
+                "-append",
+                "root=/dev/vda rw console=ttyS0 quiet " + FASTER_EMULATION,
+                "-drive",
+                "file=%s/root.img,format=raw,if=virtio,snapshot=on" % image,
+                "-drive",
+                "file=nbd:unix:%s,format=raw,if=virtio,werror=report" % disk.socket,
+                "-netdev",
+                "user,id=net,restrict=on" + forwards,
+                "-device",
+                "virtio-net-pci,netdev=net,romfile=",
+                "-device",
+                "virtio-rng-pci",
+                "-chardev",
+                "socket,id=agent,server=on,wait=off,path=%s" % self.agent,
+                "-device",
+                "virtio-serial",
+                "-device",
+                "virtserialport,chardev=agent,name=org.qemu.guest_agent.0",
+            ]
+        )
         self.connection = self.replies = None
 
     def close(self):
@@ -101,14 +136,20 @@ class Guest:
         """Runs a script as root, with the functions of life.sh. Each command must succeed. Returns
         the standard output."""
         prelude = ". /life.sh; trap '[ $? = 0 ] || journalctl -n 25 -u \"varve*\" >&2' EXIT\n"
-        started = self.call_agent("guest-exec", path="timeout", **{"capture-output": True},
-                                  arg=[str(COMMAND_TIMEOUT_S), "sh", "-exc", prelude + script])
+        started = self.call_agent(
+            "guest-exec",
+            path="timeout",
+            **{"capture-output": True},
+            arg=[str(COMMAND_TIMEOUT_S), "sh", "-exc", prelude + script],
+        )
         pause_s = 0.3
         while not (status := self.call_agent("guest-exec-status", **started))["exited"]:
             time.sleep(pause_s)
             pause_s = min(1.3 * pause_s, 2)  # the guest logs each call, which is slow without KVM
 
-        output, errors = (base64.b64decode(status.get(name, "")).decode(errors="replace")
-                          for name in ("out-data", "err-data"))
+        output, errors = (
+            base64.b64decode(status.get(name, "")).decode(errors="replace")
+            for name in ("out-data", "err-data")
+        )
         assert status.get("exitcode") == 0, output + errors[-8000:]
         return output.strip()

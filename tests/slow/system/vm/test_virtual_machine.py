@@ -191,14 +191,20 @@ class Writer:
 
     def pair(self, number):
         source = random.Random(self.prefix + str(number))
-        return {"%s%06d%s" % (self.prefix, number, half):
-                source.randbytes(source.choice((20, 300, 5000))) for half in "ab"}
+        return {
+            "%s%06d%s" % (self.prefix, number, half): source.randbytes(
+                source.choice((20, 300, 5000))
+            )
+            for half in "ab"
+        }
 
     def run(self):
         with contextlib.suppress(OSError, ProtocolError), connect() as conn:
             for count in itertools.count(1):
-                ops = [{"op": "put", "key": key, "value": b64(value)}
-                       for key, value in self.pair(count - 1).items()]
+                ops = [
+                    {"op": "put", "key": key, "value": b64(value)}
+                    for key, value in self.pair(count - 1).items()
+                ]
                 syncs = count % self.sync_every == 0
                 target = "/kv/batch" if syncs else "/kv/batch?sync=false"
                 if conn.request("POST", target, {"ops": ops}).status != 200:
@@ -209,8 +215,9 @@ class Writer:
 
     def read_stored(self):
         stored, after = {}, ""
-        while items := request("GET", "/kv/range?limit=1000&prefix=" + self.prefix + after
-                               ).json()["items"]:
+        while items := request("GET", "/kv/range?limit=1000&prefix=" + self.prefix + after).json()[
+            "items"
+        ]:
             stored |= {item["key"]: base64.b64decode(item["value"]) for item in items}
             after = "&after=" + items[-1]["key"]
         return stored
@@ -256,8 +263,14 @@ class FileSystem:
             stored = writer.read_stored()
             pairs = len(stored) // 2
             self.assertGreaterEqual(pairs, writer.durable, "lost writes of " + writer.prefix)
-            self.assertTrue(stored == {key: value for number in range(pairs)
-                                       for key, value in writer.pair(number).items()})
+            self.assertTrue(
+                stored
+                == {
+                    key: value
+                    for number in range(pairs)
+                    for key, value in writer.pair(number).items()
+                }
+            )
 
     def test_the_store_recovers_from_a_full_disk_by_itself(self):
         value, conn = random.randbytes(3000), self.enterContext(connect())
@@ -272,8 +285,11 @@ class FileSystem:
         # part keep it so.
         guest.run("cd /srv/varve; fallocate -l $(($(df --output=avail . | tail -1) - 50000))K big")
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            filling = pool.submit(guest.run, """cd /srv/varve
-                for round in 1 2 3; do cat /dev/zero >>rest || sync -f .; done""")
+            filling = pool.submit(
+                guest.run,
+                """cd /srv/varve
+                for round in 1 2 3; do cat /dev/zero >>rest || sync -f .; done""",
+            )
             while not filling.done():
                 put()
         filling.result()

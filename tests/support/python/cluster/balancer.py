@@ -35,8 +35,12 @@ class Balancer:
         config = pathlib.Path(self.site.dir, "haproxy.cfg")
         config.write_text(text)
         with open(self.site.dir + "/haproxy.log", "ab") as log:
-            process = subprocess.Popen([require_program("haproxy"), "-db", "-f", config],
-                                       stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            process = subprocess.Popen(
+                [require_program("haproxy"), "-db", "-f", config],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
         self.site.undo.callback(process.wait)
         self.site.undo.callback(process.kill)
 
@@ -46,6 +50,7 @@ class Balancer:
 
     def wait_all_up(self):
         """Returns when it sends new connections to each node."""
+
         def has_seen_all():
             with contextlib.suppress(OSError, ProtocolError), self.connect() as conn:
                 seen.add(conn.request("GET", "/cluster").json()["url"])
@@ -71,8 +76,10 @@ class KeepAliveWriters:
         self.revisions, self.failures, self.longest_gap_s = {}, collections.Counter(), 0
         self.sent_at = [None] * count  # when each client sent its last successful write
         self.stopping = threading.Event()
-        self.threads = [threading.Thread(target=self._write, args=(client,), daemon=True)
-                        for client in range(count)]
+        self.threads = [
+            threading.Thread(target=self._write, args=(client,), daemon=True)
+            for client in range(count)
+        ]
         balancer.site.undo.callback(self.stopping.set)
         for thread in self.threads:
             thread.start()
@@ -107,8 +114,10 @@ class KeepAliveWriters:
 
     def wait_all_served(self):
         since = time.monotonic()
-        until(lambda: self.are_served_since(since),
-              lambda: "each client of the load balancer is served; %s" % self.failures)
+        until(
+            lambda: self.are_served_since(since),
+            lambda: "each client of the load balancer is served; %s" % self.failures,
+        )
 
     def stop(self):
         self.stopping.set()

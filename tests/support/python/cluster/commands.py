@@ -19,8 +19,13 @@ def tool_path():
 
 def cluster_tool(*args):
     """Returns the output of `varve-tool cluster`, which must succeed."""
-    return subprocess.run([tool_path(), "cluster", *args], env=clean_env(), check=True,
-                          stdout=subprocess.PIPE, text=True).stdout
+    return subprocess.run(
+        [tool_path(), "cluster", *args],
+        env=clean_env(),
+        check=True,
+        stdout=subprocess.PIPE,
+        text=True,
+    ).stdout
 
 
 def node_tool(node, *args, code=0, stdin=subprocess.DEVNULL):
@@ -28,9 +33,16 @@ def node_tool(node, *args, code=0, stdin=subprocess.DEVNULL):
     has printed."""
     settings = node.settings | {"data_dir": node.data_dir}
     env = {"VARVE_" + name.upper(): str(value) for name, value in settings.items()}
-    done = subprocess.run([*node.launcher, tool_path(), "cluster", *args], env=clean_env(env),
-                          stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                          timeout=COMMAND_TIMEOUT_S, check=False)
+    done = subprocess.run(
+        [*node.launcher, tool_path(), "cluster", *args],
+        env=clean_env(env),
+        stdin=stdin,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=COMMAND_TIMEOUT_S,
+        check=False,
+    )
     if done.returncode != code:
         raise AssertionError("%s: status %d: %s" % (args, done.returncode, done.stdout))
     return done.stdout
@@ -39,10 +51,22 @@ def node_tool(node, *args, code=0, stdin=subprocess.DEVNULL):
 def start_varve(target, *args, stdin=subprocess.DEVNULL):
     """Returns the process. Its output and its errors are pipes of text."""
     targets = target if isinstance(target, list) else [target]
-    command = [*targets[0].site.client_launcher, varve_path(), "--timeout=50s",
-               "--url", ",".join(one.url for one in targets), *args]
-    return subprocess.Popen(command, env=clean_env(), stdin=stdin, stdout=subprocess.PIPE,
-                            stderr=subprocess.PIPE, text=True)
+    command = [
+        *targets[0].site.client_launcher,
+        varve_path(),
+        "--timeout=50s",
+        "--url",
+        ",".join(one.url for one in targets),
+        *args,
+    ]
+    return subprocess.Popen(
+        command,
+        env=clean_env(),
+        stdin=stdin,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
 
 
 def varve(target, *args, given="", code=0):

@@ -14,8 +14,15 @@ import ssl
 import subprocess
 import urllib.parse
 
-from harness import (LOG_TAIL_BYTES, b64, free_port, pause, polling_connection, require_program,
-                     until)
+from harness import (
+    LOG_TAIL_BYTES,
+    b64,
+    free_port,
+    pause,
+    polling_connection,
+    require_program,
+    until,
+)
 from http_client import ANSWER_TIMEOUT_S, Connection, ProtocolError
 
 DISK_BYTES = 1 << 30
@@ -59,8 +66,9 @@ class Member:
     def revisions(self, folder):
         """The revisions of the keys under varve/FOLDER. `folder` ends with a slash."""
         start = b"varve/" + folder.encode()
-        found = self.request("kv/range", key=b64(start), range_end=b64(start[:-1] + b"0"),
-                             keys_only=True)
+        found = self.request(
+            "kv/range", key=b64(start), range_end=b64(start[:-1] + b"0"), keys_only=True
+        )
         return [int(pair["mod_revision"]) for pair in found.get("kvs", [])]
 
     def forge_node(self, name, version, is_ready=False, cache=""):
@@ -97,7 +105,8 @@ class Child(Member):
                 text = pathlib.Path(path, "environ").read_text(errors="replace")
                 if "\0ETCD_DATA_DIR=%s\0" % self.data_dir in text:
                     return int(path.split("/")[2]), dict(
-                        pair.split("=", 1) for pair in text.split("\0") if pair)
+                        pair.split("=", 1) for pair in text.split("\0") if pair
+                    )
         return None
 
     @property
@@ -193,8 +202,10 @@ class Child(Member):
         """The test borrows the child's own certificate."""
         if self.tls is None:
             pid, env = self.find() or (0, {})
-            ca, certificate, key = (env.get("ETCD_%s_FILE" % name, "/").replace("self", str(pid))
-                                    for name in ("TRUSTED_CA", "CERT", "KEY"))
+            ca, certificate, key = (
+                env.get("ETCD_%s_FILE" % name, "/").replace("self", str(pid))
+                for name in ("TRUSTED_CA", "CERT", "KEY")
+            )
             tls = ssl.create_default_context(cafile=ca)
             tls.load_cert_chain(certificate, key)
             self.tls = tls
@@ -223,12 +234,29 @@ class EtcdProcess(Member):
         cluster = ",".join("%s=%s" % (one.name, one.peer_url) for one in members or [self])
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(
-                [require_program("etcd"), "--name", self.name, "--data-dir", self.data_dir,
-                 "--listen-client-urls", self.url, "--advertise-client-urls", self.url,
-                 "--listen-peer-urls", self.peer_url, "--initial-advertise-peer-urls",
-                 self.peer_url, "--initial-cluster", cluster, *flags],
+                [
+                    require_program("etcd"),
+                    "--name",
+                    self.name,
+                    "--data-dir",
+                    self.data_dir,
+                    "--listen-client-urls",
+                    self.url,
+                    "--advertise-client-urls",
+                    self.url,
+                    "--listen-peer-urls",
+                    self.peer_url,
+                    "--initial-advertise-peer-urls",
+                    self.peer_url,
+                    "--initial-cluster",
+                    cluster,
+                    *flags,
+                ],
                 env={"PATH": os.environ["PATH"], **(env or {})},
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
 
     def kill(self):
         if self.process:
@@ -243,7 +271,7 @@ class EtcdProcess(Member):
 
     def log_tail(self):
         with open(self.log_path, encoding="utf-8", errors="replace") as file:
-            return "--- end of the log of etcd\n%s\n---" % file.read()[-LOG_TAIL_BYTES // 4:]
+            return "--- end of the log of etcd\n%s\n---" % file.read()[-LOG_TAIL_BYTES // 4 :]
 
 
 class SeparateEtcd(EtcdProcess):
@@ -251,8 +279,13 @@ class SeparateEtcd(EtcdProcess):
     clients use the same certificate."""
 
     def __init__(self, path, certificate, key):
-        super().__init__(os.path.basename(path), "https://127.0.0.1:%d" % free_port(),
-                         "http://127.0.0.1:%d" % free_port(), path, path + ".log")
+        super().__init__(
+            os.path.basename(path),
+            "https://127.0.0.1:%d" % free_port(),
+            "http://127.0.0.1:%d" % free_port(),
+            path,
+            path + ".log",
+        )
         self.tls = ssl.create_default_context(cafile=certificate)
         self.tls.load_cert_chain(certificate, key)
         self.certificate, self.key = certificate, key
@@ -263,7 +296,15 @@ class SeparateEtcd(EtcdProcess):
             flags += ("--client-cert-auth", "--trusted-ca-file", self.certificate)
 
         # By default etcd keeps 100,000 entries in memory, however large they are.
-        self.launch("--cert-file", self.certificate, "--key-file", self.key, "--pre-vote",
-                    "--snapshot-count=1000", *flags, members=members,
-                    env={"ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": "500"})
+        self.launch(
+            "--cert-file",
+            self.certificate,
+            "--key-file",
+            self.key,
+            "--pre-vote",
+            "--snapshot-count=1000",
+            *flags,
+            members=members,
+            env={"ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": "500"},
+        )
         return self

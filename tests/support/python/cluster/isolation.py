@@ -14,14 +14,20 @@ from harness import forget_ports, until
 
 # From <sched.h> and from ext4, for which Python has no names.
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
-FS_IOC_SHUTDOWN, SHUTDOWN_WITHOUT_FLUSH = 0x8004587d, 2
+FS_IOC_SHUTDOWN, SHUTDOWN_WITHOUT_FLUSH = 0x8004587D, 2
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def call(*command, script=None):
     """Runs a command that must succeed."""
-    done = subprocess.run(command, input=script or "", capture_output=True, text=True, check=False,
-                          env=os.environ | {"PATH": os.environ["PATH"] + ":/usr/sbin:/sbin"})
+    done = subprocess.run(
+        command,
+        input=script or "",
+        capture_output=True,
+        text=True,
+        check=False,
+        env=os.environ | {"PATH": os.environ["PATH"] + ":/usr/sbin:/sbin"},
+    )
     if done.returncode != 0:
         raise OSError("%s: %s" % (" ".join(command), done.stderr.strip()))
     return done.stdout
@@ -37,13 +43,28 @@ class MountNamespace:
 
         # As a slave, it follows when the test mounts and unmounts a Disk.
         self.holder = subprocess.Popen(
-            ["unshare", *([] if is_root else ["--map-root-user"]), "--mount", "--propagation=slave",
-             "sh", "-c", "echo; exec cat"],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            [
+                "unshare",
+                *([] if is_root else ["--map-root-user"]),
+                "--mount",
+                "--propagation=slave",
+                "sh",
+                "-c",
+                "echo; exec cat",
+            ],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
         if not self.holder.stdout.readline():
             raise OSError(self.holder.communicate()[1])
-        self.launcher = ["nsenter", "--target=%d" % self.holder.pid, "--mount",
-                         *([] if is_root else ["--user", "--preserve-credentials"])]
+        self.launcher = [
+            "nsenter",
+            "--target=%d" % self.holder.pid,
+            "--mount",
+            *([] if is_root else ["--user", "--preserve-credentials"]),
+        ]
 
     def replace(self, path, replacement):
         call(*self.launcher, "mount", "--no-mtab", "--bind", replacement, path)
@@ -91,20 +112,34 @@ class Host:
 
     def __init__(self, number):
         self.address, self.router_device = self.ADDRESS % number, "to%d" % number
-        self.holder = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"],
-                                       stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.holder = subprocess.Popen(
+            ["unshare", "--net", "sh", "-c", "echo; exec cat"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
         self.holder.stdout.readline()
         self.launcher = ["nsenter", "--net=/proc/%d/ns/net" % self.holder.pid]
         try:
-            call("ip", "-batch", "-", script=f"""
+            call(
+                "ip",
+                "-batch",
+                "-",
+                script=f"""
                 link add name to{number} type veth peer name eth0 netns {self.holder.pid}
                 address add 10.0.{number}.1/24 dev to{number}
-                link set to{number} up""")
-            call(*self.launcher, "ip", "-batch", "-", script=f"""
+                link set to{number} up""",
+            )
+            call(
+                *self.launcher,
+                "ip",
+                "-batch",
+                "-",
+                script=f"""
                 link set lo up
                 address add {self.address}/24 dev eth0
                 link set eth0 up
-                route add default via 10.0.{number}.1""")
+                route add default via 10.0.{number}.1""",
+            )
         except OSError:
             self.close()
             raise
@@ -114,8 +149,22 @@ class Host:
         """Limits the rate in both directions. A packet that would wait longer is dropped."""
         ends = (([], self.router_device), (self.launcher, "eth0"))
         for launcher, device in ends:
-            call(*launcher, "tc", "qdisc", "add", "dev", device, "root", "tbf", "rate",
-                 str(bits_per_s), "burst", "32kb", "latency", "%dms" % queue_ms)
+            call(
+                *launcher,
+                "tc",
+                "qdisc",
+                "add",
+                "dev",
+                device,
+                "root",
+                "tbf",
+                "rate",
+                str(bits_per_s),
+                "burst",
+                "32kb",
+                "latency",
+                "%dms" % queue_ms,
+            )
         try:
             yield
         finally:
@@ -129,9 +178,15 @@ class Host:
         try:
             yield
         finally:
-            call(*self.launcher, "ip", "-batch", "-", script=f"""
+            call(
+                *self.launcher,
+                "ip",
+                "-batch",
+                "-",
+                script=f"""
                 address add {self.address}/24 dev eth0
-                route add default via {self.address[:-1]}1""")
+                route add default via {self.address[:-1]}1""",
+            )
 
     def traffic(self):
         """(bytes received, bytes sent), with the headers of the packets."""
@@ -151,8 +206,9 @@ class Disk:
         if self.image:
             with open(self.image, "wb") as file:
                 file.truncate(size)
-            call("mkfs.ext4", "-q", "-m0", "-b4096", "-N4096", "-E", "lazy_journal_init",
-                 self.image)
+            call(
+                "mkfs.ext4", "-q", "-m0", "-b4096", "-N4096", "-E", "lazy_journal_init", self.image
+            )
             self.mount()
 
     def mount(self):

@@ -29,7 +29,7 @@ class NodeConnection(Connection):
         head = REQUEST_HEAD.match(data)
         if self.token and head and b"\nauthorization:" not in head[0].lower():
             field = b"Authorization: Bearer %s\r\n" % self.token.encode()
-            data = head[0] + field + data[head.end():]
+            data = head[0] + field + data[head.end() :]
         super().send(data)
 
 
@@ -44,8 +44,11 @@ class Node(Daemon):
         self.disk = self.site.disk(machine.name + "-varve", DISK_BYTES)
         self.data_dir = self.disk.path + "/data"
         self.log_path = "%s/%s-varve.log" % (self.site.dir, machine.name)
-        self.settings = {"node_name": machine.name, "peer_url": self.url,
-                         "resp_listen": "%s:%d" % (self.host, self.resp_port)}
+        self.settings = {
+            "node_name": machine.name,
+            "peer_url": self.url,
+            "resp_listen": "%s:%d" % (self.host, self.resp_port),
+        }
 
         self.token = None  # that of the test's requests; each start sets it
         self.creates_cluster = False  # whether wait_ready still has to do that
@@ -68,8 +71,10 @@ class Node(Daemon):
         self.site.expect_open()
         self.starts += 1
         if "cluster" in self.settings and not LONG_TIMEOUTS.items() <= self.settings.items():
-            assert harness.RUNS_ALONE, ("a busy machine can exceed this node's cluster_timeout; "
-                                        "give it LONG_TIMEOUTS, or mark the test with races_timer")
+            assert harness.RUNS_ALONE, (
+                "a busy machine can exceed this node's cluster_timeout; "
+                "give it LONG_TIMEOUTS, or mark the test with races_timer"
+            )
 
         # As in varved, TLS and tokens follow from peer_url.
         is_secured = self.settings.get("peer_url", "").startswith("https:")
@@ -94,17 +99,25 @@ class Node(Daemon):
     def wait_quorum_lost(self):
         """Returns when it knows that all other members are down, and that its own has no leader.
         It learns these at different times, and `cluster init --again` requires both."""
+
         def is_alone():
             etcd = self.request("GET", "/cluster").json()["etcd"]
             up = [member for member in etcd["members"] if member["state"] != "down"]
             return etcd["members"] and len(up) <= 1 and not etcd["has_quorum"]
-        self.until(lambda: self.responds_ok("/health/live") and is_alone(),
-                   "it has lost the quorum")
+
+        self.until(
+            lambda: self.responds_ok("/health/live") and is_alone(), "it has lost the quorum"
+        )
 
     def create_cluster(self):
         """Does what `varve cluster init` does. All hosts in cluster_join must have been started."""
-        self.until(lambda: self.responds_ok("/health/live") and
-                   self.request("POST", "/admin/cluster/init").status == 200, "it is created")
+        self.until(
+            lambda: (
+                self.responds_ok("/health/live")
+                and self.request("POST", "/admin/cluster/init").status == 200
+            ),
+            "it is created",
+        )
 
     # Requests. Each connection costs a TLS handshake, so keep one for a loop of your own.
 
@@ -137,8 +150,11 @@ class Node(Daemon):
     def health(self):
         """(status of /health, status of /health/ready, reason)"""
         answer = self.request("GET", "/health")
-        return (answer.status, self.request("GET", "/health/ready").status,
-                answer.json().get("reason", ""))
+        return (
+            answer.status,
+            self.request("GET", "/health/ready").status,
+            answer.json().get("reason", ""),
+        )
 
     def cluster_stats(self):
         """The section "cluster" of GET /stats."""

@@ -9,8 +9,14 @@ import secrets
 import ssl
 import tempfile
 
-from harness import (SharedTlsSocket, client_context, free_port, make_certificate, require_program,
-                     varved_path)
+from harness import (
+    SharedTlsSocket,
+    client_context,
+    free_port,
+    make_certificate,
+    require_program,
+    varved_path,
+)
 
 from .commands import cluster_tool
 from .etcd import Child, SeparateEtcd
@@ -81,8 +87,12 @@ class Group:
 
     def __init__(self, site, name, nodes, separate_etcd, settings):
         self.site, self.name, self.separate_etcd = site, name, separate_etcd
-        self.settings = {"cluster": name, "secret_file": site.secret_file,
-                         "server_names": BALANCER_NAME, **settings}
+        self.settings = {
+            "cluster": name,
+            "secret_file": site.secret_file,
+            "server_names": BALANCER_NAME,
+            **settings,
+        }
         self.machines, self.nodes = [], []
         self.founder_count = max(nodes, 1)
         for _ in range(nodes):
@@ -99,15 +109,19 @@ class Group:
 
     def _etcd_settings(self, node):
         if not self.separate_etcd:
-            hosts = (one.url.removeprefix("https://") for one in self.nodes[:self.founder_count])
+            hosts = (one.url.removeprefix("https://") for one in self.nodes[: self.founder_count])
             return {"cluster_join": ",".join(hosts)}
 
         # Each node has another member as its nearest.
         urls = [member.url for member in self.separate_etcd]
         nearest = self.nodes.index(node) % len(urls)
         certificate, key = self.site.other_certificate
-        return {"etcd_endpoints": ",".join(urls[nearest:] + urls[:nearest]),
-                "etcd_ca_file": certificate, "etcd_cert_file": certificate, "etcd_key_file": key}
+        return {
+            "etcd_endpoints": ",".join(urls[nearest:] + urls[:nearest]),
+            "etcd_ca_file": certificate,
+            "etcd_cert_file": certificate,
+            "etcd_key_file": key,
+        }
 
     def add_machine(self, **settings):
         """Does not start it. It is named after the group: shop0, shop1 and so on."""
@@ -128,8 +142,12 @@ class Group:
         for node in self.nodes:
             node.wait_ready()
         for node in self.nodes:
-            node.until(lambda node=node: len(node.request("GET", "/cluster").json()["nodes"]) ==
-                       len(self.nodes), "the nodes know each other")
+            node.until(
+                lambda node=node: (
+                    len(node.request("GET", "/cluster").json()["nodes"]) == len(self.nodes)
+                ),
+                "the nodes know each other",
+            )
         return self
 
     def stop(self):
@@ -142,6 +160,7 @@ class Group:
     def write_until_etcd_needs_snapshot(machines):
         """Writes at these machines, which are a quorum, until their etcds have dropped the entries
         that an absent member lacks. Returns the size of the snapshot that it then gets instead."""
+
         def write_entries(node):
             with node.connect() as conn:
                 for _ in range(ETCD_SNAPSHOT_ENTRIES // len(machines) + 50):
@@ -162,8 +181,9 @@ class Group:
 
     def log_tails(self):
         """A child writes to the log of its node."""
-        return "\n".join("%s: %s" % (machine.name, machine.node.log_tail())
-                         for machine in self.machines)
+        return "\n".join(
+            "%s: %s" % (machine.name, machine.node.log_tail()) for machine in self.machines
+        )
 
 
 def start_groups(groups):
@@ -207,8 +227,9 @@ class Site:
         self.dir = self.undo.enter_context(tempfile.TemporaryDirectory(prefix="varve-site-"))
 
         self.has_links = isolates and self._attempt(become_router)
-        self.has_disks = (isolates and has_disks and
-                          self._attempt(functools.partial(prepare_disks, self.dir)))
+        self.has_disks = (
+            isolates and has_disks and self._attempt(functools.partial(prepare_disks, self.dir))
+        )
         self.has_names = self._attempt(self._prepare_names)
         self.launcher = self.mounts.launcher if self.has_names else []
 
@@ -255,8 +276,13 @@ class Site:
     @property
     def client_launcher(self):
         """The prefix of a client's command. It supplies the host names, the CA and the token."""
-        return [*self.launcher, "env", "VARVE_CACERT=" + self.ca_file,
-                "NODE_EXTRA_CA_CERTS=" + self.ca_file, "VARVE_CLIENT_TOKEN=" + self.token]
+        return [
+            *self.launcher,
+            "env",
+            "VARVE_CACERT=" + self.ca_file,
+            "NODE_EXTRA_CA_CERTS=" + self.ca_file,
+            "VARVE_CLIENT_TOKEN=" + self.token,
+        ]
 
     @functools.cached_property
     def other_certificate(self):
@@ -316,9 +342,16 @@ class Site:
     @contextlib.contextmanager
     def _drop(self, selectors):
         """Meanwhile the router drops the packets that match one of these selectors of `ip rule`."""
+
         def change(verb):
-            call("ip", "-batch", "-", script="".join(
-                "rule %s %s blackhole\n" % (verb, selector) for selector in selectors))
+            call(
+                "ip",
+                "-batch",
+                "-",
+                script="".join(
+                    "rule %s %s blackhole\n" % (verb, selector) for selector in selectors
+                ),
+            )
 
         change("add")
         try:
@@ -329,13 +362,15 @@ class Site:
     def cut_links(self, links):
         """A context in which all packets from the first to the second machine of each pair are
         dropped."""
-        return self._drop(["from %s to %s" % (source.address, target.address)
-                           for source, target in links])
+        return self._drop(
+            ["from %s to %s" % (source.address, target.address) for source, target in links]
+        )
 
     def close_ports(self, ports):
         """A context in which a firewall drops all packets to each (machine, port)."""
-        return self._drop(["to %s ipproto tcp dport %d" % (machine.address, port)
-                           for machine, port in ports])
+        return self._drop(
+            ["to %s ipproto tcp dport %d" % (machine.address, port) for machine, port in ports]
+        )
 
     def unplug(self, machine):
         """A context in which the machine's link is dead, also for clients."""

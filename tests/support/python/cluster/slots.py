@@ -18,8 +18,10 @@ def shard(**nodes):
     """Gives the first half of the slots to one group and the rest to another. Each is given by its
     name and one of its nodes."""
     first, second = nodes
-    slots = {"slots": [[0, 8191, first], [8192, 16383, second]],
-             "groups": {name: [{"url": node.url}] for name, node in nodes.items()}}
+    slots = {
+        "slots": [[0, 8191, first], [8192, 16383, second]],
+        "groups": {name: [{"url": node.url}] for name, node in nodes.items()},
+    }
     for node in nodes.values():
         answer = node.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
         assert answer.status == 200, answer
@@ -27,10 +29,16 @@ def shard(**nodes):
 
 def replace_map(node, slot_map):
     """Gives the node's group this map. Tries again if a node has just changed the old one."""
+
     def put():
         tag = node.request("GET", "/cluster/slots").header("ETag")
-        return node.request("PUT", "/admin/cluster/slots", slot_map,
-                            [("If-Match", tag) if tag else ("If-None-Match", "*")])
+        return node.request(
+            "PUT",
+            "/admin/cluster/slots",
+            slot_map,
+            [("If-Match", tag) if tag else ("If-None-Match", "*")],
+        )
+
     until(lambda: put().status == 200, "the group takes the map")
 
 
@@ -43,15 +51,20 @@ def read_map(group):
 
 def claims_of(group, slot_map):
     """The set of slots that this map gives to the group."""
-    return {slot for first, last, owner in slot_map["slots"] if owner == group.name
-            for slot in range(first, last + 1)}
+    return {
+        slot
+        for first, last, owner in slot_map["slots"]
+        if owner == group.name
+        for slot in range(first, last + 1)
+    }
 
 
 def settled_claims(groups):
     """{name: slots}. No move may be left, and each slot must have exactly one owner."""
     maps = [until(lambda group=group: read_map(group), "a map") for group in groups]
     claims = {group.name: claims_of(group, one) for group, one in zip(groups, maps)}
-    if (any("move" in one for one in maps) or
-            sorted(slot for slots in claims.values() for slot in slots) != list(range(SLOTS))):
+    if any("move" in one for one in maps) or sorted(
+        slot for slots in claims.values() for slot in slots
+    ) != list(range(SLOTS)):
         raise AssertionError("not one owner for each slot, or a move is left: %s" % maps)
     return claims

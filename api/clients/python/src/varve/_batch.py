@@ -8,8 +8,16 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from ._models import Duration, Key, Value, encode_bounds, encode_key, encode_ttl, encode_value
-from ._models import to_json
+from ._models import (
+    Duration,
+    Key,
+    Value,
+    encode_bounds,
+    encode_key,
+    encode_ttl,
+    encode_value,
+    to_json,
+)
 from ._transport import Request, Response, Transport
 
 B = TypeVar("B", bound="BatchBase")

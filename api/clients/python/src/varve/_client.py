@@ -16,8 +16,19 @@ from ._batch import BatchBase, BatchResult
 from ._errors import VarveError
 from ._lock import Lease, Waiter
 from ._mirror import MirrorBase
-from ._models import Commit, Duration, Folder, Item, Key, Value, decode_listed, decode_listed_key
-from ._models import encode_bounds, to_json, uptime
+from ._models import (
+    Commit,
+    Duration,
+    Folder,
+    Item,
+    Key,
+    Value,
+    decode_listed,
+    decode_listed_key,
+    encode_bounds,
+    to_json,
+    uptime,
+)
 from ._settings import Settings
 from ._store import NO_CONDITION, Scan, Store
 from ._transaction import TransactionBase
@@ -177,9 +188,7 @@ class Client:
 
         return run(self._store.transaction(Transaction, call, timeout))
 
-    def delete(
-        self, key: Key, *, if_revision: int = NO_CONDITION, sync: bool | None = None
-    ) -> int:
+    def delete(self, key: Key, *, if_revision: int = NO_CONDITION, sync: bool | None = None) -> int:
         """Delete a key, if it is there. Raises Conflict if the condition fails."""
         return run(self._store.delete(key, if_revision, sync))
 
@@ -297,9 +306,7 @@ class Client:
             while commit := run(watch.next_commit()):
                 yield commit
 
-    def mirror(
-        self, prefix: Key, *, on_change: Callable[[Mirror], object] | None = None
-    ) -> Mirror:
+    def mirror(self, prefix: Key, *, on_change: Callable[[Mirror], object] | None = None) -> Mirror:
         """Load all items with `prefix`, and return a copy that stays current until it is closed.
 
         Args:

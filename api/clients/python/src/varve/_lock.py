@@ -13,10 +13,25 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ._batch import BatchBase
-from ._errors import Conflict, LockLost, LockTimeout, OutcomeUnknown, Refused, Unavailable
-from ._errors import VarveError
-from ._models import Duration, Key, decode_key, encode_bounds, encode_key, to_bytes, to_seconds
-from ._models import uptime
+from ._errors import (
+    Conflict,
+    LockLost,
+    LockTimeout,
+    OutcomeUnknown,
+    Refused,
+    Unavailable,
+    VarveError,
+)
+from ._models import (
+    Duration,
+    Key,
+    decode_key,
+    encode_bounds,
+    encode_key,
+    to_bytes,
+    to_seconds,
+    uptime,
+)
 from ._store import Scan, put_request
 from ._transport import Request, Response, Transport, backoff
 

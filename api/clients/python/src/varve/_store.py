@@ -9,8 +9,20 @@ from typing import Any
 
 from ._batch import read_snapshot
 from ._errors import Refused
-from ._models import Duration, Item, Key, Value, check_revision, decode_item, decode_listed_key
-from ._models import encode_bounds, encode_key, encode_ttl, to_bytes, to_seconds
+from ._models import (
+    Duration,
+    Item,
+    Key,
+    Value,
+    check_revision,
+    decode_item,
+    decode_listed_key,
+    encode_bounds,
+    encode_key,
+    encode_ttl,
+    to_bytes,
+    to_seconds,
+)
 from ._transaction import TransactionBase, Tx, run_transaction
 from ._transport import Request, T, Transport
 

@@ -18,8 +18,19 @@ from typing import Any, TypeVar
 
 from ._batch import batch_request, read_snapshot
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable
-from ._models import Duration, Item, Key, Value, decode_item, encode_key, encode_ttl, encode_value
-from ._models import expiry_ms, to_bytes, to_json
+from ._models import (
+    Duration,
+    Item,
+    Key,
+    Value,
+    decode_item,
+    encode_key,
+    encode_ttl,
+    encode_value,
+    expiry_ms,
+    to_bytes,
+    to_json,
+)
 from ._transport import T, Transport, backoff
 
 Tx = TypeVar("Tx", bound="TransactionBase")

@@ -7,8 +7,16 @@ from collections import deque
 from typing import Any
 
 from ._errors import Refused, Unavailable
-from ._models import Change, Commit, Deleted, DeletedRange, Key, decode_item, decode_key
-from ._models import encode_bounds
+from ._models import (
+    Change,
+    Commit,
+    Deleted,
+    DeletedRange,
+    Key,
+    decode_item,
+    decode_key,
+    encode_bounds,
+)
 from ._transport import NoResponse, Request, Stream, Transport, backoff
 
 HEARTBEAT = 5

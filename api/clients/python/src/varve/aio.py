@@ -13,8 +13,16 @@ from __future__ import annotations
 import asyncio
 import inspect
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Generator,
+    Iterable,
+    Sequence,
+)
 from contextlib import closing
 from typing import Any, TypeVar, overload
 
@@ -22,8 +30,18 @@ from ._aiohttp import AsyncNetwork, stop_tasks
 from ._batch import BatchBase, BatchResult
 from ._lock import Lease, Waiter
 from ._mirror import MirrorBase
-from ._models import Commit, Duration, Folder, Item, Key, Value, decode_listed, decode_listed_key
-from ._models import encode_bounds, to_json
+from ._models import (
+    Commit,
+    Duration,
+    Folder,
+    Item,
+    Key,
+    Value,
+    decode_listed,
+    decode_listed_key,
+    encode_bounds,
+    to_json,
+)
 from ._settings import Settings
 from ._store import NO_CONDITION, Scan, Store
 from ._transaction import TransactionBase
