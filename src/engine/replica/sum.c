@@ -4,6 +4,7 @@
 #include "base/decimal.h"
 #include "base/hash.h"
 #include "engine/core/store_clock.h"
+#include "engine/replica/api.h"
 #include "engine/table/block_cache.h"
 #include "format/batch_codec.h"
 
