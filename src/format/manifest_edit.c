@@ -10,6 +10,7 @@
 #include <varve/options.h>
 
 #include "base/slice.h"
+#include "format/range_tombstone.h"
 
 #define ID_MAX ((uint64_t)INT64_MAX)
 

@@ -152,7 +152,4 @@ MUST_CHECK enum varve_status manifest_edit_encode(const struct manifest_edit *ed
 MUST_CHECK enum varve_status manifest_edit_decode(struct varve_slice payload,
                                                   struct manifest_edit *ret_edit);
 
-#include "format/manifest_log.h" /* for code that needs both edits and the manifest file */
-#include "format/range_tombstone.h"
-
 #endif

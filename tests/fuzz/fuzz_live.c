@@ -3,6 +3,7 @@
 #include "base/crc32c.h"
 #include "engine/range/list.h"
 #include "format/live_list.h"
+#include "format/range_tombstone.h"
 #include "fuzz.h"
 #include "must.h"
 

@@ -15,6 +15,7 @@
 #include "engine/table/cache.h"
 #include "engine/wal/wal.h"
 #include "engine/write/room.h"
+#include "format/manifest_log.h"
 
 void checkpoint_deinit(struct checkpoint *checkpoint)
 {

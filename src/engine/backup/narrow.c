@@ -5,6 +5,7 @@
 #include "engine/backup/narrow.h"
 
 #include "engine/manifest/replay.h"
+#include "format/manifest_log.h"
 #include "format/version.h"
 
 static bool overlaps(const struct manifest_table *table, struct varve_slice start,

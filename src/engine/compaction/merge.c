@@ -11,6 +11,7 @@
 #include "engine/manifest/version_set.h"
 #include "engine/table/open.h"
 #include "format/bloom.h"
+#include "format/range_tombstone.h"
 #include "format/sstable_writer.h"
 
 /* `cancelled` is polled after this many entries or bytes, whichever comes first. */

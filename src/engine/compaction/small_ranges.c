@@ -9,6 +9,7 @@
 
 #include "base/minmax.h"
 #include "engine/table/merge_iterator.h"
+#include "format/range_tombstone.h"
 
 /* A range is small if it covers at most this many entries, and reading it takes at most this many
  * bytes. Nor may it cover more than a tenth of `memtable_entries`. */

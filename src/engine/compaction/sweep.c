@@ -18,6 +18,7 @@
 #include "engine/compaction/probe.h"
 #include "engine/compaction/running.h"
 #include "engine/plan/units.h"
+#include "format/range_tombstone.h"
 
 /* A table is rewritten if that frees an eighth of it. In a thorough pass any gain is enough. */
 #define SWEEP_GAIN_FRACTION 8u

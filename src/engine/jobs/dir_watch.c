@@ -12,6 +12,7 @@
 #include "engine/manifest/check.h"
 #include "engine/manifest/manifest.h"
 #include "engine/table/cache.h"
+#include "format/manifest_log.h"
 
 #define CHECK_INTERVAL_US ((uint64_t)1000000)
 #define CHECK_TABLES 100u /* tables per check */

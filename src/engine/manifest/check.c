@@ -10,6 +10,7 @@
 #include "base/slice.h"
 #include "format/filename.h"
 #include "format/live_list.h"
+#include "format/manifest_log.h"
 #include "format/sstable_reader.h"
 #include "format/wal_reader.h"
 

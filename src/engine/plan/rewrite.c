@@ -7,6 +7,7 @@
 
 #include "base/minmax.h"
 #include "engine/plan/units.h"
+#include "format/range_tombstone.h"
 
 /* The deepest level that has tables; 0 if there are none. */
 static size_t deepest_level(const struct version *version)

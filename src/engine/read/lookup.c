@@ -10,6 +10,7 @@
 #include "engine/core/core.h"
 #include "engine/table/block_cache.h"
 #include "engine/table/cache.h"
+#include "format/range_tombstone.h"
 
 /* With a large `block_bytes`, even a small or absent key costs a large read. */
 #define LARGE_BLOCK_BYTES (256u << 10)

@@ -7,6 +7,7 @@
 #include "base/minmax.h"
 #include "engine/recovery/replay_buffer.h"
 #include "engine/wal/replay.h"
+#include "format/range_tombstone.h"
 
 #define BUFFER_BYTES ((size_t)64 << 20)
 /* A sequence gap this large is a deliberate skip (lineage.h): no segment holds that many

@@ -12,6 +12,8 @@
 #include "engine/recovery/verify.h"
 #include "engine/repair/job.h"
 #include "engine/repair/stage.h"
+#include "format/manifest_log.h"
+#include "format/range_tombstone.h"
 #include "format/version.h"
 #include "format/wal_writer.h"
 

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "format/filename.h"
+#include "format/manifest_log.h"
 
 struct reading {
     struct repair_traces *traces;

@@ -15,6 +15,7 @@
 #include "engine/range/list.h"
 #include "format/entry.h"
 #include "format/manifest_edit.h"
+#include "format/range_tombstone.h"
 
 struct version;
 

@@ -14,6 +14,7 @@
 #include "format/batch_codec.h"
 #include "format/filename.h"
 #include "format/manifest_log.h"
+#include "format/range_tombstone.h"
 #include "format/sstable_reader.h"
 #include "format/sstable_search.h"
 #include "format/wal_reader.h"

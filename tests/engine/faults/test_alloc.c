@@ -12,6 +12,7 @@
 #include "budget.h"
 #include "engine/repair/repair.h"
 #include "fake_clock.h"
+#include "format/manifest_log.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"

@@ -7,6 +7,7 @@
 #include "array_iterator.h"
 #include "engine/range/list.h"
 #include "engine/read/db_iterator.h"
+#include "format/range_tombstone.h"
 #include "must.h"
 #include "prng.h"
 #include "suite.h"

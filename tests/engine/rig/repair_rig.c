@@ -11,6 +11,7 @@
 #include "engine/wal/replay.h"
 #include "fault_env.h"
 #include "format/live_list.h"
+#include "format/manifest_log.h"
 #include "must.h"
 #include "os/memory/pages.h"
 #include "stored.h"

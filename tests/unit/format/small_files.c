@@ -6,6 +6,7 @@
 #include "base/crc32c.h"
 #include "format/batch_codec.h"
 #include "format/manifest_log.h"
+#include "format/range_tombstone.h"
 #include "format/sstable_writer.h"
 #include "format/version.h"
 #include "format/wal_writer.h"
