@@ -3,12 +3,12 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/decimal.h"
-#include "client/groups.h"
-#include "client/item.h"
-#include "os/sync.h"
+#include "base/text/decimal.h"
+#include "client/item_json.h"
+#include "client/shard_groups.h"
+#include "os/mutex.h"
 #include "json/base64.h"
-#include "json/operation.h"
+#include "json/batch_operation.h"
 
 /* Appends an operation to `body` as one line of JSON, with the members that its type has. */
 static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)

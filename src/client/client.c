@@ -8,9 +8,9 @@
 
 #include <varve/client.h>
 
-#include "client/groups.h"
-#include "client/item.h"
-#include "os/process.h"
+#include "client/item_json.h"
+#include "client/shard_groups.h"
+#include "os/process_fork_safety.h"
 #include "os/secret_file.h"
 #include "json/base64.h"
 

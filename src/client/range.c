@@ -4,9 +4,9 @@
  * caller, and does not occupy one of the server's stream slots.
  */
 
-#include "base/bounds.h"
+#include "base/key_bounds.h"
 #include "base/minmax.h"
-#include "client/item.h"
+#include "client/item_json.h"
 #include "client/request.h"
 
 #define PAGE_ITEMS_MAX 1000u

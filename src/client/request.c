@@ -13,15 +13,15 @@
 #include <string.h>
 #include <strings.h>
 
-#include "base/decimal.h"
-#include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "base/utf8.h"
-#include "os/pipe_guard.h"
-#include "os/process.h"
-#include "os/sync.h"
-#include "os/system.h"
+#include "base/text/decimal.h"
+#include "base/text/log_escape.h"
+#include "base/text/utf8.h"
+#include "os/mutex.h"
+#include "os/process_fork_safety.h"
+#include "os/sigpipe_guard.h"
+#include "os/system_info.h"
 #include "json/base64.h"
 
 #define CONNECTIONS_MAX 64L                  /* that stay open: there is one for each group */

@@ -49,7 +49,7 @@ struct varve_client {
     struct nodes named;    /* the URLs that the user has named in the options */
     struct nodes *nodes;   /* where the next request goes: `named`, or the nodes of a group */
     struct buf url;        /* of the last attempt, with the target */
-    struct groups *groups; /* NULL until the store proves to be sharded; see groups.h */
+    struct groups *groups; /* NULL until the store proves to be sharded; see shard_groups.h */
     const char *group;     /* if not NULL, each request names this group */
     bool needs_forwarding; /* it cannot reach all groups, so `named` gets all requests */
     char *ca_file;

@@ -13,10 +13,10 @@
 #include "client/request.h"
 #include "cluster/replication/node.h"
 #include "cluster/replication/snapshot_transfer.h"
-#include "cluster/replication/threads.h"
+#include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
-#include "format/version.h"
-#include "os/sync.h"
+#include "format/format_version.h"
+#include "os/mutex.h"
 
 #define TICK_MS 50u
 #define TRANSFER_PAUSE_MS 200u

@@ -10,9 +10,9 @@
 #include <varve/varve.h>
 
 #include "base/status.h"
-#include "cluster/core/options.h"
-#include "cluster/core/types.h"
-#include "cluster/replication/state.h"
+#include "cluster/common/options.h"
+#include "cluster/common/types.h"
+#include "cluster/replication/node_status.h"
 #include "cluster/replication/tokens.h"
 
 struct checkpoints;
@@ -85,7 +85,7 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
 enum varve_status cluster_submit_and_wait(struct cluster *cluster,
                                           struct varve_write_request *request);
 
-/* Returns the copies of its store that this node offers to peers (replication/checkpoints.h).
+/* Returns the copies of its store that this node offers to peers (replication/peer_checkpoints.h).
  * Borrowed until cluster_free. */
 struct checkpoints *cluster_checkpoints(struct cluster *cluster);
 

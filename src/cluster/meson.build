@@ -1,15 +1,15 @@
 subdir('etcd')
 
 # Lowest first: a file uses only files that are listed before it.
-cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'etcd/admin.c',
-  'supervision/hosts.c', 'supervision/folder.c', 'supervision/etcd_program.c',
-  'supervision/child.c', 'supervision/probe.c', 'supervision/space.c', 'supervision/agreement.c',
-  'supervision/join_state.c', 'supervision/join.c',
+cluster_sources = files('etcd/grpc.c', 'etcd/replicated_log.c', 'etcd/admin.c',
+  'supervision/hosts.c', 'supervision/etcd_dir.c', 'supervision/etcd_program.c',
+  'supervision/child_process.c', 'supervision/member_probe.c', 'supervision/disk_space.c',
+  'supervision/corruption_check.c', 'supervision/join_state_machine.c', 'supervision/join.c',
   'supervision/watchdog.c', 'supervision/etcd_maintenance.c', 'supervision/members.c',
-  'replication/queue.c', 'replication/clock.c', 'replication/headroom.c',
-  'replication/served_files.c', 'replication/checkpoints.c', 'replication/snapshot_transfer.c',
-  'replication/node.c', 'replication/health.c', 'replication/tokens.c',
-  'replication/proposer.c', 'replication/applier.c', 'replication/reader.c',
+  'replication/proposal_queue.c', 'replication/node_clock.c', 'replication/disk_headroom.c',
+  'replication/served_files.c', 'replication/peer_checkpoints.c', 'replication/snapshot_transfer.c',
+  'replication/node.c', 'replication/unready_reasons.c', 'replication/tokens.c',
+  'replication/proposer.c', 'replication/applier.c', 'replication/read_barrier.c',
   'replication/maintenance.c', 'replication/resync.c',
   'cluster.c')
 

@@ -1,6 +1,6 @@
 // Requests to the public API. The token lives as long as the tab; no cookie or address has it.
 
-import {from64, to64, toBytes} from "./text.js";
+import {from64, to64, toBytes} from "./format.js";
 
 const BASE = new URL("..", import.meta.url);
 const TOKEN_NAME = `varve token ${BASE.pathname}`; // behind a proxy, stores may share an origin

@@ -2,11 +2,11 @@
 
 import {keepToken, keptToken, may, session, signIn} from "./api.js";
 import {copyButton} from "./clipboard.js";
-import {showKeys} from "./keys.js";
-import {showLive} from "./live.js";
+import {showKeys} from "./key_list.js";
+import {showLive} from "./live_changes.js";
 import {$, action, address, ask, button, el, empty, fill, mayDiscardDraft, readAddress, report}
-  from "./page.js";
-import {noteArrival} from "./places.js";
+  from "./dom.js";
+import {noteArrival} from "./list_position.js";
 import {handleShortcut} from "./shortcuts.js";
 import {showStatus} from "./status.js";
 import {showTokens} from "./tokens.js";

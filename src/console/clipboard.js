@@ -1,7 +1,7 @@
 // The buttons that copy a key, a value or a token.
 
-import {$, action, el, fill, svg} from "./page.js";
-import {decodeKey, showKey} from "./text.js";
+import {$, action, el, fill, svg} from "./dom.js";
+import {decodeKey, showKey} from "./format.js";
 
 const NOTE_MS = 2500;
 const TWO_SHEETS = "M5.5 5.5h8v8h-8zM10.5 3.5v-1h-8v8h1";

@@ -1,9 +1,9 @@
 // The list of keys with a filter. It searches until it has a page of matches or reaches the end.
 
-import {button, el, empty, fill, report, rest} from "./page.js";
-import {showPreviews} from "./preview.js";
+import {button, el, empty, fill, report, rest} from "./dom.js";
+import {showPreviews} from "./value_preview.js";
 import {withShortcut} from "./shortcuts.js";
-import {plural} from "./text.js";
+import {plural} from "./format.js";
 
 // There is one request at a time, and this pause after each leaves room for other clients.
 const PAUSE_MS = 20;

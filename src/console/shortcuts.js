@@ -1,7 +1,7 @@
 // The keyboard's shortcuts. A control declares its own in `aria-keyshortcuts`, so a shortcut works
 // exactly while its control is on the screen.
 
-import {$, fill, mayDiscardDraft} from "./page.js";
+import {$, fill, mayDiscardDraft} from "./dom.js";
 
 const TEXT_FIELDS = "textarea, select, input:not([type=checkbox], [type=file])";
 

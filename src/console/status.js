@@ -1,10 +1,10 @@
 // Status: /health, and the differences between samples of /metrics.
 
 import {json, may, now, request, session} from "./api.js";
-import {SLOTS, STATES, drawHeadline, findTroubles} from "./headline.js";
-import {drawLayers} from "./layers.js";
-import {address, consoleLink, el, fill, report, rest, row, svg, table} from "./page.js";
-import {duration, fromPercent, latency, number, plural, showKey, size} from "./text.js";
+import {SLOTS, STATES, drawHeadline, findTroubles} from "./status_headline.js";
+import {drawLayers} from "./level_chart.js";
+import {address, consoleLink, el, fill, report, rest, row, svg, table} from "./dom.js";
+import {duration, fromPercent, latency, number, plural, showKey, size} from "./format.js";
 
 const WINDOW_S = 300;
 const SILENT_MS = 10000;

@@ -2,8 +2,8 @@
 
 import {json, request} from "./api.js";
 import {copyButton} from "./clipboard.js";
-import {ask, button, el, fill, keyInput, row, table} from "./page.js";
-import {from64, readDuration, readKey, showKey, to64} from "./text.js";
+import {ask, button, el, fill, keyInput, row, table} from "./dom.js";
+import {from64, readDuration, readKey, showKey, to64} from "./format.js";
 
 const SCOPES = ["read", "write", "admin", "backup", "metrics"];
 

@@ -2,13 +2,13 @@
 
 import {bytesOf, may, readItem, request} from "./api.js";
 import {copyButton, copyKeyButton} from "./clipboard.js";
-import {makeEditable} from "./editable.js";
+import {makeEditable} from "./editor_text.js";
 import {action, address, ask, button, changed, el, empty, expiry, fill, keyInput, mayDiscardDraft,
-  report} from "./page.js";
-import {crumbs, returnToList} from "./places.js";
+  report} from "./dom.js";
+import {crumbs, returnToList} from "./list_position.js";
 import {withShortcut} from "./shortcuts.js";
 import {asHex, asJson, asText, decode, isJson, readDuration, readKey, showKey, size, to64}
-  from "./text.js";
+  from "./format.js";
 
 const VIEW_BYTES = 64 << 10;
 const EDIT_BYTES = 1 << 20;

@@ -8,16 +8,16 @@
 #include "base/minmax.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/checkpoint.h"
-#include "engine/changes/changes.h"
-#include "engine/compaction/discard.h"
+#include "engine/changes/api.h"
+#include "engine/compaction/discard_damage.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/core.h"
+#include "engine/db_impl.h"
 #include "engine/replica/api.h"
-#include "engine/store.h"
 #include "engine/write/batch.h"
 #include "engine/write/commit.h"
 #include "engine/write/conditions.h"
-#include "format/version.h"
+#include "format/format_version.h"
 
 /*
  * Writes.

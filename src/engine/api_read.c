@@ -10,8 +10,8 @@
 
 #include "base/hash.h"
 #include "engine/core/core.h"
+#include "engine/db_impl.h"
 #include "engine/read/lookup.h"
-#include "engine/store.h"
 
 /* Records what a varve_value pins. Stored in the value's `reserved` field. */
 struct value_pin {

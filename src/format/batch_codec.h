@@ -5,7 +5,7 @@
  *   batch: number of operations (fixed32, >= 1), then the operations
  *   operation: kind (1 byte, enum entry_kind), key (varint length, bytes),
  *              value (varint length, bytes; absent for ENTRY_DELETE)
- *   ENTRY_PUT has the stored form of put.h as its value.
+ *   ENTRY_PUT has the stored form of put_encoding.h as its value.
  *   ENTRY_DELETE_RANGE has its start as the key and its end as the value; both may be empty.
  *
  * A batch contains neither a sequence nor the time of its commit; the frame of the log has both.

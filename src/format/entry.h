@@ -16,12 +16,12 @@
 
 #include "base/coding.h"
 #include "base/slice.h"
-#include "format/put.h"
+#include "format/put_encoding.h"
 
 /* On disk; never renumber. */
 enum entry_kind {
     ENTRY_DELETE = 0,
-    ENTRY_PUT = 1, /* the entry's value is the stored form of put.h */
+    ENTRY_PUT = 1, /* the entry's value is the stored form of put_encoding.h */
     ENTRY_KIND_MAX = ENTRY_PUT,
     /* Only in batches, never in an internal key; see range_tombstone.h. */
     ENTRY_DELETE_RANGE = 2,

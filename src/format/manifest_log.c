@@ -9,7 +9,7 @@
 
 #include "base/crc32c.h"
 #include "base/slice.h"
-#include "format/version.h"
+#include "format/format_version.h"
 
 enum header_field {
     HEADER_VERSION = 8,

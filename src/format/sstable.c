@@ -9,7 +9,7 @@
 
 #include "base/crc32c.h"
 #include "format/compress.h"
-#include "format/version.h"
+#include "format/format_version.h"
 
 #define VALUE_PREFIX_MARK "vblk"
 #define VALUE_PREFIX_MARK_BYTES 4u

@@ -19,8 +19,8 @@
 #include "base/hash.h"
 #include "format/block.h"
 #include "format/bloom.h"
+#include "format/format_version.h"
 #include "format/partition_map.h"
-#include "format/version.h"
 #include "os/memory/heap.h"
 
 #define WRITE_BYTES (512u << 10)

@@ -17,7 +17,7 @@
 #include "base/crc32c.h"
 #include "base/minmax.h"
 #include "format/entry.h"
-#include "format/version.h"
+#include "format/format_version.h"
 
 #define WINDOW_BYTES (1u << 20)
 

@@ -11,8 +11,8 @@
 
 #include <varve/batch.h>
 
-#include "base/decimal.h"
 #include "base/slice.h"
+#include "base/text/decimal.h"
 #include "json/base64.h"
 #include "json/limits.h"
 

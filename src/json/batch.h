@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "json/operation.h"
+#include "json/batch_operation.h"
 
 /* The operations of a batch body. A zeroed struct is empty. */
 struct batch_ops {

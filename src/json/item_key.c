@@ -5,8 +5,8 @@
 
 #include "base/slice.h"
 #include "json/base64.h"
+#include "json/jansson_tree.h"
 #include "json/scanner.h"
-#include "json/tree.h"
 
 enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bool *ret_is_prefix)
 {

@@ -7,12 +7,12 @@
 
 #include <string.h>
 
-#include "base/decimal.h"
-#include "base/hex.h"
 #include "base/slice.h"
-#include "base/utf8.h"
+#include "base/text/decimal.h"
+#include "base/text/hex.h"
+#include "base/text/utf8.h"
 #include "json/base64.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 #define NAME_FRAME_BYTES 4u /* a comma, quotes and a colon */
 

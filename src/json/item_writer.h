@@ -1,6 +1,6 @@
 /*
  * json/item_writer.h: writes items, operations and changes into a buf, without a tree, because
- * they are streamed and their values may be large. For other JSON, see json/tree.h.
+ * they are streamed and their values may be large. For other JSON, see json/jansson_tree.h.
  *
  * The text is one line for every reader:
  * strings also have Unicode's line breaks escaped, at which Python, Java and others split lines.

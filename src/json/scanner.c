@@ -7,9 +7,9 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
-#include "base/hex.h"
 #include "base/slice.h"
-#include "base/utf8.h"
+#include "base/text/hex.h"
+#include "base/text/utf8.h"
 #include "json/limits.h"
 
 /* Up to this many names of an object are compared with each other. More are sorted first. */

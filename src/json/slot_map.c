@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/slice.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 #define NO_OWNER 0xffu
 /* Revisions stay below 2^53, and the target of a move needs room for its own. */

@@ -10,7 +10,7 @@
 #ifndef JSON_SLOT_MAP_H
 #define JSON_SLOT_MAP_H
 
-#include "base/slot.h"
+#include "base/hash_slot.h"
 
 #define SLOT_GROUPS_MAX 32u
 #define SLOT_NODES_MAX 16u             /* in one group */

@@ -8,7 +8,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "engine/core/lineage.h"
+#include "engine/core/revision_bump.h"
 
 #define PROBES_MAX 8u
 

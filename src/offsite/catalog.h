@@ -6,12 +6,12 @@
 #define OFFSITE_CATALOG_H
 
 #include "offsite/storage/bucket.h"
-#include "offsite/storage/objects.h"
+#include "offsite/storage/object_format.h"
 
 /* The objects in one folder of the bucket, which are of one store. They are borrowed from the
  * catalog. */
 struct history {
-    uint64_t id; /* the store's history id, unless this is a later line (see lines.h) */
+    uint64_t id; /* the store's history id, unless this is a later line (see timeline.h) */
     const struct object *bases, *changes; /* adjacent; by revision, and by `since` */
     size_t base_count, changes_count;
     const struct object *idles; /* by revision */

@@ -8,9 +8,9 @@
 #include <assert.h>
 
 #include "base/minmax.h"
-#include "offsite/base.h"
-#include "offsite/lines.h"
+#include "offsite/base_backup.h"
 #include "offsite/prune.h"
+#include "offsite/timeline.h"
 #include "os/env.h"
 #include "os/utc.h"
 

@@ -7,7 +7,7 @@
 
 #include <varve/client.h>
 
-#include "offsite/job.h"
+#include "offsite/job_state.h"
 #include "offsite/storage/bucket.h"
 
 /* Keeps the bucket restorable until the job ends, in rounds that inspect it, prune it, and send a

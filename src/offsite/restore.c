@@ -16,14 +16,14 @@
 #include <varve/stats.h>
 
 #include "base/minmax.h"
-#include "engine/backup/narrow.h"
+#include "engine/backup/partial_restore.h"
 #include "engine/backup/staged_dir.h"
 #include "engine/db.h"
 #include "engine/repair/repair.h"
 #include "engine/replica/api.h"
-#include "offsite/lines.h"
+#include "offsite/recovery_target.h"
 #include "offsite/storage/prefetch.h"
-#include "offsite/until.h"
+#include "offsite/timeline.h"
 #include "os/utc.h"
 #include "json/slot_map.h"
 

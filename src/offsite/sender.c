@@ -10,11 +10,11 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "offsite/base.h"
-#include "offsite/lines.h"
+#include "offsite/base_backup.h"
 #include "offsite/maintainer.h"
-#include "offsite/overlap.h"
-#include "offsite/until.h"
+#include "offsite/recovery_target.h"
+#include "offsite/resume_overlap.h"
+#include "offsite/timeline.h"
 #include "os/env.h"
 
 #define CHANGES_BYTES ((size_t)16 << 20) /* an object ends with the commit that reaches this */

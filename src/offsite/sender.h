@@ -6,7 +6,7 @@
 
 #include <varve/client.h>
 
-#include "offsite/job.h"
+#include "offsite/job_state.h"
 
 /* Backs the server up to the bucket continuously. When `options->stop_requested` is set, it sends
  * the commits that it still holds, and returns VARVE_OK. It fails at its start, where a wrong

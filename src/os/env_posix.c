@@ -26,8 +26,8 @@
 
 #include "os/libc_compat.h"
 #include "os/mmap_window.h"
-#include "os/process.h"
-#include "os/system.h"
+#include "os/process_fork_safety.h"
+#include "os/system_info.h"
 
 /* The process's umask applies to these modes. */
 #define FILE_MODE 0640

@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/escape.h"
+#include "base/text/log_escape.h"
 
 #define LOG_LINE_BYTES_MAX 1024
 

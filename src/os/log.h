@@ -14,8 +14,8 @@ struct log {
     void *context;
 };
 
-/* Reports one line. Truncates it to 1 KiB and writes '?' for each byte that base/escape.h would
- * escape. Thread safe. */
+/* Reports one line. Truncates it to 1 KiB and writes '?' for each byte that base/text/log_escape.h
+ * would escape. Thread safe. */
 void log_write(const struct log *log, enum varve_log_level level, const char *format, ...)
     PRINTF_LIKE(3, 4);
 

@@ -5,7 +5,7 @@
  */
 #include "service/reload.h"
 
-#include "service/config/settings.h"
+#include "service/config/current_settings.h"
 #include "service/tokens/managed_tokens.h"
 
 #define SYSTEMD_COPIES "/run/credentials/" /* where LoadCredential puts files */

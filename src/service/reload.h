@@ -1,14 +1,14 @@
 /*
  * service/reload.h: reloads the configuration while varved runs. It replaces the settings as a
- * whole (service/config/settings.h), and the event loops pick them up by themselves. This file
- * touches no connection.
+ * whole (service/config/current_settings.h), and the event loops pick them up by themselves. This
+ * file touches no connection.
  */
 #ifndef SERVICE_RELOAD_H
 #define SERVICE_RELOAD_H
 
-#include "service/config/budgets.h"
-#include "service/core/service.h"
+#include "service/config/auto_settings.h"
 #include "service/log/logger.h"
+#include "service/state/service.h"
 
 /* The parameters of config_load and budgets_resolve. Borrowed while varved runs. */
 struct reload_sources {

@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "client/groups.h"
+#include "client/shard_groups.h"
 
 #define RESPONSE_MS 30000u /* beyond cluster_timeout: a group may also wait for its nodes */
 

@@ -1,7 +1,7 @@
 /*
- * shards/move_timing.h: the decisions of mover.c that depend on time: which node drives a move,
- * when it saves its progress, and when and for how long it freezes the slots. They affect only the
- * speed of a move. There is no lock, thread or clock here: the caller passes in the time.
+ * shards/move_timing.h: the decisions of slot_mover.c that depend on time: which node drives a
+ * move, when it saves its progress, and when and for how long it freezes the slots. They affect
+ * only the speed of a move. There is no lock, thread or clock here: the caller passes in the time.
  */
 #ifndef SHARDS_MOVE_TIMING_H
 #define SHARDS_MOVE_TIMING_H

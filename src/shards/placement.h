@@ -9,7 +9,7 @@
 #include <stdatomic.h>
 
 #include "engine/replica/api.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "json/slot_map.h"
 
 /* One revision of the group's map. Immutable, so threads may share it. */

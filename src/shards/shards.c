@@ -18,9 +18,9 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
-#include "os/sync.h"
-#include "shards/claims.h"
-#include "shards/mover.h"
+#include "os/mutex.h"
+#include "shards/conflicting_claims.h"
+#include "shards/slot_mover.h"
 
 #define ROUND_MS 1000u    /* of a monitor, and its time limit for /health/ready */
 #define MAP_WAIT_MS 2000u /* a node passes a read barrier before it sends its map */

@@ -1,7 +1,7 @@
 /*
  * shards/shards.h: what a node of a sharded store does by itself: it learns which nodes are
  * healthy and which slots the other groups claim, holds requests for moving slots, and runs the
- * moves (mover.h). README.md has the argument. Thread safe.
+ * moves (slot_mover.h). README.md has the argument. Thread safe.
  */
 #ifndef SHARDS_SHARDS_H
 #define SHARDS_SHARDS_H

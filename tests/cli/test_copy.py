@@ -12,7 +12,7 @@ from constants import KEY_BYTES_MAX, MIB
 from exit_status import VarveExit
 from lossy import LossyProxy
 
-PAGE_KEYS = 500  # as in copy.c
+PAGE_KEYS = 500  # as in cp_mv.c
 MOVE_ALL = ["mv", "--prefix", "a/", "b/"]
 
 

@@ -119,7 +119,7 @@ proctype asked_member() {
     od
 }
 
-/* Models src/cluster/replication/reader.c. Where a condition is false, the real read waits for an
+/* Models src/cluster/replication/read_barrier.c. Where a condition is false, the real read waits for an
  * entry instead. */
 proctype reader() {
     short non_write_entries;

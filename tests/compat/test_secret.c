@@ -6,7 +6,7 @@
  * src/cluster/supervision/README.md.
  */
 #include "must.h"
-#include "secret/secret.h"
+#include "secret/root_secret.h"
 #include "suite.h"
 
 #define SECRET "varve-secret-000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"

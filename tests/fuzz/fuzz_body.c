@@ -10,9 +10,9 @@
 #include "fuzz.h"
 #include "must.h"
 #include "responses.h"
-#include "service/body/request_body.h"
+#include "service/body/request_body_json.h"
 #include "service/config/limits.h"
-#include "json/validator.h"
+#include "json/body_validator.h"
 
 #define VALUE_BYTES_MAX 4096u
 

@@ -7,7 +7,7 @@
 #include "base/slice.h"
 #include "fuzz.h"
 #include "must.h"
-#include "offsite/storage/objects.h"
+#include "offsite/storage/object_format.h"
 #include "offsite/storage/s3.h"
 
 enum parser { LISTING, PACKED, BASE, CHANGES, PARSER_COUNT };

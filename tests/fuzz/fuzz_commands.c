@@ -7,7 +7,7 @@
 #include "fuzz.h"
 #include "must.h"
 #include "service/resp/command.h"
-#include "service/resp/input.h"
+#include "service/resp/command_input.h"
 
 static const char *const seeds[] = {
     "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5\r\nv\r\n\n1\r\n*1\r\n$4\r\nPING\r\nget a\r\n*0\r\n",

@@ -1,7 +1,7 @@
 /* Fuzz target: the list of files that a server offers. No accepted name leaves a directory. */
 #include <string.h>
 
-#include "client/download.h"
+#include "client/file_download.h"
 #include "fuzz.h"
 #include "must.h"
 

@@ -1,6 +1,6 @@
 /* Fuzz target: an entry of the replicated log. Two replicas decode and apply it, one of them after
  * a flush, and must agree with each other and with what they recover. */
-#include "cluster/etcd/log.h"
+#include "cluster/etcd/replicated_log.h"
 #include "crash_env.h"
 #include "engine/replica/api.h"
 #include "fuzz.h"

@@ -4,7 +4,7 @@
 #include "../unit/cluster/script.h"
 #include "base/slice.h"
 #include "cluster/etcd/admin.h"
-#include "cluster/etcd/log.h"
+#include "cluster/etcd/replicated_log.h"
 #include "fuzz.h"
 
 enum call { ORIGIN, PROPOSE, READ, PARTS, FOLLOW, STATUS, NODES, CALLS };

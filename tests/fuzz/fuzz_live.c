@@ -1,7 +1,7 @@
 /* Fuzz target: the content of LIVE without its checksum, and the list of its range tombstones. */
 #include "base/coding.h"
 #include "base/crc32c.h"
-#include "engine/range/list.h"
+#include "engine/range_del/tombstone_list.h"
 #include "format/live_list.h"
 #include "format/range_tombstone.h"
 #include "fuzz.h"

@@ -6,7 +6,7 @@
 
 #include "fuzz.h"
 #include "must.h"
-#include "programs/cli/import/fields.h"
+#include "programs/cli/import/field_mapping.h"
 
 static const char *const seeds[] = {
     "id\nid,\"na\"\"me\"\r\n1,\"A\nda\"\r\n2\r\n",

@@ -1,9 +1,9 @@
 /* Fuzz target: the scanner and what is built on it must agree with jansson about any text. */
 #include "fuzz.h"
 #include "must.h"
-#include "json/envelope.h"
 #include "json/limits.h"
 #include "json/scanner.h"
+#include "json/value_envelope.h"
 
 static const char *const seeds[] = {
     "{\"key\":\"k\",\"value\":{\"a\":[1,-0.5e+10,true,false,null],\"b\":{},\"c\":[]},\"ttl\":1}",

@@ -11,7 +11,7 @@
 #include "must.h"
 #include "service/config/config.h"
 #include "service/config/limits.h"
-#include "service/config/managed_list.h"
+#include "service/config/managed_token_list.h"
 
 #define LINE_BYTES_MAX 4095 /* without its line feed; LINE_BYTES - 1 in service/config/load.c */
 

@@ -9,7 +9,7 @@
 
 #include "fix_checksums.h"
 #include "format/sstable_reader.h"
-#include "format/sstable_search.h"
+#include "format/sstable_salvage.h"
 #include "fuzz.h"
 #include "must.h"
 #include "os/memory/pages.h"

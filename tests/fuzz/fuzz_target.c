@@ -9,7 +9,7 @@
 #include "fuzz.h"
 #include "must.h"
 #include "responses.h"
-#include "service/message/target.h"
+#include "service/message/request_target.h"
 #include "service/scan/range_query.h"
 
 /* The first byte is an enum request_method: 0 is GET, 2 is PUT and 4 is POST. */

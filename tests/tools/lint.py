@@ -45,10 +45,10 @@ USERS = {
 FOLDERS = {
     "engine": [
         "core",
-        "range",
+        "range_del",
         "memtable",
         "table",
-        "plan",
+        "picker",
         "manifest",
         "wal",
         "read",
@@ -61,12 +61,18 @@ FOLDERS = {
         "backup",
         "repair",
     ],
-    "cluster": ["core", "etcd", "supervision", "replication"],
+    "cluster": ["common", "etcd", "supervision", "replication"],
     "shards": [],
     "service": [
         "config",
         "log",
-        "core",
+        "counters",
+        "quota",
+        "transaction",
+        "state",
+        "scheduler",
+        "backup",
+        "eviction",
         "tokens",
         "net",
         "metrics",
@@ -83,8 +89,8 @@ FOLDERS = {
 }
 # Folders that a folder may not use, although they stand before it.
 APART = {
-    "engine/plan": {"memtable"},
-    "engine/read": {"plan", "wal"},
+    "engine/picker": {"memtable"},
+    "engine/read": {"picker", "wal"},
     "engine/recovery": {"write", "jobs"},
     "engine/repair": {"read", "write", "compaction", "jobs", "backup"},
     "service/message": {"resp", "net", "metrics"},
@@ -102,8 +108,8 @@ ORDERED_LAYERS = ["engine", "cluster", "shards", "service", "programs"]
 # Structs that contain all parts of a layer: header, layer, the pattern of an access, and the
 # files that may access it: those that create it, and the public functions, whose callers pass it.
 WHOLE_STRUCTS = [
-    ("src/engine/store.h", "engine", r"\bdb->", {"api", "api_read", "db", "stats"}),
-    ("src/engine/write/room.h", "engine", r"\broom->", {"write/room"}),
+    ("src/engine/db_impl.h", "engine", r"\bdb->", {"api", "api_read", "db", "stats"}),
+    ("src/engine/write/write_controller.h", "engine", r"\broom->", {"write/write_controller"}),
 ]
 
 # Which layers or folders may include a system header. The first matching pattern applies; a header
@@ -161,48 +167,48 @@ OWNED_CALLS = [
     (
         "service",
         r"\b(?:epoll_\w+|accept4?|p?select|ppoll|MHD_run_wait)\s*\(",
-        "src/service/net/loop.c src/service/proxy/peer_call.c",
+        "src/service/net/event_loop.c src/service/proxy/peer_call.c",
         "only the event loop waits for sockets; peer_call.c keeps a set of them for it",
     ),
     (
         "service",
         r"\bpoll\s*\((?![^;]*, 0\))",
-        "src/service/net/loop.c src/service/server.c src/service/log/writer.c",
+        "src/service/net/event_loop.c src/service/server.c src/service/log/writer.c",
         "only the event loop waits for sockets; the server waits for signals, the log for its file",
     ),
     (
         "engine",
         r"->\s*deliver\s*\(",
-        "src/engine/write/request.c",
+        "src/engine/write/write_request.c",
         "write requests go back by request_list_return()",
     ),
     (
         "service",
         r"\bvarve_(?:write|put|delete)\w*\s*\(",
-        "src/service/core/transaction.c",
+        "src/service/transaction/transaction.c",
         "writes reach the store by transaction_submit()",
     ),
     (
         "service",
         r"\b(?:cluster|transaction)_submit\w*\s*\(",
-        "src/service/core/service.c src/service/core/transaction.c src/service/core/transaction.h",
+        "src/service/state/service.c src/service/transaction/transaction.c src/service/transaction/transaction.h",
         "writes and barriers leave by service_submit()",
     ),
     (
         "service",
         r"\bvarve_(?:get\w*|snapshot_acquire|iterator_new)\s*\(",
-        "src/service/core/transaction.c",
+        "src/service/transaction/transaction.c",
         "keys are read through a transaction",
     ),
     (
         "service",
         r"\bvarve_(?:changes_(?:open|next\w*|snapshot)|watch_(?:open|arm))\s*\(",
-        "src/service/core/transaction.c",
+        "src/service/transaction/transaction.c",
         "keys are followed through a transaction",
     ),
 ]
 
-# The folders of the service's protocols, and what they leave to src/service/core/scheduler.c.
+# The folders of the service's protocols, and what they leave to src/service/scheduler/scheduler.c.
 PROTOCOL_FOLDERS = {"resp", "message", "body", "scan", "feed", "http", "proxy", "routes"}
 SCHEDULER_NAMES = [
     (

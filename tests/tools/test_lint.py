@@ -265,7 +265,7 @@ class Calls(LintCase):
         self.assert_lint_fails_only("calls")
 
     def test_a_new_file_of_the_engine_may_not_deliver_a_write_request(self):
-        """lint.OWNED_CALLS reserves that for write/request.c."""
+        """lint.OWNED_CALLS reserves that for write/write_request.c."""
         self.write("src/engine/meson.build", "files('row.c')\n")
 
         self.write("src/engine/row.c", c_file_with("row->receiver->deliver(row->receiver, row)"))
@@ -283,7 +283,7 @@ class Calls(LintCase):
                 self.assert_lint_fails_only("calls")
 
     def test_of_the_service_only_transaction_c_may_read_and_write_the_store(self):
-        self.write("src/service/meson.build", "files('core/transaction.c', 'core/row.c')\n")
+        self.write("src/service/meson.build", "files('transaction/transaction.c', 'transaction/row.c')\n")
 
         for name in (
             "write",
@@ -297,11 +297,11 @@ class Calls(LintCase):
         ):
             call = f"varve_{name}(row)"
             with self.subTest(call):
-                self.write("src/service/core/transaction.c", c_file_with(call, function="submit"))
-                self.write("src/service/core/row.c", EMPTY_C)
+                self.write("src/service/transaction/transaction.c", c_file_with(call, function="submit"))
+                self.write("src/service/transaction/row.c", EMPTY_C)
                 self.assert_lint_passes()
 
-                self.write("src/service/core/row.c", c_file_with(call))
+                self.write("src/service/transaction/row.c", c_file_with(call))
                 self.assert_lint_fails_only("calls")
 
     def test_the_scheduler_may_make_a_request_wait_but_no_folder_of_a_protocol(self):
@@ -320,14 +320,14 @@ class Calls(LintCase):
         one_way_in_each_folder = [(folder, "shards_hold(row)") for folder in folders]
         self.write(
             "src/service/meson.build",
-            "files('core/scheduler.c',\n%s)\n"
+            "files('scheduler/scheduler.c',\n%s)\n"
             % ",\n".join(f"  '{folder}/row.c'" for folder in folders),
         )
 
         for folder, statement in each_way_in_one_folder + one_way_in_each_folder:
             with self.subTest(folder=folder, statement=statement):
                 self.write(
-                    "src/service/core/scheduler.c",
+                    "src/service/scheduler/scheduler.c",
                     c_file_with(statement, function="scheduler_wait"),
                 )
                 for each in folders:

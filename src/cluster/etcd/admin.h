@@ -5,7 +5,7 @@
 #ifndef CLUSTER_ETCD_ADMIN_H
 #define CLUSTER_ETCD_ADMIN_H
 
-#include "cluster/core/types.h"
+#include "cluster/common/types.h"
 #include "cluster/etcd/grpc.h"
 
 struct member_list {

@@ -18,8 +18,8 @@
 #include "base/coding.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "os/sync.h"
-#include "os/system.h"
+#include "os/mutex.h"
+#include "os/system_info.h"
 
 #define PREFIX_BYTES 5u /* a flag for compression, and the length in big-endian */
 /* libnghttp2 renews a window when half of it is consumed, so a message must fit the other half. */

@@ -16,10 +16,10 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/replication/node.h"
-#include "cluster/replication/threads.h"
+#include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
-#include "format/version.h"
-#include "os/sync.h"
+#include "format/format_version.h"
+#include "os/mutex.h"
 
 #define BEHIND_ENTRIES 500u
 #define IDLE_MS 50u

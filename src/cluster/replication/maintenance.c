@@ -6,10 +6,10 @@
 #include "base/minmax.h"
 #include "cluster/etcd/admin.h"
 #include "cluster/replication/node.h"
-#include "cluster/replication/threads.h"
+#include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
 #include "os/env.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 #define ROUND_MS 1000u
 #define STARTING_ROUND_MS 100u /* a node that has to fetch waits for the list */

@@ -7,10 +7,10 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "cluster/replication/snapshot_transfer.h"
-#include "cluster/replication/threads.h"
+#include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
-#include "format/version.h"
-#include "os/sync.h"
+#include "format/format_version.h"
+#include "os/mutex.h"
 
 #define WARN_EVERY_MS 5000u
 #define PAUSE_MS 10u /* for each failure in a row */

@@ -8,13 +8,13 @@
 
 #include <stdatomic.h>
 
-#include "cluster/core/options.h"
-#include "cluster/replication/checkpoints.h"
-#include "cluster/replication/clock.h"
-#include "cluster/replication/headroom.h"
-#include "cluster/replication/queue.h"
-#include "cluster/replication/state.h"
-#include "os/sync.h"
+#include "cluster/common/options.h"
+#include "cluster/replication/disk_headroom.h"
+#include "cluster/replication/node_clock.h"
+#include "cluster/replication/node_status.h"
+#include "cluster/replication/peer_checkpoints.h"
+#include "cluster/replication/proposal_queue.h"
+#include "os/mutex.h"
 
 #define NODE_HASHES 65536u /* running hashes that a node remembers */
 #define NODE_IDLE_AFTER_MS 5000u

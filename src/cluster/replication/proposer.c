@@ -10,11 +10,11 @@
 #include "base/minmax.h"
 #include "cluster/etcd/admin.h"
 #include "cluster/replication/node.h"
-#include "cluster/replication/threads.h"
+#include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
-#include "format/version.h"
+#include "format/format_version.h"
 #include "os/env.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 #define HEARTBEAT_MS 1000u
 #define IDLE_HEARTBEAT_MS 3000u

@@ -6,7 +6,7 @@
  */
 #include "base/minmax.h"
 #include "cluster/replication/node.h"
-#include "cluster/replication/threads.h"
+#include "cluster/replication/thread_entry_points.h"
 #include "os/env.h"
 
 #define ROUND_MS 250u

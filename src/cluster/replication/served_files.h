@@ -1,12 +1,12 @@
 /*
  * cluster/replication/served_files.h: the files of a checkpoint or backup, as a server offers them
- * to client/download.h. Only what their list names is served. Thread safe.
+ * to client/file_download.h. Only what their list names is served. Thread safe.
  */
 #ifndef CLUSTER_REPLICATION_SERVED_FILES_H
 #define CLUSTER_REPLICATION_SERVED_FILES_H
 
 #include "format/backup_list.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 /* Returns a new array [{"name":"...","bytes":N,"crc32c":N}], or NULL without memory. Unless
  * `list_text` is empty, it is the content of one more file, BACKUP. */

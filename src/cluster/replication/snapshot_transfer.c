@@ -14,10 +14,10 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "client/download.h"
-#include "cluster/replication/checkpoints.h"
+#include "client/file_download.h"
+#include "cluster/replication/peer_checkpoints.h"
 #include "engine/recovery/replay.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 #define ROUTE "/admin/cluster/checkpoint"
 

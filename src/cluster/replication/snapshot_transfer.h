@@ -1,6 +1,7 @@
 /*
  * cluster/replication/snapshot_transfer.h: gives a node a copy of a peer's store. The peer makes a
- * checkpoint (checkpoints.h), and the node downloads its files over HTTP. The peer is not trusted.
+ * checkpoint (peer_checkpoints.h), and the node downloads its files over HTTP. The peer is not
+ * trusted.
  */
 #ifndef CLUSTER_REPLICATION_SNAPSHOT_TRANSFER_H
 #define CLUSTER_REPLICATION_SNAPSHOT_TRANSFER_H

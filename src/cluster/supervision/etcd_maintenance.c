@@ -1,5 +1,5 @@
 /* What etcd would need an operator for. Every node does all of it, so none depends on another. */
-#include "cluster/supervision/round.h"
+#include "cluster/supervision/members_thread.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -9,7 +9,7 @@
 #include "base/slice.h"
 #include "cluster/supervision/hosts.h"
 #include "os/subprocess.h"
-#include "os/system.h"
+#include "os/system_info.h"
 
 #define BUNDLED_PROGRAM "../libexec/varved/etcd" /* from the folder of varved */
 #define PATH_DEFAULT "/usr/local/bin:/usr/bin"
@@ -94,9 +94,9 @@ enum varve_status etcd_check_version(const json_t *view, struct varve_error *ret
 
 uint64_t etcd_memory_bytes(size_t entry_bytes)
 {
-    /* With the settings in child.c, etcd keeps its last 1,500 entries in memory. Before 3.5.14 it
-     * ignores one of them, and keeps 6,000. Go's garbage collector lets the heap grow to twice
-     * that, and copies in transit come on top. */
+    /* With the settings in child_process.c, etcd keeps its last 1,500 entries in memory.
+     * Before 3.5.14 it ignores one of them, and keeps 6,000. Go's garbage collector lets the heap
+     * grow to twice that, and copies in transit come on top. */
     const uint64_t entries = etcd_version() >= ETCD_VERSION(3, 5, 14) ? 4096 : 16384;
     return entries * entry_bytes;
 }

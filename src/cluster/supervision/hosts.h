@@ -9,8 +9,8 @@
 #include <stdatomic.h>
 
 #include "base/status.h"
-#include "cluster/core/options.h"
-#include "cluster/core/types.h"
+#include "cluster/common/options.h"
+#include "cluster/common/types.h"
 
 #define HOST_NAME_BYTES 232u /* so that a URL fits CLUSTER_URL_BYTES */
 #define HOSTS_MAX (2 * CLUSTER_MEMBERS_MAX)

@@ -1,17 +1,17 @@
 /*
- * Starts this machine's member of etcd, lets it join, and replaces it. join_state.c finds the
- * member's state, and `take_step` at the end of this file acts on it; begin reading there.
+ * Starts this machine's member of etcd, lets it join, and replaces it. join_state_machine.c finds
+ * the member's state, and `take_step` at the end of this file acts on it; begin reading there.
  *
  * No step waits for the next: each round looks at the folder and at a fresh list of members. So a
  * crash or a timeout at any point needs no handling of its own.
  */
-#include "cluster/supervision/join_state.h"
+#include "cluster/supervision/join_state_machine.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cluster/etcd/log.h"
+#include "cluster/etcd/replicated_log.h"
 
 #define MISSED_LISTS_MIN 2u /* before a vote counts as lost; one may be due to an election */
 #define WARN_EVERY_MS 15000u

@@ -6,9 +6,9 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "cluster/supervision/disk_space.h"
 #include "cluster/supervision/etcd_program.h"
-#include "cluster/supervision/round.h"
-#include "cluster/supervision/space.h"
+#include "cluster/supervision/members_thread.h"
 #include "cluster/supervision/watchdog.h"
 
 #define ROUND_MS 1000u

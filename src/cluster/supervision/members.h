@@ -8,8 +8,8 @@
 #define CLUSTER_SUPERVISION_MEMBERS_H
 
 #include "base/status.h"
-#include "cluster/core/options.h"
-#include "cluster/supervision/view.h"
+#include "cluster/common/options.h"
+#include "cluster/supervision/members_view.h"
 
 struct grpc_channel;
 

@@ -6,7 +6,7 @@
 #ifndef CLUSTER_SUPERVISION_WATCHDOG_H
 #define CLUSTER_SUPERVISION_WATCHDOG_H
 
-#include "cluster/supervision/round.h"
+#include "cluster/supervision/members_thread.h"
 
 /* Checks this machine's etcd (the child process) if that is due, and stops it if it has hung or
  * accepted no peers for too long; the next round then starts it again. `has_list`: a member with a

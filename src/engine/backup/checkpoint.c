@@ -12,9 +12,9 @@
 #include "engine/core/core.h"
 #include "engine/core/file_copy.h"
 #include "engine/manifest/version_set.h"
-#include "engine/table/cache.h"
+#include "engine/table/table_cache.h"
 #include "engine/wal/wal.h"
-#include "engine/write/room.h"
+#include "engine/write/write_controller.h"
 #include "format/manifest_log.h"
 
 void checkpoint_deinit(struct checkpoint *checkpoint)

@@ -10,9 +10,9 @@
 
 #include <varve/changes.h>
 
-#include "engine/changes/chunk.h"
 #include "engine/changes/interval_tree.h"
-#include "os/sync.h"
+#include "engine/changes/wal_chunk.h"
+#include "os/mutex.h"
 #include "os/thread_pool.h"
 
 #define FEED_RECENT_MAX 512u

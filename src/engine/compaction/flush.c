@@ -5,14 +5,14 @@
 #include "engine/compaction/flush.h"
 
 #include "base/minmax.h"
+#include "engine/compaction/full_disk_sweep.h"
+#include "engine/compaction/garbage_probe.h"
 #include "engine/compaction/merge.h"
-#include "engine/compaction/probe.h"
-#include "engine/compaction/small_ranges.h"
-#include "engine/compaction/sweep.h"
+#include "engine/compaction/small_range_deletes.h"
 #include "engine/manifest/version_set.h"
-#include "engine/read/iterate.h"
+#include "engine/read/iterators.h"
 #include "engine/table/merge_iterator.h"
-#include "engine/wal/reserve.h"
+#include "engine/wal/disk_reserve.h"
 
 static struct merge_job job_make(struct version_set *versions, const struct flush_input *input)
 {

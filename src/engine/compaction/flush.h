@@ -6,7 +6,7 @@
 
 #include <stdbool.h>
 
-#include "engine/compaction/sweep.h"
+#include "engine/compaction/full_disk_sweep.h"
 
 struct iterators;
 struct reserve;

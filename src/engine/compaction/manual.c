@@ -6,10 +6,10 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
-#include "engine/compaction/damage.h"
+#include "engine/compaction/quarantine.h"
 #include "engine/core/core.h"
 #include "engine/wal/wal.h"
-#include "engine/write/room.h"
+#include "engine/write/write_controller.h"
 
 /* A waiting caller checks for an interruption at this interval. */
 #define WAIT_CHECK_MS 100u

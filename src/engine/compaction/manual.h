@@ -1,10 +1,10 @@
 /* engine/compaction/manual.h: flushes and compactions that callers request. Compactions wait in a
- * bounded queue, and the jobs of background.h execute them one after the other. This file only
- * queues requests and waits for them. */
+ * bounded queue, and the jobs of background_scheduler.h execute them one after the other. This file
+ * only queues requests and waits for them. */
 #ifndef ENGINE_COMPACTION_MANUAL_H
 #define ENGINE_COMPACTION_MANUAL_H
 
-#include "engine/core/background.h"
+#include "engine/core/background_scheduler.h"
 
 struct version_set;
 struct wal_set;
@@ -45,7 +45,7 @@ MUST_CHECK enum varve_status manual_compact_for_reads(const struct manual *manua
                                                       struct varve_slice end, uint64_t segment_id);
 
 /* Discards the damage in all quarantined tables, and waits for that. Fails like manual_compact. In
- * any case the caller frees *ret_losses (discard.h), which must be empty. */
+ * any case the caller frees *ret_losses (discard_damage.h), which must be empty. */
 MUST_CHECK enum varve_status manual_discard(const struct manual *manual, struct buf *ret_losses);
 
 /* Completes `request` with `status` and removes it from the head of the queue. If it is not at the

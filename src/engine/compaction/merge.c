@@ -9,7 +9,7 @@
 #include "engine/core/options.h"
 #include "engine/manifest/manifest.h"
 #include "engine/manifest/version_set.h"
-#include "engine/table/open.h"
+#include "engine/table/table_open.h"
 #include "format/bloom.h"
 #include "format/range_tombstone.h"
 #include "format/sstable_writer.h"

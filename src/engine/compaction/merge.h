@@ -9,7 +9,7 @@
 
 #include "base/hash.h"
 #include "engine/core/snapshot.h"
-#include "engine/range/list.h"
+#include "engine/range_del/tombstone_list.h"
 #include "format/entry.h"
 #include "format/manifest_edit.h"
 

@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
-#include "format/version.h"
+#include "format/format_version.h"
 
 #define DISK_SPACE_BYTES ((uint64_t)64 << 20) /* see core_disk_has_space */
 #define PLENTY_BYTES ((uint64_t)1 << 60)      /* assumed if the free space is unknown */

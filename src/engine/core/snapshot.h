@@ -12,7 +12,7 @@
 
 #include "base/cache_line.h"
 #include "base/status.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 struct varve_snapshot {
     struct varve_snapshot *older, *newer;

@@ -12,7 +12,7 @@
 #include "format/entry.h"
 #include "os/env.h"
 #include "os/log.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 /* Reads may rely on a store time that is this far beyond the saved one (core_expiry_seen). */
 #define STORE_CLOCK_LEASE_MS 1000u

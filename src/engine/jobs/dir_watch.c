@@ -9,9 +9,9 @@
 #include <errno.h>
 
 #include "engine/core/core.h"
-#include "engine/manifest/check.h"
 #include "engine/manifest/manifest.h"
-#include "engine/table/cache.h"
+#include "engine/manifest/store_check.h"
+#include "engine/table/table_cache.h"
 #include "format/manifest_log.h"
 
 #define CHECK_INTERVAL_US ((uint64_t)1000000)

@@ -7,7 +7,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
-#include "engine/compaction/probe.h"
+#include "engine/compaction/garbage_probe.h"
 #include "engine/read/lookup.h"
 #include "format/compress.h"
 #include "format/index_cursor.h"

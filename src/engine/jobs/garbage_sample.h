@@ -7,7 +7,7 @@
 
 #include "engine/core/snapshot.h"
 #include "engine/manifest/read_state.h"
-#include "engine/table/cache.h"
+#include "engine/table/table_cache.h"
 
 /* What a full compaction would do with an entry, and what must happen before it can be dropped. */
 enum entry_fate {

@@ -8,16 +8,16 @@
 #include "base/minmax.h"
 #include "engine/changes/feed.h"
 #include "engine/compaction/manual.h"
-#include "engine/core/background.h"
+#include "engine/core/background_scheduler.h"
 #include "engine/core/core.h"
-#include "engine/jobs/garbage.h"
+#include "engine/jobs/garbage_policy.h"
 #include "engine/manifest/version_set.h"
 #include "engine/memtable/memtable.h"
-#include "engine/read/iterate.h"
-#include "engine/wal/reserve.h"
+#include "engine/read/iterators.h"
+#include "engine/wal/disk_reserve.h"
 #include "engine/wal/wal.h"
-#include "engine/write/room.h"
 #include "engine/write/stall.h"
+#include "engine/write/write_controller.h"
 
 /* A write rate up to this value, averaged over TRICKLE_WINDOW_US, is a trickle. */
 #define TRICKLE_BYTES_PER_S ((uint64_t)16384)

@@ -50,7 +50,7 @@ struct housekeeping {
     } for_reads;
 };
 
-/* Runs or schedules the work that is due, and retries failed jobs (background.h). Call it
+/* Runs or schedules the work that is due, and retries failed jobs (background_scheduler.h). Call it
  * regularly. Returns true if work remains for a later call. */
 bool housekeeping_run(struct housekeeping *self);
 

@@ -1,6 +1,6 @@
 /*
  * engine/jobs/jobs.h: what the background jobs do: flushes, compactions and work on the log.
- * When they run is decided in background.h.
+ * When they run is decided in background_scheduler.h.
  */
 #ifndef ENGINE_JOBS_JOBS_H
 #define ENGINE_JOBS_JOBS_H

@@ -14,7 +14,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "engine/table/age_order.h"
+#include "engine/table/age_order_check.h"
 #include "format/filename.h"
 
 /* A new file is begun when the current one exceeds both this size (or its share of a small disk)

@@ -11,7 +11,7 @@
 #include "format/manifest_edit.h"
 #include "format/manifest_log.h"
 #include "os/env.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 /* The result of all edits of a manifest. */
 struct manifest_state {
@@ -40,7 +40,7 @@ void manifest_state_deinit(struct manifest_state *state);
 
 /* Does the part of applying `edit` that can fail, before the edit is made durable: creates the
  * resulting version, and reserves memory for the edit's segments. VARVE_NO_MEMORY. VARVE_CORRUPT if
- * the edit does not match the state or would break the order of age (age_order.h). */
+ * the edit does not match the state or would break the order of age (age_order_check.h). */
 MUST_CHECK enum varve_status manifest_state_prepare(struct manifest_state *state,
                                                     const struct manifest_edit *edit,
                                                     struct table_owner *owner,

@@ -11,7 +11,7 @@
 #include "base/cache_line.h"
 #include "engine/memtable/memtable.h"
 #include "engine/table/version.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 /* Far more than the option max_memtables allows, because a memtable is rotated early when a frame
  * cannot be written completely on a full disk. */

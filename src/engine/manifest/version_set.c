@@ -8,7 +8,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
-#include "engine/plan/plan.h"
+#include "engine/picker/plan.h"
 
 void metadata_slot_set_locked(struct metadata_slot *slot, struct manifest_metadata *metadata)
 {

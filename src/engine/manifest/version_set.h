@@ -7,10 +7,10 @@
 
 #include "engine/core/core.h"
 #include "engine/core/snapshot.h"
-#include "engine/manifest/live_files.h"
+#include "engine/manifest/live_list_writer.h"
 #include "engine/manifest/manifest.h"
 #include "engine/manifest/read_state.h"
-#include "engine/plan/plan.h"
+#include "engine/picker/plan.h"
 
 struct table_cache;
 
@@ -70,7 +70,7 @@ MUST_CHECK enum varve_status version_set_install(struct version_set *versions,
  * hold the same locks as for version_set_install. */
 void version_set_save_time(struct version_set *versions);
 
-/* Rewrites the LIVE file if that is due (see live_files.h). A failure is logged, and the next
+/* Rewrites the LIVE file if that is due (see live_list_writer.h). A failure is logged, and the next
  * compaction tries again. */
 void version_set_write_live(struct version_set *versions);
 

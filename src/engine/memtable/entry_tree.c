@@ -43,7 +43,7 @@
 #include <string.h>
 
 #include "base/slice.h"
-#include "engine/core/key_prefix.h"
+#include "engine/core/abbreviated_key.h"
 
 #define FANOUT 32u
 

@@ -2,7 +2,7 @@
  * engine/read/db_iterator.h: the iterator that users see. From a merged iterator over all entries
  * it selects, for each key, the newest entry at or below a sequence, unless that is deleted or
  * expired. It works within bounds and in both directions. Implements varve/iterator.h, except that
- * iterate.c provides the entries.
+ * iterators.c provides the entries.
  */
 #ifndef ENGINE_READ_DB_ITERATOR_H
 #define ENGINE_READ_DB_ITERATOR_H
@@ -12,7 +12,7 @@
 
 #include <varve/iterator.h>
 
-#include "engine/range/list.h"
+#include "engine/range_del/tombstone_list.h"
 #include "format/entry.h"
 
 /* The state of the store that an iterator shows. */

@@ -9,7 +9,7 @@
 #include "base/minmax.h"
 #include "engine/core/core.h"
 #include "engine/table/block_cache.h"
-#include "engine/table/cache.h"
+#include "engine/table/table_cache.h"
 #include "format/range_tombstone.h"
 
 /* With a large `block_bytes`, even a small or absent key costs a large read. */

@@ -2,9 +2,9 @@
  * they are read, as in any store. */
 #include "engine/recovery/missing_tables.h"
 
-#include "engine/compaction/damage.h"
-#include "engine/core/lost.h"
-#include "engine/table/open.h"
+#include "engine/compaction/quarantine.h"
+#include "engine/core/damage_report.h"
+#include "engine/table/table_open.h"
 
 /* Logs that the table cannot be opened, and appends the same line to `report`. */
 static enum varve_status table_report(struct core *core, const struct table *table, const char *why,

@@ -25,7 +25,7 @@
 
 struct replay_entry {
     uint16_t key_bytes;    /* of the internal key */
-    uint16_t header_bytes; /* of a put; see format/put.h */
+    uint16_t header_bytes; /* of a put; see format/put_encoding.h */
     uint32_t value_bytes;
     uint32_t value_crc;    /* of a value that stays in the log */
     uint32_t log;          /* index in buffer->logs of the file with that value */

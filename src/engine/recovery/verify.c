@@ -6,8 +6,8 @@
 #include "engine/recovery/verify.h"
 
 #include "engine/core/core.h"
-#include "engine/table/cache.h"
-#include "engine/table/open.h"
+#include "engine/table/table_cache.h"
+#include "engine/table/table_open.h"
 #include "engine/wal/replay.h"
 #include "format/backup_list.h"
 

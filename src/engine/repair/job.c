@@ -2,7 +2,7 @@
 #include "engine/repair/job.h"
 
 #include "base/minmax.h"
-#include "engine/table/open.h"
+#include "engine/table/table_open.h"
 
 #define COMPRESSION COMPRESSION_LZ4
 

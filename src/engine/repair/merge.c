@@ -7,7 +7,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#include "engine/table/open.h"
+#include "engine/table/table_open.h"
 
 #define TABLE_BYTES ((uint64_t)64 << 20)
 #define LEVEL (VARVE_LEVELS_MAX - 1)

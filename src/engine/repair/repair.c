@@ -8,13 +8,13 @@
 #include <varve/backup.h>
 
 #include "base/minmax.h"
-#include "engine/core/lineage.h"
+#include "engine/core/revision_bump.h"
 #include "engine/recovery/verify.h"
 #include "engine/repair/job.h"
-#include "engine/repair/stage.h"
+#include "engine/repair/staging_dir.h"
+#include "format/format_version.h"
 #include "format/manifest_log.h"
 #include "format/range_tombstone.h"
-#include "format/version.h"
 #include "format/wal_writer.h"
 
 #define ID_MAX ((uint64_t)1 << 62) /* leaves room for the ids of new files */

@@ -18,7 +18,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#include "engine/core/key_prefix.h"
+#include "engine/core/abbreviated_key.h"
 #include "format/block.h"
 #include "os/memory/heap.h"
 

@@ -10,7 +10,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#include "engine/table/cache.h"
+#include "engine/table/table_cache.h"
 #include "os/memory/heap.h"
 
 struct run_iterator {

@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "engine/core/key_prefix.h"
+#include "engine/core/abbreviated_key.h"
 
 /* The tables of a run, shared by versions. */
 struct run_tables {

@@ -12,7 +12,7 @@
 
 #include <varve/options.h>
 
-#include "engine/range/list.h"
+#include "engine/range_del/tombstone_list.h"
 #include "format/entry.h"
 #include "format/manifest_edit.h"
 #include "format/range_tombstone.h"
@@ -37,10 +37,10 @@ struct table {
     /* The monotonic time at which verifying the table first failed with an I/O error; 0 if it never
      * did, or has succeeded since. */
     _Atomic uint64_t unreadable_since_us;
-    /* The bytes that a rewrite would free, if a sample has found that it pays (jobs/garbage.h);
-     * otherwise 0. Reset when that rewrite begins. */
+    /* The bytes that a rewrite would free, if a sample has found that it pays
+     * (jobs/garbage_policy.h); otherwise 0. Reset when that rewrite begins. */
     _Atomic uint64_t garbage_bytes;
-    _Atomic(void *) hint;       /* lets the table cache find the open table; see hazard.h */
+    _Atomic(void *) hint; /* lets the table cache find the open table; see hazard_pointers.h */
     struct manifest_table meta; /* immutable */
 };
 

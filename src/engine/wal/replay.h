@@ -6,7 +6,7 @@
 #ifndef ENGINE_WAL_REPLAY_H
 #define ENGINE_WAL_REPLAY_H
 
-#include "engine/manifest/check.h"
+#include "engine/manifest/store_check.h"
 #include "format/wal_reader.h"
 
 /* Validates the batches of a frame. VARVE_CORRUPT or VARVE_UNSUPPORTED unless the frame has as many

@@ -10,7 +10,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
-#include "engine/core/background.h"
+#include "engine/core/background_scheduler.h"
 #include "engine/core/core.h"
 #include "engine/manifest/version_set.h"
 #include "engine/memtable/memtable.h"

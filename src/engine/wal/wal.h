@@ -17,9 +17,9 @@
 #include <stdint.h>
 
 #include "base/status.h"
-#include "engine/wal/segments.h"
+#include "engine/wal/readable_segments.h"
 #include "format/wal_writer.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 struct background;
 struct core;

@@ -9,7 +9,7 @@
 
 #include <varve/async.h>
 
-#include "engine/write/request.h"
+#include "engine/write/write_request.h"
 
 struct commit_group {
     struct request_list requests;

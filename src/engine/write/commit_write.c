@@ -11,11 +11,11 @@
 #include "engine/core/core.h"
 #include "engine/manifest/version_set.h"
 #include "engine/memtable/memtable.h"
-#include "engine/wal/reserve.h"
+#include "engine/wal/disk_reserve.h"
 #include "engine/wal/wal.h"
 #include "engine/write/conditions.h"
-#include "engine/write/room.h"
-#include "engine/write/space.h"
+#include "engine/write/disk_admission.h"
+#include "engine/write/write_controller.h"
 #include "format/batch_codec.h"
 
 static struct commit_write *write_of(struct commit_env *env)

@@ -6,7 +6,7 @@
 #include "engine/write/stall.h"
 
 #include "base/minmax.h"
-#include "engine/core/background.h"
+#include "engine/core/background_scheduler.h"
 #include "engine/core/core.h"
 
 /* A stalled write checks for failures at this interval, even if nothing progresses. */

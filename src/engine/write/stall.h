@@ -1,6 +1,7 @@
 /*
  * engine/write/stall.h: lets writers wait for background jobs, tracks why they are slowed down or
- * stopped, and logs when a write stall begins and ends. write/room.c decides when they wait.
+ * stopped, and logs when a write stall begins and ends. write/write_controller.c decides when they
+ * wait.
  */
 #ifndef ENGINE_WRITE_STALL_H
 #define ENGINE_WRITE_STALL_H
@@ -10,8 +11,8 @@
 
 #include <varve/stats.h>
 
-#include "engine/plan/plan.h"
-#include "os/sync.h"
+#include "engine/picker/plan.h"
+#include "os/mutex.h"
 
 struct background;
 struct core;

@@ -14,10 +14,10 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "format/filename.h"
+#include "os/mutex.h"
 #include "os/secret_file.h"
-#include "os/sync.h"
 #include "os/utc.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 #define TEXT_BYTES_MAX ((size_t)1 << 20) /* of a file, and of the output of a process */
 #define PROCESS_TIMEOUT_MS 60000u

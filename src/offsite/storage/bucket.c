@@ -14,7 +14,7 @@
 #include <unistd.h>
 
 #include "base/hash.h"
-#include "offsite/storage/objects.h"
+#include "offsite/storage/object_format.h"
 #include "os/env.h"
 
 #define S3_SCHEME "s3://"

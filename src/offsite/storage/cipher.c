@@ -8,8 +8,8 @@
 #include <ctype.h>
 #include <gnutls/crypto.h>
 
-#include "base/hex.h"
 #include "base/slice.h"
+#include "base/text/hex.h"
 #include "os/env.h"
 #include "os/secret_file.h"
 

@@ -8,7 +8,7 @@
 #ifndef OFFSITE_STORAGE_CIPHER_H
 #define OFFSITE_STORAGE_CIPHER_H
 
-#include "offsite/storage/objects.h"
+#include "offsite/storage/object_format.h"
 
 #define CIPHER_KEY_BYTES 32u
 #define CIPHER_OVERHEAD_BYTES 48u /* by which encryption makes an object larger */

@@ -10,8 +10,8 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "os/sync.h"
-#include "os/system.h"
+#include "os/mutex.h"
+#include "os/system_info.h"
 #include "os/thread_pool.h"
 
 #define SLOTS 16u

@@ -11,15 +11,15 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/decimal.h"
-#include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "base/text/decimal.h"
+#include "base/text/log_escape.h"
 #include "client/request.h"
 #include "offsite/storage/aws_credentials.h"
 #include "offsite/storage/xml.h"
 #include "os/env.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "os/utc.h"
 #include "json/base64.h"
 

@@ -10,7 +10,7 @@
 #define OFFSITE_STORAGE_S3_H
 
 #include "base/buf.h"
-#include "offsite/storage/objects.h"
+#include "offsite/storage/object_format.h"
 #include "offsite/storage/retry.h"
 
 struct s3;

@@ -10,13 +10,13 @@
 
 #include <varve/db.h>
 
-#include "base/escape.h"
-#include "os/sync.h"
-#include "os/system.h"
-#include "programs/cli/api.h"
+#include "base/text/log_escape.h"
+#include "os/mutex.h"
+#include "os/system_info.h"
+#include "programs/cli/api_request.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
-#include "programs/common/commit.h"
+#include "programs/common/build_info.h"
 #include "programs/common/print_line.h"
 
 #define NAME_BYTES 256u

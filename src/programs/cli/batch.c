@@ -6,8 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/decimal.h"
-#include "client/item.h"
+#include "base/text/decimal.h"
+#include "client/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "json/batch.h"

@@ -10,7 +10,7 @@
 #include "base/slice.h"
 #include "os/env.h"
 #include "programs/cli/output.h"
-#include "programs/common/local.h"
+#include "programs/common/local_server.h"
 #include "programs/common/print_line.h"
 #include "json/base64.h"
 

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "client/item.h"
+#include "client/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_range.h"

@@ -7,8 +7,8 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "base/escape.h"
 #include "base/minmax.h"
+#include "base/text/log_escape.h"
 #include "programs/common/print_line.h"
 
 #define PIECE_BYTES 4096u

@@ -13,7 +13,7 @@
 
 #include "programs/common/progress.h"
 #include "json/item_writer.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 /* The exit status of varve. */
 enum cli_exit {

@@ -14,7 +14,7 @@
 #include <unistd.h>
 
 #include "base/buf.h"
-#include "base/escape.h"
+#include "base/text/log_escape.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"

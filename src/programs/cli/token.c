@@ -4,12 +4,12 @@
 #include <errno.h>
 
 #include "os/utc.h"
-#include "programs/cli/api.h"
+#include "programs/cli/api_request.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 #include "service/config/limits.h"
-#include "service/config/tokens.h"
+#include "service/config/token_auth.h"
 #include "json/base64.h"
 
 #define TOKENS_PATH "/admin/tokens"

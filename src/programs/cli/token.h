@@ -5,7 +5,7 @@
 #ifndef PROGRAMS_CLI_TOKEN_H
 #define PROGRAMS_CLI_TOKEN_H
 
-#include "client/groups.h"
+#include "client/shard_groups.h"
 
 /* Copies the managed tokens of the group `from` to the group `to`, which joins its store.
  * VARVE_INVALID: `to` has a token that `from` lacks. Call it before the maps list `to`, and again

@@ -5,11 +5,11 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "client/expirations.h"
-#include "client/item.h"
+#include "client/expiration_tracker.h"
+#include "client/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
-#include "json/attributes.h"
+#include "json/item_attributes.h"
 
 #define POSITION_BYTES 64u
 

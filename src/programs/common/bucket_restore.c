@@ -3,12 +3,12 @@
 
 #include <stdlib.h>
 
-#include "base/decimal.h"
-#include "base/flags.h"
+#include "base/command_line_flags.h"
 #include "base/minmax.h"
-#include "offsite/lines.h"
-#include "offsite/spans.h"
-#include "offsite/until.h"
+#include "base/text/decimal.h"
+#include "offsite/recovery_target.h"
+#include "offsite/recovery_window.h"
+#include "offsite/timeline.h"
 #include "os/env.h"
 #include "os/utc.h"
 #include "programs/common/print_line.h"

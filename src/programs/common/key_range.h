@@ -7,7 +7,7 @@
 #include <varve/options.h>
 #include <varve/slice.h>
 
-#include "base/bounds.h"
+#include "base/key_bounds.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 

@@ -8,9 +8,9 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "base/escape.h"
 #include "base/status.h"
-#include "base/utf8.h"
+#include "base/text/log_escape.h"
+#include "base/text/utf8.h"
 
 #define PRINT_LINE_BYTES 8192 /* room for paths; longer lines are truncated */
 

@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 #define DRAW_MS 100u
 #define MIB 1048576.0

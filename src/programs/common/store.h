@@ -9,7 +9,7 @@
 #include <varve/options.h>
 
 #include "base/status.h"
-#include "programs/common/directory.h"
+#include "programs/common/embedded_store.h"
 
 /* Exactly one of `client` and `directory` is set. */
 struct store {
@@ -18,7 +18,7 @@ struct store {
 };
 
 /* STORE_CALL(store, flush) calls varve_client_flush or directory_flush, and so on for all functions
- * of directory.h. The handle is their first argument, and any others follow. */
+ * of embedded_store.h. The handle is their first argument, and any others follow. */
 #define STORE_CALL(store, function, ...)                                                           \
     ((store)->client != NULL ? varve_client_##function((store)->client, ##__VA_ARGS__)             \
                              : directory_##function((store)->directory, ##__VA_ARGS__))

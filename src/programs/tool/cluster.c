@@ -3,9 +3,9 @@
 #include <string.h>
 
 #include "programs/common/print_line.h"
-#include "programs/tool/join.h"
-#include "programs/tool/machine.h"
-#include "programs/tool/recovery.h"
+#include "programs/tool/cluster_recovery.h"
+#include "programs/tool/local_service.h"
+#include "programs/tool/setup_commands.h"
 
 static const struct flag flags[CLUSTER_FLAG_COUNT] = {
     [CLUSTER_FLAG_NAME] = {"name", FLAG_TEXT, "NAME",

@@ -14,9 +14,9 @@
 #include "os/utc.h"
 #include "programs/common/bucket_restore.h"
 #include "programs/common/print_line.h"
-#include "programs/common/scratch.h"
-#include "programs/tool/machine.h"
-#include "programs/tool/replace.h"
+#include "programs/common/scratch_dir.h"
+#include "programs/tool/local_service.h"
+#include "programs/tool/replace_check.h"
 #include "programs/tool/tool.h"
 
 /* Both commands begin with the same flags, which `cluster init` passes in this order. */

@@ -17,7 +17,7 @@
 #include "base/coding.h"
 #include "base/hash.h"
 #include "base/minmax.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "os/thread_pool.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/stress_model.h"

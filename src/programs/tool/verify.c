@@ -18,7 +18,7 @@
 #include "os/env.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 /*
  * The output of a verification. With `json`, findings are collected in `list`; otherwise each is

@@ -4,12 +4,12 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/decimal.h"
-#include "base/flags.h"
+#include "base/command_line_flags.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "base/text/decimal.h"
 #include "service/config/limits.h"
-#include "service/config/value.h"
+#include "service/config/value_quoting.h"
 
 /* A smaller size is a number whose unit was forgotten. */
 #define SIZE_BYTES_MIN (1u << 20)

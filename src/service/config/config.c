@@ -10,12 +10,12 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/flags.h"
+#include "base/command_line_flags.h"
 #include "base/slice.h"
-#include "service/config/authority.h"
 #include "service/config/cache_rules.h"
+#include "service/config/host_port.h"
 #include "service/config/limits.h"
-#include "service/config/value.h"
+#include "service/config/value_quoting.h"
 
 #define PORT_MAX 65535u
 #define NO_TEXT "none"
@@ -57,7 +57,8 @@ static bool refuse(char *ret_reason, const char *format, ...)
     return false;
 }
 
-/* Describes a number, a choice or a boolean for base/flags.h, which parses and formats these. */
+/* Describes a number, a choice or a boolean for base/command_line_flags.h, which parses and formats
+ * these. */
 static struct flag flag_of(const struct config_field *field)
 {
     static const enum flag_kind kinds[] = {

@@ -15,8 +15,8 @@
 
 #include "base/buf.h"
 #include "os/env.h"
+#include "os/mutex.h"
 #include "os/secret_file.h"
-#include "os/sync.h"
 #include "service/config/limits.h"
 
 #define TICKET_KEY_BYTES 64u /* GnuTLS requires this size */

@@ -1,7 +1,7 @@
 /* A position is written as REVISION, or as HISTORY.REVISION with sixteen hexadecimal digits. */
 #include "service/feed/feed_query.h"
 
-#include "base/hex.h"
+#include "base/text/hex.h"
 #include "service/config/limits.h"
 
 /* Parses a position in the feed: REVISION, or HISTORY.REVISION, where HISTORY is the store's id in

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 #include "base/status.h"
-#include "service/message/fields.h"
+#include "service/message/header_fields.h"
 #include "service/scan/range_query.h"
 
 enum feed_form {

@@ -9,7 +9,7 @@
 
 #include <inttypes.h>
 
-#include "base/hex.h"
+#include "base/text/hex.h"
 #include "service/config/limits.h"
 #include "shards/move_page.h"
 #include "json/item_writer.h"

@@ -13,10 +13,10 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/body/response_body.h"
-#include "service/core/transaction.h"
+#include "service/body/response_body_json.h"
 #include "service/feed/feed_query.h"
 #include "service/scan/scan.h"
+#include "service/transaction/transaction.h"
 
 /* To initialize, zero the struct and set the first two members. */
 struct feed_subscriber {

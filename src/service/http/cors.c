@@ -1,15 +1,15 @@
 /*
  * Before some requests a browser sends a preflight request (OPTIONS) to ask what a page may send.
  * The browser lets the page read a response only if the response names the page's origin.
- * service/message/access.h decides which requests are served; the header fields here cannot allow
- * more.
+ * service/message/access_control.h decides which requests are served; the header fields here cannot
+ * allow more.
  */
 #include "service/http/cors.h"
 
 #include <string.h>
 
-#include "service/config/authority.h"
-#include "service/config/settings.h"
+#include "service/config/current_settings.h"
+#include "service/config/host_port.h"
 
 /* Response fields that a page may read, in addition to those that browsers always allow. */
 #define EXPOSED_HEADERS                                                                            \
@@ -50,8 +50,8 @@ static bool is_list_of_names(struct varve_slice list)
     return true;
 }
 
-/* Allows all header fields that the page asks for, because service/message/access.h has accepted
- * its origin. */
+/* Allows all header fields that the page asks for, because service/message/access_control.h has
+ * accepted its origin. */
 static bool add_preflight_headers(struct MHD_Response *response, const struct exchange *exchange)
 {
     const struct header *wanted = fields_find(&exchange->fields, FIELD_REQUEST_HEADERS);

@@ -1,7 +1,7 @@
 /*
  * service/http/cors.h: the CORS protocol, with which browsers let pages of listed origins send
- * requests and read responses. It refuses nothing; service/message/access.h does that. For the
- * event loop's thread only.
+ * requests and read responses. It refuses nothing; service/message/access_control.h does that. For
+ * the event loop's thread only.
  */
 #ifndef SERVICE_HTTP_CORS_H
 #define SERVICE_HTTP_CORS_H

@@ -15,21 +15,21 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "os/thread_pool.h"
-#include "service/body/response_body.h"
-#include "service/core/scheduler.h"
-#include "service/core/transaction.h"
-#include "service/http/daemon.h"
-#include "service/http/lifecycle.h"
+#include "service/body/response_body_json.h"
+#include "service/http/exchange_lifecycle.h"
+#include "service/http/mhd.h"
 #include "service/http/route.h"
-#include "service/message/access.h"
-#include "service/message/fields.h"
-#include "service/message/headers.h"
+#include "service/message/access_control.h"
+#include "service/message/header_fields.h"
+#include "service/message/header_values.h"
 #include "service/message/problem.h"
-#include "service/message/target.h"
+#include "service/message/request_target.h"
 #include "service/net/connection.h"
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
-#include "json/validator.h"
+#include "service/scheduler/scheduler.h"
+#include "service/transaction/transaction.h"
+#include "json/body_validator.h"
 
 struct body_digest;
 struct forward;
@@ -108,7 +108,7 @@ struct stream {
     exchange_then_fn *produce; /* of stream_follow; NULL: `fill` is used */
 };
 
-/* The state of a request that may sleep (service/http/sleep.h). */
+/* The state of a request that may sleep (service/http/long_poll.h). */
 struct sleeper {
     _Atomic int state;
     bool is_asleep; /* the request's next delivery ends a sleep */
@@ -159,7 +159,7 @@ struct exchange {
     bool logs_keys;            /* config_logs_keys at its start: `transaction` keeps valid keys */
     bool is_exempt;            /* an administrator's, not for keys: only its stream is limited */
 
-    /* the request's body: service/http/request.h */
+    /* the request's body: service/http/request_receiver.h */
     size_t body_limit;  /* maximum size in bytes */
     uint64_t body_seen; /* bytes received so far */
     bool drops_body;
@@ -327,7 +327,7 @@ void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task);
  * memory. */
 struct exchange *exchange_take(struct event_loop *loop);
 /* Frees what the exchange holds and keeps the exchange for the next request. Nothing may refer to
- * it any more (service/http/lifecycle.h). */
+ * it any more (service/http/exchange_lifecycle.h). */
 void exchange_put_back(struct exchange *exchange);
 /* Frees all unused exchanges. */
 void exchange_free_spares(struct event_loop *loop);

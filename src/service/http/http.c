@@ -9,7 +9,7 @@
  * without a body normally gets its response in the next call, which keeps the connection open.
  *
  * A request ends when its connection no longer needs it and no other thread works for it
- * (service/http/lifecycle.h).
+ * (service/http/exchange_lifecycle.h).
  */
 #include "service/http/http.h"
 
@@ -19,12 +19,12 @@
 #include "base/minmax.h"
 #include "service/config/limits.h"
 #include "service/http/exchange.h"
-#include "service/http/request.h"
+#include "service/http/long_poll.h"
 #include "service/http/request_log.h"
+#include "service/http/request_receiver.h"
 #include "service/http/response.h"
-#include "service/http/sleep.h"
+#include "service/http/smuggling_check.h"
 #include "service/http/stream.h"
-#include "service/http/wire.h"
 
 #define FIELD_MEMORY_BYTES 64u /* libmicrohttpd's memory overhead per header field */
 
@@ -63,7 +63,7 @@ static enum MHD_Result act_on_outcome(struct exchange *exchange, enum exchange_o
 /* libmicrohttpd copies the value of the first Cookie field into the connection's memory to parse
  * it, and responds with 431 if it does not fit. varve does not use cookies, but browsers send the
  * cookies of every service on localhost. So an empty Cookie field is inserted, which libmicrohttpd
- * finds first. For versions that parse every Cookie field, daemon.c provides the memory. */
+ * finds first. For versions that parse every Cookie field, mhd.c provides the memory. */
 static const char no_cookies[] = "";
 
 static bool skip_cookies(struct MHD_Connection *connection)

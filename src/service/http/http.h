@@ -7,7 +7,7 @@
 
 #include "service/http/route.h"
 #include "service/message/problem.h"
-#include "service/net/loop.h"
+#include "service/net/event_loop.h"
 
 extern const struct protocol http_protocol;
 

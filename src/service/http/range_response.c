@@ -1,9 +1,9 @@
 /* The scan holds the result, whether a scanner has read the store or the proxy has merged parts. */
 #include "service/http/range_response.h"
 
-#include "service/body/response_body.h"
-#include "service/http/sleep.h"
-#include "service/message/headers.h"
+#include "service/body/response_body_json.h"
+#include "service/http/long_poll.h"
+#include "service/message/header_values.h"
 
 /* Responds with the page, or with 304 if the client has it already. The ETag is a hash of the
  * content, so writes outside the page do not change it. */

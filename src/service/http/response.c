@@ -6,11 +6,11 @@
 #include <sys/socket.h>
 #include <time.h>
 
-#include "base/decimal.h"
 #include "base/minmax.h"
-#include "os/sync.h"
+#include "base/text/decimal.h"
+#include "os/mutex.h"
+#include "service/config/current_settings.h"
 #include "service/config/limits.h"
-#include "service/config/settings.h"
 #include "service/http/cors.h"
 #include "service/http/request_log.h"
 #include "service/http/stream.h"

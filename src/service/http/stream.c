@@ -5,7 +5,7 @@
  * the client, whichever is slower.
  *
  * A large value needs memory of its own (scan_read_value). If that is in use, the stream sends what
- * it has, and waits in the queue like a download. See "Streams" in service/core/README.md.
+ * it has, and waits in the queue like a download. See "Streams" in service/transaction/README.md.
  *
  * A cancelled stream has neither its last line nor the last chunk of the chunked transfer coding,
  * and its connection is closed, so clients can detect that it is incomplete. A stream's iterator
@@ -19,9 +19,9 @@
 
 #include "base/minmax.h"
 #include "service/config/limits.h"
-#include "service/core/meter.h"
+#include "service/counters/request_meter.h"
 #include "service/http/exchange.h"
-#include "service/message/headers.h"
+#include "service/message/header_values.h"
 
 /* Extra space per chunk, because a chunk's last line may end beyond LIMIT_SCAN_CHUNK_BYTES. */
 #define CHUNK_SLACK_BYTES (16u << 10)

@@ -1,7 +1,7 @@
 /*
  * A line is assembled on the stack and written with one call, or queued for the writer thread, so
- * lines of several threads never mix. Text from outside is escaped with base/escape.h. A failure to
- * write the log is ignored, because it must not fail requests.
+ * lines of several threads never mix. Text from outside is escaped with base/text/log_escape.h. A
+ * failure to write the log is ignored, because it must not fail requests.
  */
 #include "service/log/logger.h"
 
@@ -19,9 +19,9 @@
 
 #include <varve/options.h>
 
-#include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "base/text/log_escape.h"
 #include "service/config/config.h"
 #include "service/log/writer.h"
 

@@ -17,7 +17,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "os/sync.h"
+#include "os/mutex.h"
 
 #define POLL_MS 100
 #define DRAIN_POLL_US 500

@@ -11,7 +11,7 @@
 #include <varve/slice.h>
 
 #include "base/status.h"
-#include "service/message/fields.h"
+#include "service/message/header_fields.h"
 #include "service/message/problem.h"
 
 struct body_digest;

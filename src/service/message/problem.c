@@ -12,7 +12,7 @@
 #include <string.h>
 
 #include "service/config/limits.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 struct problem_kind {
     const char *code;

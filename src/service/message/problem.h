@@ -14,7 +14,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "json/validator.h"
+#include "json/body_validator.h"
 
 /* name, code, HTTP status, closes the connection, seconds of Retry-After (0: none), title */
 #define PROBLEM_MAP(X)                                                                             \

@@ -9,7 +9,7 @@
 
 #include <varve/stats.h>
 
-#include "service/core/service.h"
+#include "service/state/service.h"
 
 /* X(constant, name, whether the state counts as serving). /health responds with 200 in a serving
  * state and with 503 in any other. */

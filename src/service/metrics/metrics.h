@@ -9,10 +9,10 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/config/settings.h"
-#include "service/core/meter.h"
-#include "service/core/resources.h"
-#include "service/core/service.h"
+#include "service/config/current_settings.h"
+#include "service/counters/request_meter.h"
+#include "service/counters/system_stats.h"
+#include "service/state/service.h"
 
 #define METRICS_CONTENT_TYPE "text/plain; version=0.0.4; charset=utf-8"
 

@@ -7,8 +7,8 @@
 #define SERVICE_NET_AUDIT_LOG_H
 
 #include "service/config/limits.h"
-#include "service/config/tokens.h"
-#include "service/core/meter.h"
+#include "service/config/token_auth.h"
+#include "service/counters/request_meter.h"
 #include "service/log/logger.h"
 #include "service/net/connection.h"
 

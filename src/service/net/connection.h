@@ -14,9 +14,9 @@
 
 #include "service/config/config.h"
 #include "service/config/tls.h"
-#include "service/config/tokens.h"
-#include "service/core/meter.h"
-#include "service/core/quota.h"
+#include "service/config/token_auth.h"
+#include "service/counters/request_meter.h"
+#include "service/quota/resource_quota.h"
 
 enum connection_phase {
     CONNECTION_NEW,         /* before the first request */

@@ -13,7 +13,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/config/settings.h"
+#include "service/config/current_settings.h"
 
 #define TRANSPORT_WARNINGS_MAX 8u /* TLS alerts and the like; one more breaks the connection */
 

@@ -1,4 +1,4 @@
-/* A part's call wakes the request (service/http/sleep.h) whenever it has made progress. */
+/* A part's call wakes the request (service/http/long_poll.h) whenever it has made progress. */
 #include "service/proxy/forward.h"
 
 #include <assert.h>
@@ -6,8 +6,8 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
-#include "service/config/settings.h"
-#include "service/http/sleep.h"
+#include "service/config/current_settings.h"
+#include "service/http/long_poll.h"
 #include "json/scanner.h"
 
 /* Idle connections to other nodes are limited to one in this many of the allowed connections. */

@@ -2,8 +2,8 @@
  * The life of a request that is not local. It enters at take_over, and from then on `advance` is
  * its only continuation: every wait ends there, and the request's state says what comes next.
  *
- * A request sleeps (service/http/sleep.h) while its parts run. Their progress wakes it, and so does
- * the loop's tick. So each state that waits checks its condition again.
+ * A request sleeps (service/http/long_poll.h) while its parts run. Their progress wakes it, and so
+ * does the loop's tick. So each state that waits checks its condition again.
  *
  * An attempt that has done nothing is followed by a restart of the whole request. So the next one
  * goes by the newest map and hints, and is served here if the slot has arrived meanwhile.
@@ -14,12 +14,12 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "service/http/long_poll.h"
 #include "service/http/range_response.h"
-#include "service/http/sleep.h"
 #include "service/http/stream.h"
 #include "service/proxy/forward.h"
-#include "service/proxy/merge.h"
 #include "service/proxy/refusal.h"
+#include "service/proxy/response_merge.h"
 
 #define BACKOFF_STEP_MS 20u /* the pause between two attempts grows by this */
 #define BACKOFF_MS_MAX 200u

@@ -1,7 +1,7 @@
 /* The executor has recorded the reason in the request's routing; this file words it. */
 #include "service/proxy/refusal.h"
 
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 /* Sends the problem that is set, with further members, which it takes over. NULL: out of memory. */
 static enum exchange_outcome refuse_with_members(struct exchange *exchange, json_t *members)

@@ -7,8 +7,8 @@
 
 #include <stdbool.h>
 
-#include "service/core/transaction.h"
 #include "service/resp/command.h"
+#include "service/transaction/transaction.h"
 
 /* Above this size, further commands wait for the next transaction. */
 #define COMMANDS_TRANSACTION_BYTES (1u << 20)

@@ -16,9 +16,9 @@
 
 #include "base/minmax.h"
 #include "service/config/limits.h"
-#include "service/core/service.h"
 #include "service/resp/command_log.h"
 #include "service/resp/dispatch.h"
+#include "service/state/service.h"
 
 /* After this many consecutive conflicts, a client retries in a transaction of its own. */
 #define CONFLICTS_MAX 3u

@@ -11,9 +11,9 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "service/core/scheduler.h"
-#include "service/core/transaction.h"
 #include "service/resp/session.h"
+#include "service/scheduler/scheduler.h"
+#include "service/transaction/transaction.h"
 
 #define COMMAND_PARTS_MAX 32u
 

@@ -5,7 +5,7 @@
 #ifndef SERVICE_RESP_RESP_H
 #define SERVICE_RESP_RESP_H
 
-#include "service/net/loop.h"
+#include "service/net/event_loop.h"
 
 extern const struct protocol resp_protocol;
 

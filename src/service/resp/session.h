@@ -20,15 +20,15 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/config/tokens.h"
-#include "service/core/scheduler.h"
-#include "service/core/transaction.h"
+#include "service/config/token_auth.h"
 #include "service/log/logger.h"
-#include "service/net/loop.h"
+#include "service/net/event_loop.h"
 #include "service/net/transport.h"
-#include "service/resp/input.h"
-#include "service/resp/pattern.h"
+#include "service/resp/command_input.h"
+#include "service/resp/glob_pattern.h"
 #include "service/resp/reply.h"
+#include "service/scheduler/scheduler.h"
+#include "service/transaction/transaction.h"
 
 /* The commands queued between MULTI and EXEC. `bytes` stores each command as its argument count,
  * followed by the size and data of each argument. */

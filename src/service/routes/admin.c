@@ -13,12 +13,12 @@
 
 #include "base/slice.h"
 #include "service/http/exchange.h"
-#include "service/http/wire.h"
-#include "service/message/headers.h"
+#include "service/http/smuggling_check.h"
+#include "service/message/header_values.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
 #include "shards/shards.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 static const char *const no_params[] = {NULL};
 

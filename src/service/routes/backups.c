@@ -18,13 +18,13 @@
 
 #include "base/minmax.h"
 #include "os/env.h"
-#include "service/body/request_body.h"
+#include "service/backup/backup_dir.h"
+#include "service/body/request_body_json.h"
 #include "service/config/limits.h"
-#include "service/core/backup_folder.h"
 #include "service/http/exchange.h"
 #include "service/http/stream.h"
-#include "service/message/access.h"
-#include "json/tree.h"
+#include "service/message/access_control.h"
+#include "json/jansson_tree.h"
 
 #define HISTORY_BYTES 17u /* with the NUL */
 

@@ -16,13 +16,13 @@
 
 #include <varve/db.h>
 
-#include "base/decimal.h"
-#include "service/body/request_body.h"
-#include "service/body/response_body.h"
+#include "base/text/decimal.h"
+#include "service/body/request_body_json.h"
+#include "service/body/response_body_json.h"
 #include "service/config/limits.h"
-#include "service/core/operations.h"
 #include "service/http/exchange.h"
-#include "service/message/headers.h"
+#include "service/message/header_values.h"
+#include "service/transaction/batch_operations.h"
 
 struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */

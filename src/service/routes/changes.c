@@ -12,9 +12,9 @@
 
 #include "base/minmax.h"
 #include "service/feed/subscriber.h"
-#include "service/http/sleep.h"
+#include "service/http/long_poll.h"
 #include "service/http/stream.h"
-#include "service/message/headers.h"
+#include "service/message/header_values.h"
 
 /* A stream leaves a wait queue after this time, and joins it again. In between it sends its
  * heartbeat, and learns of a drain. */

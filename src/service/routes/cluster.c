@@ -8,13 +8,13 @@
 #include <stdlib.h>
 
 #include "base/slice.h"
-#include "cluster/replication/checkpoints.h"
+#include "cluster/replication/peer_checkpoints.h"
 #include "cluster/supervision/members.h"
-#include "service/config/managed_list.h"
-#include "service/config/settings.h"
+#include "service/config/current_settings.h"
+#include "service/config/managed_token_list.h"
 #include "service/http/exchange.h"
-#include "service/message/headers.h"
-#include "json/tree.h"
+#include "service/message/header_values.h"
+#include "json/jansson_tree.h"
 
 static const char *const no_params[] = {NULL};
 

@@ -5,9 +5,9 @@
 #include "service/routes/routes.h"
 
 #include "base/slice.h"
-#include "service/config/settings.h"
+#include "service/config/current_settings.h"
 #include "service/http/exchange.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 static const char *const no_params[] = {NULL};
 

@@ -1,6 +1,6 @@
 /*
- * service/routes/kv.h: the steps of a PUT and a DELETE of one key. The locks under /raw/ (locks.c)
- * are built from them.
+ * service/routes/kv.h: the steps of a PUT and a DELETE of one key. The locks under /raw/
+ * (terraform_locks.c) are built from them.
  */
 #ifndef SERVICE_ROUTES_KV_H
 #define SERVICE_ROUTES_KV_H

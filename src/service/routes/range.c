@@ -11,10 +11,10 @@
 #include "service/routes/routes.h"
 
 #include "service/http/exchange.h"
+#include "service/http/long_poll.h"
 #include "service/http/range_response.h"
-#include "service/http/sleep.h"
 #include "service/http/stream.h"
-#include "service/message/headers.h"
+#include "service/message/header_values.h"
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
 

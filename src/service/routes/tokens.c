@@ -8,15 +8,15 @@
 #include <stdlib.h>
 
 #include "os/env.h"
+#include "service/config/current_settings.h"
 #include "service/config/limits.h"
-#include "service/config/managed_list.h"
-#include "service/config/settings.h"
+#include "service/config/managed_token_list.h"
 #include "service/http/exchange.h"
 #include "service/tokens/managed_tokens.h"
 #include "shards/broadcast.h"
 #include "json/base64.h"
+#include "json/jansson_tree.h"
 #include "json/limits.h"
-#include "json/tree.h"
 
 #define CREATE_BODY_BYTES_MAX 4096u
 

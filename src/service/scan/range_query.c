@@ -9,10 +9,10 @@
 
 #include <varve/options.h>
 
-#include "base/bounds.h"
 #include "base/coding.h"
 #include "base/crc32c.h"
 #include "base/hash.h"
+#include "base/key_bounds.h"
 #include "base/slice.h"
 #include "service/config/limits.h"
 #include "json/base64.h"

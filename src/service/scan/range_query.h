@@ -15,7 +15,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "service/message/problem.h"
-#include "service/message/target.h"
+#include "service/message/request_target.h"
 
 /* The form of the response. It decides which values of the parameter "limit" are valid. */
 enum range_form {

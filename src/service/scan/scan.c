@@ -19,7 +19,7 @@
 #include "base/minmax.h"
 #include "os/memory/pages.h"
 #include "service/config/limits.h"
-#include "service/core/transaction.h"
+#include "service/transaction/transaction.h"
 #include "shards/move_page.h"
 
 #define SEEK_BYTES (16u << 10) /* the work of a seek: it reads a block of each run */

@@ -15,10 +15,10 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/body/response_body.h"
-#include "service/core/work.h"
+#include "service/body/response_body_json.h"
 #include "service/message/problem.h"
 #include "service/scan/range_query.h"
+#include "service/transaction/work_context.h"
 
 struct scan {
     struct range_query range;              /* owned */

@@ -7,9 +7,9 @@
 
 #include "base/minmax.h"
 #include "os/env.h"
+#include "service/config/current_settings.h"
 #include "service/config/limits.h"
-#include "service/config/managed_list.h"
-#include "service/config/settings.h"
+#include "service/config/managed_token_list.h"
 #include "shards/broadcast.h"
 
 #define REFUSE(change, status, ...) error_set(&(change)->error, status, __VA_ARGS__)

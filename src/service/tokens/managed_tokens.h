@@ -7,7 +7,7 @@
 #define SERVICE_TOKENS_MANAGED_TOKENS_H
 
 #include "service/config/limits.h"
-#include "service/core/service.h"
+#include "service/state/service.h"
 
 #define MANAGED_DAMAGE_ADVICE                                                                      \
     "the list of managed tokens is damaged, so none of them is valid; "                            \

@@ -9,7 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "base/flags.h"
+#include "base/command_line_flags.h"
 #include "generator.h"
 #include "process.h"
 #include "report.h"
@@ -326,7 +326,8 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
     return status;
 }
 
-/* One table defines the options for base/flags.h, the help text and struct bench_options. */
+/* One table defines the options for base/command_line_flags.h, the help text and struct
+ * bench_options. */
 
 #define NUM_MAX 10000000000u
 #define MIB(n) ((uint64_t)(n) << 20)

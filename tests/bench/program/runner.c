@@ -7,7 +7,7 @@
 
 #include <stdlib.h>
 
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "os/thread_pool.h"
 #include "process.h"
 #include "workload.h"

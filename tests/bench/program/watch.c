@@ -4,7 +4,7 @@
 #include <stdbool.h>
 #include <stdlib.h>
 
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "os/thread_pool.h"
 #include "process.h"
 

@@ -8,7 +8,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#include "base/flags.h"
+#include "base/command_line_flags.h"
 #include "base/minmax.h"
 #include "client.h"
 #include "engine.h"

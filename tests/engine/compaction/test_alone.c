@@ -4,10 +4,10 @@
 
 #include "array_iterator.h"
 #include "crash_env.h"
+#include "engine/compaction/compaction_job.h"
 #include "engine/compaction/merge.h"
-#include "engine/compaction/run.h"
 #include "engine/core/options.h"
-#include "engine/manifest/removal.h"
+#include "engine/manifest/table_removal.h"
 #include "must.h"
 #include "sizes.h"
 #include "store_rig.h"

@@ -7,7 +7,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "budget.h"
-#include "engine/compaction/probe.h"
+#include "engine/compaction/garbage_probe.h"
 #include "garbage_rig.h"
 #include "suite.h"
 #include "workloads.h"

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include "engine/core/core.h"
-#include "engine/store.h"
+#include "engine/db_impl.h"
 #include "fault_env.h"
 #include "full_disk_rig.h"
 #include "must.h"

@@ -5,7 +5,7 @@
 
 #include "array_iterator.h"
 #include "base/hash.h"
-#include "engine/core/key_prefix.h"
+#include "engine/core/abbreviated_key.h"
 #include "engine/memtable/entry_tree.h"
 #include "prng.h"
 #include "suite.h"

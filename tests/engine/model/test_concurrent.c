@@ -16,7 +16,7 @@
 #include "budget.h"
 #include "fixture.h"
 #include "must.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"

@@ -447,7 +447,8 @@ static void housekeep_for_a_minute(struct fixture *f)
     }
 }
 
-/* An idle store rewrites a table when a seventh of it is garbage (LIMIT_AT_REST in garbage.c). */
+/* An idle store rewrites a table when a seventh of it is garbage (LIMIT_AT_REST in
+ * garbage_policy.c). */
 TEST(idle_store_compacts_expired_keys_once_enough_of_them_can_be_dropped)
 {
     struct fixture f;

@@ -10,7 +10,7 @@
 #include "base/crc32c.h"
 #include "engine/core/core.h"
 #include "fault_env.h"
-#include "format/version.h"
+#include "format/format_version.h"
 #include "format/wal_writer.h"
 #include "must.h"
 #include "recovery_rig.h"

@@ -11,7 +11,7 @@
 #include "engine/recovery/verify.h"
 #include "engine/repair/repair.h"
 #include "fault_env.h"
-#include "format/version.h"
+#include "format/format_version.h"
 #include "format/wal_writer.h"
 #include "must.h"
 #include "recovery_rig.h"

@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "engine/plan/units.h"
+#include "engine/picker/compaction_units.h"
 #include "must.h"
 
 /* The client's speed if nothing slows it down. */

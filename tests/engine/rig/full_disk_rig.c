@@ -4,7 +4,7 @@
 #include <check.h>
 #include <stdio.h>
 
-#include "engine/core/background.h"
+#include "engine/core/background_scheduler.h"
 #include "prng.h"
 
 void numbered_key_make(char key[32], unsigned number)

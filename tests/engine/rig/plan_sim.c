@@ -11,8 +11,8 @@
 #include <string.h>
 
 #include "engine/compaction/merge.h"
-#include "engine/plan/planners.h"
-#include "engine/table/age_order.h"
+#include "engine/picker/pickers.h"
+#include "engine/table/age_order_check.h"
 #include "must.h"
 #include "plan_text.h"
 

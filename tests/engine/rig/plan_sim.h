@@ -9,7 +9,7 @@
 #ifndef TESTS_ENGINE_RIG_PLAN_SIM_H
 #define TESTS_ENGINE_RIG_PLAN_SIM_H
 
-#include "engine/plan/units.h"
+#include "engine/picker/compaction_units.h"
 #include "prng.h"
 
 #define SIM_KEYS 32u

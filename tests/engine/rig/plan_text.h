@@ -29,7 +29,7 @@
 #ifndef TESTS_ENGINE_RIG_PLAN_TEXT_H
 #define TESTS_ENGINE_RIG_PLAN_TEXT_H
 
-#include "engine/plan/plan.h"
+#include "engine/picker/plan.h"
 
 /* Appends an internal key whose user key is one byte. */
 void plan_text_key(struct buf *key, char user_key);

@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "engine/table/open.h"
+#include "engine/table/table_open.h"
 #include "engine/wal/replay.h"
 #include "fault_env.h"
 #include "format/live_list.h"

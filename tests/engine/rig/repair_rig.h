@@ -7,7 +7,7 @@
 #define TESTS_ENGINE_RIG_REPAIR_RIG_H
 
 #include "crash_env.h"
-#include "engine/manifest/check.h"
+#include "engine/manifest/store_check.h"
 #include "format/sstable.h"
 #include "store_rig.h"
 

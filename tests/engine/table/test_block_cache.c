@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #include "engine/table/block_cache.h"
-#include "engine/table/hazard.h"
+#include "engine/table/hazard_pointers.h"
 #include "format/filename.h"
 #include "os/memory/pages.h"
 #include "prng.h"

@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "crash_env.h"
-#include "engine/table/cache.h"
+#include "engine/table/table_cache.h"
 #include "fault_env.h"
 #include "must.h"
 #include "sizes.h"

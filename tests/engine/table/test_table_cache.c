@@ -5,8 +5,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "engine/table/cache.h"
-#include "engine/table/hazard.h"
+#include "engine/table/hazard_pointers.h"
+#include "engine/table/table_cache.h"
 #include "format/filename.h"
 #include "prng.h"
 #include "suite.h"
@@ -17,7 +17,7 @@
 #define ENTRIES_PER_TABLE (ENTRIES / TABLES)
 #define VALUE_BYTES 40u
 #define CACHE_BYTES (8u << 20)
-#define OPEN_MIN 16u /* as in cache.c: so many tables stay open, however short memory is */
+#define OPEN_MIN 16u /* as in table_cache.c: so many tables stay open, however short memory is */
 #define FILL true    /* the blocks that are read enter the cache */
 #define NOT_POSITIONED SIZE_MAX
 

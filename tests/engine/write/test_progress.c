@@ -62,7 +62,7 @@ TEST_EACH(work_without_a_job_is_reported_once_and_done_a_second_later, work, wor
     background_check_progress(&f.db->background);
     background_check_progress(&f.db->background);
     must(setenv(BACKGROUND_ABORT_VARIABLE, "1", 1) == 0);
-    clock_us += SECOND_US; /* STUCK_RETRY_US in background.c */
+    clock_us += SECOND_US; /* STUCK_RETRY_US in background_scheduler.c */
     rig_run_idle_work(f.db);
 
     ck_assert_uint_eq(logged_errors, 1);

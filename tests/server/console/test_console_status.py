@@ -71,10 +71,10 @@ class Status(ConsoleCase):
         tab.wait_for_text("only deletes", "dd")
 
     def test_troubles_are_listed_from_the_worst_to_the_mildest(self):
-        """Calls findTroubles of headline.js with a state that has six troubles at once."""
+        """Calls findTroubles of status_headline.js with a state that has six troubles at once."""
         self.open()
 
-        titles = tab.run("""import("/ui/headline.js").then(({findTroubles}) => findTroubles({
+        titles = tab.run("""import("/ui/status_headline.js").then(({findTroubles}) => findTroubles({
             health: {status: "ok", slots: "the slots 0-99 have two owners"},
             m: {disk_free_bytes: 5, disk_size_bytes: 100},
             cluster: {cluster: "x", node: "a", state: "ready", groups_down: ["y", "z"],

@@ -1,5 +1,5 @@
 """Web pages of other origins have no access, also after DNS rebinding, unless they are listed.
-src/service/message/access.c explains the rules."""
+src/service/message/access_control.c explains the rules."""
 
 import pytest
 

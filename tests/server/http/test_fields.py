@@ -1,5 +1,5 @@
 """Header fields that change the meaning of a request are either supported or refused. A refused
-request has no effect. src/service/message/fields.c has the rules."""
+request has no effect. src/service/message/header_fields.c has the rules."""
 
 import base64
 import gzip

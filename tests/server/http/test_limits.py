@@ -461,7 +461,7 @@ class FewDescriptors(ProcessCase):
         self.daemon.start()
 
     def test_open_tables_take_at_most_half_of_the_unreserved_descriptors(self):
-        reserved = 40 + 5 * 2  # budgets.c reserves 40, and 5 for each event loop
+        reserved = 40 + 5 * 2  # auto_settings.c reserves 40, and 5 for each event loop
         for_tables = (self.descriptors - reserved) // 2
         # A table of 64 KiB ends after two of these values, so there are twice too many tables.
         values = {"k%d" % n: bytes([n % 256]) * 60000 for n in range(4 * for_tables)}

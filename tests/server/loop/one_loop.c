@@ -12,9 +12,9 @@
 
 #include "engine/db.h"
 #include "must.h"
-#include "os/sync.h"
-#include "service/config/budgets.h"
-#include "service/config/settings.h"
+#include "os/mutex.h"
+#include "service/config/auto_settings.h"
+#include "service/config/current_settings.h"
 #include "service/http/http.h"
 #include "service/proxy/proxy.h"
 #include "service/routes/routes.h"

@@ -18,14 +18,14 @@
 #include "fault_env.h"
 #include "http_client.h"
 #include "os/thread_pool.h"
-#include "service/http/daemon.h"
+#include "service/http/mhd.h"
 
 #define DEADLINE_S 120 /* only exceeded if something hangs */
 #define POLL_US 200    /* the pause between two looks at what a test waits for */
 #define ADDRESS_BYTES 32
 
 /* The loop suspends a connection whose request has waited for LINGER_ITERATIONS iterations, which
- * are 32 (service/http/daemon.c). This is well above that. */
+ * are 32 (service/http/mhd.c). This is well above that. */
 #define ITERATIONS_UNTIL_SUSPENDED 100
 
 /* Within this time a loop has checked its connections twice, and noticed which clients are gone. */

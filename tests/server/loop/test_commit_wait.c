@@ -1,9 +1,9 @@
 /*
  * Slow commits, and clients that disconnect before their commit ends: how connections wait for the
- * store (service/http/daemon.c).
+ * store (service/http/mhd.c).
  */
 #include "one_loop.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "suite.h"
 
 static const struct fault_rule first_wal_sync = {

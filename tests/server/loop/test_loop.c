@@ -21,9 +21,9 @@
 
 #include "must.h"
 #include "one_loop.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "service/config/limits.h"
-#include "service/core/work.h"
+#include "service/transaction/work_context.h"
 #include "suite.h"
 
 /* The replaced allocator */

@@ -1,8 +1,8 @@
 /*
  * Work is bounded on both ports: neither a time slice of an event loop nor a step of a worker does
- * much more than its budget in service/core/work.h allows. Each command of the table and each
- * operation of the OpenAPI document gets its most expensive input, against large values and against
- * many keys. work_counts.h does the counting.
+ * much more than its budget in service/transaction/work_context.h allows. Each command of the table
+ * and each operation of the OpenAPI document gets its most expensive input, against large values
+ * and against many keys. work_counts.h does the counting.
  */
 #include <errno.h>
 #include <jansson.h>
@@ -17,7 +17,7 @@
 #include "budget.h"
 #include "must.h"
 #include "one_loop.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "service/resp/dispatch.h"
 #include "service/resp/handlers.h"
 #include "service/resp/resp.h"

@@ -4,7 +4,7 @@
  *
  * The linker sends the service's calls of the store through work_counts.c (see wrapped_calls in
  * ../meson.build), so the counts do not depend on the service's own accounts. Their unit is that of
- * service/core/work.h: bytes, and WORK_ENTRY_BYTES for each key.
+ * service/transaction/work_context.h: bytes, and WORK_ENTRY_BYTES for each key.
  */
 #ifndef TESTS_SERVER_LOOP_WORK_COUNTS_H
 #define TESTS_SERVER_LOOP_WORK_COUNTS_H

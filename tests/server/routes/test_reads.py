@@ -227,7 +227,7 @@ class HeadBesideGet(RouteCase):
 
 
 class AcceptForms(RouteCase):
-    """tests/unit/service/message/test_headers.c has all spellings of the field."""
+    """tests/unit/service/message/test_header_values.c has all spellings of the field."""
 
     def setUp(self):
         super().setUp()

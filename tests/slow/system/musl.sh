@@ -33,7 +33,7 @@ cat >check.c <<'END'
 #include <varve/varve.h>
 
 #include "os/env.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 /* Debian's libraries were compiled for glibc, and call its fortified memcpy. */
 void *__memcpy_chk(void *to, const void *from, size_t size, size_t capacity)

@@ -11,7 +11,7 @@
 
 #include "crash_fs.h"
 #include "must.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "prng.h"
 
 #define SPACE_BYTES (1ull << 40)       /* the free space reported if no capacity is set */

@@ -10,7 +10,7 @@
 #include <string.h>
 
 #include "must.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 struct fault_env {
     struct env env;

@@ -1,5 +1,5 @@
-/* tests/support/c/stored.h: entries in their stored form (format/put.h), for tests below the public
- * functions. */
+/* tests/support/c/stored.h: entries in their stored form (format/put_encoding.h), for tests below
+ * the public functions. */
 #ifndef TESTS_SUPPORT_C_STORED_H
 #define TESTS_SUPPORT_C_STORED_H
 

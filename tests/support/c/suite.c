@@ -55,7 +55,7 @@ static void forget_case_name(void)
 int suite_run(SFun setup, SFun teardown)
 {
     must(entries != NULL);
-    must(setenv("VARVE_ABORT_IF_STUCK", "1", 1) == 0); /* see engine/core/background.h */
+    must(setenv("VARVE_ABORT_IF_STUCK", "1", 1) == 0); /* see engine/core/background_scheduler.h */
     Suite *suite = suite_create(entries->test.file);
     for (struct suite_entry *entry = entries; entry != NULL; entry = entry->next) {
         TCase *tcase = tcase_create(entry->test.name);

@@ -1,5 +1,5 @@
 /* Bytes and numbers as hexadecimal digits. */
-#include "base/hex.h"
+#include "base/text/hex.h"
 
 #include <stdio.h>
 

@@ -1,5 +1,5 @@
 /* UTF-8 validation accepts exactly what RFC 3629 allows. */
-#include "base/utf8.h"
+#include "base/text/utf8.h"
 
 #include <stdlib.h>
 #include <string.h>

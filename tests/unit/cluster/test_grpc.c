@@ -3,8 +3,8 @@
 #include <poll.h>
 #include <sys/syscall.h>
 
-#include "cluster/etcd/log.h"
-#include "os/sync.h"
+#include "cluster/etcd/replicated_log.h"
+#include "os/mutex.h"
 #include "script.h"
 #include "suite.h"
 

@@ -8,7 +8,7 @@
 
 #include <varve/varve.h>
 
-#include "cluster/replication/checkpoints.h"
+#include "cluster/replication/peer_checkpoints.h"
 #include "cluster/replication/snapshot_transfer.h"
 #include "engine/replica/api.h"
 #include "must.h"

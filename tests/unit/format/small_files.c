@@ -5,10 +5,10 @@
 
 #include "base/crc32c.h"
 #include "format/batch_codec.h"
+#include "format/format_version.h"
 #include "format/manifest_log.h"
 #include "format/range_tombstone.h"
 #include "format/sstable_writer.h"
-#include "format/version.h"
 #include "format/wal_writer.h"
 #include "must.h"
 

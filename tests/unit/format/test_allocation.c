@@ -11,10 +11,10 @@
 #include <zstd.h>
 #include <zstd_errors.h>
 
+#include "format/format_version.h"
 #include "format/manifest_log.h"
 #include "format/sstable_reader.h"
 #include "format/sstable_writer.h"
-#include "format/version.h"
 #include "format/wal_reader.h"
 #include "format/wal_writer.h"
 #include "must.h"

@@ -6,8 +6,8 @@
 
 #include "base/crc32c.h"
 #include "fault_env.h"
+#include "format/format_version.h"
 #include "format/live_list.h"
-#include "format/version.h"
 #include "support.h"
 
 #define MANIFEST_ID 12u

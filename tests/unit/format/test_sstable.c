@@ -8,7 +8,7 @@
 #include "base/crc32c.h"
 #include "base/hash.h"
 #include "budget.h"
-#include "format/version.h"
+#include "format/format_version.h"
 #include "prng.h"
 #include "small_files.h"
 #include "sstable_fixture.h"

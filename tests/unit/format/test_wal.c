@@ -10,7 +10,7 @@
 #include "base/crc32c.h"
 #include "fault_env.h"
 #include "format/entry.h"
-#include "format/version.h"
+#include "format/format_version.h"
 #include "support.h"
 
 #define STEP_BYTES KIB(64) /* the largest step by which the writer preallocates */

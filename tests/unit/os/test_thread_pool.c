@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "must.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "os/thread_pool.h"
 #include "suite.h"
 

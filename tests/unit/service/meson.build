@@ -2,16 +2,18 @@ service_support = static_library('varve-service-test-support', 'support.c',
   include_directories: lib_inc, dependencies: [service_dep, testlib_dep])
 
 service_tests = {
-  '.': ['stop_limit'],
-  'config': ['authority', 'config', 'config_field', 'config_value', 'file_budget',
-    'memory_budget', 'tokens'],
+  '.': ['shutdown_deadline'],
+  'config': ['host_port', 'config', 'config_field', 'config_value', 'file_budget',
+    'memory_budget', 'token_auth'],
   'log': ['log_writer', 'logger'],
-  'core': ['scheduler', 'quota'],
+  'quota': ['resource_quota'],
+  'scheduler': ['scheduler'],
   'net': ['connection', 'event_loop', 'transport'],
-  'message': ['browser', 'entity_tag', 'fields', 'headers', 'problem', 'query', 'target'],
-  'body': ['batch_body', 'request_body', 'response_body'],
+  'message': ['browser', 'entity_tag', 'header_fields', 'header_values', 'problem', 'query',
+    'request_target'],
+  'body': ['batch_body', 'request_body_json', 'response_body_json'],
   'scan': ['cursor', 'range_query', 'scan'],
-  'http': ['exchange_pool', 'lifecycle', 'wire'],
+  'http': ['exchange_pool', 'exchange_lifecycle', 'smuggling_check'],
 }
 # The function of the C library that a test replaces.
 wrapped = {'logger': 'write', 'exchange_pool': 'free'}

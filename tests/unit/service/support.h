@@ -10,7 +10,7 @@
 #include <varve/slice.h>
 
 #include "base/buf.h"
-#include "service/message/fields.h"
+#include "service/message/header_fields.h"
 #include "service/message/problem.h"
 #include "suite.h"
 

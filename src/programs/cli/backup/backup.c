@@ -5,16 +5,16 @@
 
 #include "base/crc32c.h"
 #include "base/minmax.h"
-#include "client/download.h"
+#include "client/file_download.h"
 #include "format/backup_list.h"
 #include "os/env.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "os/thread_pool.h"
-#include "programs/cli/api.h"
+#include "programs/cli/api_request.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
-#include "json/tree.h"
+#include "json/jansson_tree.h"
 
 #define ROUTE "/admin/backups"
 #define POLL_US 100000u

@@ -2,14 +2,14 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "offsite/lines.h"
+#include "offsite/recovery_window.h"
 #include "offsite/sender.h"
-#include "offsite/spans.h"
+#include "offsite/timeline.h"
 #include "os/memory/heap.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
-#include "programs/common/scratch.h"
+#include "programs/common/scratch_dir.h"
 
 #define HOUR_MS (UINT64_C(3600) * 1000)
 

@@ -9,16 +9,16 @@
 
 #include <varve/iterator.h>
 
-#include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "base/text/log_escape.h"
 #include "engine/db.h"
 #include "engine/replica/api.h"
 #include "os/env.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/backup/undo_source.h"
 #include "programs/cli/output.h"
-#include "programs/common/scratch.h"
+#include "programs/common/scratch_dir.h"
 
 #define EXAMPLES 3u
 #define BATCH_KEYS 500u

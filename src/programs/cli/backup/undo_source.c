@@ -8,10 +8,10 @@
 
 #include <varve/backup.h>
 
-#include "client/download.h"
+#include "client/file_download.h"
 #include "engine/backup/backup.h"
-#include "engine/backup/narrow.h"
-#include "offsite/lines.h"
+#include "engine/backup/partial_restore.h"
+#include "offsite/timeline.h"
 #include "programs/common/bucket_restore.h"
 
 #define BACKUPS_ROUTE "/admin/backups"

@@ -8,7 +8,7 @@
 
 #include <stdatomic.h>
 
-#include "offsite/base.h"
+#include "offsite/base_backup.h"
 #include "os/utc.h"
 #include "programs/cli/command.h"
 

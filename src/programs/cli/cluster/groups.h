@@ -5,7 +5,7 @@
 #ifndef PROGRAMS_CLI_CLUSTER_GROUPS_H
 #define PROGRAMS_CLI_CLUSTER_GROUPS_H
 
-#include "client/groups.h"
+#include "client/shard_groups.h"
 
 /* Reads the maps of all groups. Fails unless each slot has an owner and all groups respond. Only
  * the group named `may_be_down` need not respond; "" names none. */

@@ -1,6 +1,6 @@
 /*
  * varve cluster move and rebalance. The command only writes a move into the maps of its two groups,
- * and then watches them. The nodes do the work (shards/mover.c), also if the command ends.
+ * and then watches them. The nodes do the work (shards/slot_mover.c), also if the command ends.
  */
 #include "programs/cli/cluster/move.h"
 
@@ -11,7 +11,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "os/env.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "programs/cli/cluster/groups.h"
 #include "programs/common/progress.h"
 

@@ -5,7 +5,7 @@
 #ifndef PROGRAMS_CLI_CLUSTER_NODES_H
 #define PROGRAMS_CLI_CLUSTER_NODES_H
 
-#include "programs/cli/api.h"
+#include "programs/cli/api_request.h"
 #include "programs/cli/output.h"
 
 /* Asks one of `nodes` after the other for its view, until one is ready: a node that is not ready

@@ -8,12 +8,12 @@
 #include <sys/stat.h>
 
 #include "base/minmax.h"
-#include "client/item.h"
+#include "client/item_json.h"
 #include "format/backup_list.h"
 #include "format/filename.h"
-#include "offsite/storage/objects.h"
-#include "programs/cli/api.h"
-#include "programs/cli/import/fields.h"
+#include "offsite/storage/object_format.h"
+#include "programs/cli/api_request.h"
+#include "programs/cli/import/field_mapping.h"
 #include "programs/cli/import/loader.h"
 #include "json/batch.h"
 #include "json/scanner.h"

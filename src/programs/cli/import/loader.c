@@ -4,11 +4,11 @@
 
 #include <stdlib.h>
 
-#include "base/escape.h"
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "base/text/log_escape.h"
 #include "os/env.h"
-#include "os/sync.h"
+#include "os/mutex.h"
 
 #define BATCH_KEYS 5000u /* with --if-absent each key takes two operations */
 #define BATCH_BYTES ((size_t)4 << 20)

@@ -3,11 +3,11 @@
 
 #include <stdlib.h>
 
-#include "base/escape.h"
-#include "base/utf8.h"
+#include "base/text/log_escape.h"
+#include "base/text/utf8.h"
 #include "json/item_writer.h"
+#include "json/jansson_tree.h"
 #include "json/scanner.h"
-#include "json/tree.h"
 
 /* How much is read to recognize the format. By default, a store takes no larger record. */
 #define LOOKAHEAD_BYTES ((size_t)16 << 20)

@@ -28,7 +28,7 @@ from .node import Node
 DOMAIN = "varve.test"
 HOST_NAME, BALANCER_NAME = "m%d." + DOMAIN, "db." + DOMAIN
 MACHINES_MAX = 50
-ETCD_SNAPSHOT_ENTRIES = 1000  # as in child.c
+ETCD_SNAPSHOT_ENTRIES = 1000  # as in child_process.c
 
 
 def new_secret():

@@ -1,6 +1,6 @@
 /* Bodies of batches: which are accepted, which are rejected, and the position that the error
  * reports. */
-#include "service/body/request_body.h"
+#include "service/body/request_body_json.h"
 
 #include <stdio.h>
 

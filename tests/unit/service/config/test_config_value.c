@@ -1,5 +1,5 @@
 /* Parsing of values with quotes and comments, as users and programs write them. */
-#include "service/config/value.h"
+#include "service/config/value_quoting.h"
 
 #include <stdio.h>
 

@@ -1,5 +1,5 @@
 /* File descriptors are divided so that the store always has enough. */
-#include "service/config/budgets.h"
+#include "service/config/auto_settings.h"
 
 #include "support.h"
 

@@ -1,10 +1,10 @@
 /* The service finds cgroup memory limits and fits the settings that are "auto" to them. */
-#include "service/config/budgets.h"
+#include "service/config/auto_settings.h"
 
 #include <stdio.h>
 #include <sys/stat.h>
 
-#include "os/system.h"
+#include "os/system_info.h"
 #include "sizes.h"
 #include "support.h"
 #include "tmpdir.h"

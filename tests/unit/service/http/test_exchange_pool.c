@@ -1,7 +1,7 @@
 /* Tests the pool of request objects (struct exchange) that an event loop keeps for reuse. */
 #include "service/http/exchange.h"
 
-#include "service/core/service.h"
+#include "service/state/service.h"
 #include "support.h"
 
 #define EXCHANGES 1000 /* more than a loop keeps */

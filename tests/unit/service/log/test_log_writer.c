@@ -8,7 +8,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "os/sync.h"
+#include "os/mutex.h"
 #include "service/log/logger.h"
 #include "support.h"
 

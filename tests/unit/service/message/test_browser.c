@@ -1,5 +1,5 @@
 /* Tests the protection against cross-origin requests from browsers and against DNS rebinding. */
-#include "service/message/access.h"
+#include "service/message/access_control.h"
 
 #include <stdio.h>
 

@@ -1,7 +1,7 @@
 /* The lists of If-Match and If-None-Match: valid and malformed ones, and what they match. */
 #include "support.h"
 
-#include "service/message/headers.h"
+#include "service/message/header_values.h"
 
 TEST(entity_tag_is_the_revision_with_a_suffix_for_json_forms)
 {

@@ -1,5 +1,5 @@
 /* Percent decoding and query parameters. */
-#include "service/message/target.h"
+#include "service/message/request_target.h"
 
 #include <stdio.h>
 

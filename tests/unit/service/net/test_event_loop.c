@@ -2,7 +2,7 @@
  * Runs an event loop without a store, with a protocol of its own: each byte from the client is a
  * request, which waits until the test thread delivers it.
  */
-#include "service/net/loop.h"
+#include "service/net/event_loop.h"
 
 #include <fcntl.h>
 #include <netinet/in.h>
@@ -14,8 +14,8 @@
 #include <unistd.h>
 
 #include "must.h"
-#include "os/sync.h"
-#include "service/config/budgets.h"
+#include "os/mutex.h"
+#include "service/config/auto_settings.h"
 #include "service/http/http.h"
 #include "service/net/listener.h"
 #include "service/proxy/proxy.h"

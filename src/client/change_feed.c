@@ -1,0 +1,229 @@
+/*
+ * Follows GET /changes. The lines of a commit are held back until its last one has arrived, so a
+ * connection that breaks inside a commit leaves the caller at a position to resume from. The
+ * present keys may be more than memory holds; they are passed on at once, and begin again after a
+ * break.
+ */
+#include <assert.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "base/minmax.h"
+#include "client/item_json.h"
+#include "client/request.h"
+#include "os/mutex.h"
+
+#define HISTORY_DIGITS 16u
+#define HEARTBEAT_DEFAULT_S 15u
+#define PAUSE_MS_MIN 50u
+#define PAUSE_MS_MAX 2000u
+#define HELD_BYTES_MAX (4 * REQUEST_BODY_BYTES_MAX) /* of one commit */
+
+struct subscriber {
+    struct varve_client *client;
+    varve_client_change_fn each;
+    void *context;
+    enum varve_status stopped; /* what `each` has returned */
+    bool has_connected;
+    char history[HISTORY_DIGITS + 1];
+    char position[HISTORY_DIGITS + sizeof ".18446744073709551615"]; /* empty: none yet */
+    uint64_t pause_ms;                                              /* before the next connection */
+    struct change_memory memory; /* of the line that was parsed last */
+    /* Of the present connection: */
+    struct request_lines lines;
+    struct buf held; /* the lines of a commit whose last one is missing */
+    bool has_started;
+    char end_code[32]; /* of the line "end" */
+};
+
+static const char *text_of(json_t *object, const char *name)
+{
+    const char *text = json_string_value(json_object_get(object, name));
+    return text != NULL ? text : "";
+}
+
+static enum varve_status call_subscriber(struct subscriber *subscriber,
+                                         struct varve_client_change *change)
+{
+    change->position = subscriber->position;
+    subscriber->stopped = subscriber->each(subscriber->context, change);
+    return subscriber->stopped;
+}
+
+/* Passes a change to the caller. The last line of a commit first advances the position. */
+static enum varve_status deliver(struct subscriber *subscriber, struct varve_client_change *change)
+{
+    if (!change->more)
+        snprintf(subscriber->position, sizeof subscriber->position, "%s.%" PRIu64,
+                 subscriber->history, change->item.revision);
+    return call_subscriber(subscriber, change);
+}
+
+/* Handles the first line of a connection, which names the store's history. VARVE_INVALID: it is no
+ * such line. */
+static enum varve_status handle_start(struct subscriber *subscriber,
+                                      struct varve_client_change *change)
+{
+    const char *history = text_of(subscriber->memory.envelope.tree, "history");
+    if (change->kind != VARVE_CLIENT_CHANGE_START || strlen(history) != HISTORY_DIGITS ||
+        strspn(history, "0123456789abcdef") != HISTORY_DIGITS)
+        return status_raise(VARVE_INVALID);
+    memcpy(subscriber->history, history, sizeof subscriber->history);
+    subscriber->has_started = subscriber->has_connected = true;
+    if (subscriber->position[0] != '\0') /* the caller does not notice that the feed is resumed */
+        return VARVE_OK;
+    return deliver(subscriber, change);
+}
+
+/* Parses the lines that were held back until their commit was complete, passes each to the caller,
+ * and empties the buffer. A failure ends the connection, and the next one empties it. */
+static enum varve_status deliver_held_lines(struct subscriber *subscriber)
+{
+    struct buf *text = &subscriber->held;
+    for (size_t at = 0; at < text->size;) {
+        const uint8_t *feed = memchr(text->data + at, '\n', text->size - at);
+        assert(feed != NULL); /* each held line ends with one */
+        const struct varve_slice line =
+            varve_slice_of(text->data + at, (size_t)(feed - text->data) - at);
+        struct varve_client_change change;
+        RETURN_UNLESS_OK(item_read_change(line, &subscriber->memory, &change));
+        RETURN_UNLESS_OK(deliver(subscriber, &change));
+        at += line.size + 1;
+    }
+    buf_clear(text);
+    return VARVE_OK;
+}
+
+/* Passes a change to the caller, or holds its line back until the last line of its commit has
+ * arrived. So a broken connection never leaves the caller with a part of a commit. */
+static enum varve_status deliver_or_hold(struct subscriber *subscriber,
+                                         struct varve_client_change *change)
+{
+    struct buf *text = &subscriber->held;
+    subscriber->pause_ms = PAUSE_MS_MIN; /* the connection works, so the backoff begins anew */
+
+    /* Before the first position come the keys that exist already, which may be too many to hold. A
+     * commit of one line need not be held either. */
+    if (subscriber->position[0] == '\0' || (!change->more && text->size == 0))
+        return deliver(subscriber, change);
+
+    if (text->size + change->json.size > HELD_BYTES_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    RETURN_UNLESS_OK(buf_append_slice(text, change->json));
+    RETURN_UNLESS_OK(buf_append_byte(text, '\n'));
+    if (change->more)
+        return VARVE_OK;
+    return deliver_held_lines(subscriber);
+}
+
+/* Handles one line of the change feed: its start, a change, or its end. */
+static enum varve_status on_feed_line(void *context, struct varve_slice line)
+{
+    struct subscriber *subscriber = context;
+    struct varve_client_change change;
+    enum varve_status status = item_read_change(line, &subscriber->memory, &change);
+
+    /* The line "end" is no change, so `status` does not apply to it. Its code says why the server
+     * is about to close the feed. */
+    json_t *object = subscriber->memory.envelope.tree;
+    if (strcmp(text_of(object, "op"), "end") == 0) {
+        snprintf(subscriber->end_code, sizeof subscriber->end_code, "%s", text_of(object, "code"));
+        return VARVE_OK;
+    }
+
+    if (status == VARVE_OK && subscriber->has_started)
+        status = deliver_or_hold(subscriber, &change);
+    else if (status == VARVE_OK)
+        status = handle_start(subscriber, &change);
+    if (status == VARVE_INVALID) /* the server has sent a malformed line */
+        return status_raise(VARVE_CORRUPT);
+    return status;
+}
+
+/* Stores in the client why the server has ended the feed, and returns the status for that.
+ * VARVE_UNREACHABLE makes the caller reconnect: the new request either resumes the feed, or is
+ * refused with the full reason. */
+static enum varve_status report_end_of_feed(struct subscriber *subscriber)
+{
+    static const char *const reconnect_codes[] = {
+        "", "draining", "busy", "no_quorum", "invalid_token", "history_gone", "history_changed"};
+    struct varve_client *client = subscriber->client;
+    enum varve_status status =
+        strcmp(subscriber->end_code, "corruption") == 0 ? VARVE_CORRUPT : VARVE_IO;
+    for (size_t i = 0; i < ARRAY_COUNT(reconnect_codes); i++)
+        if (strcmp(reconnect_codes[i], subscriber->end_code) == 0)
+            status = VARVE_UNREACHABLE;
+    snprintf(client->failure.code, sizeof client->failure.code, "%s", subscriber->end_code);
+    return request_fail(client, status, "the server has ended the feed (%s)",
+                        subscriber->end_code[0] != '\0' ? subscriber->end_code : "no reason given");
+}
+
+/* Connects to the change feed, at the subscriber's position if it has one, and passes on changes
+ * until the connection ends. A feed is endless, so this always returns a failure. */
+static enum varve_status read_feed(struct subscriber *subscriber,
+                                   const struct varve_client_follow *follow)
+{
+    struct varve_client *client = subscriber->client;
+    const struct varve_client_range range = {.prefix = follow->prefix,
+                                             .start = follow->start,
+                                             .end = follow->end,
+                                             .group = follow->group};
+    const uint32_t heartbeat_s =
+        follow->heartbeat_s != 0 ? follow->heartbeat_s : HEARTBEAT_DEFAULT_S;
+    const bool resumes = subscriber->position[0] != '\0';
+    const char *since = resumes ? subscriber->position : follow->since;
+    struct request request = {
+        .method = "GET",
+        .wait_ms = (uint32_t)min_u64(heartbeat_s * UINT64_C(1000) + client->timeout_ms, UINT32_MAX),
+        .headers = {"Accept: application/x-ndjson"},
+        .part = request_split_lines,
+        .context = &subscriber->lines,
+    };
+    buf_clear(&subscriber->lines.rest);
+    buf_clear(&subscriber->held);
+    subscriber->has_started = false;
+    subscriber->end_code[0] = '\0';
+
+    RETURN_UNLESS_OK(target_begin_range(client, "/changes?encoding=utf8", &range));
+    RETURN_UNLESS_OK(target_add_uint(client, "heartbeat", heartbeat_s));
+    if (since != NULL)
+        RETURN_UNLESS_OK(target_add_bytes(client, "since", varve_slice_str(since)));
+    if (follow->initial && !resumes)
+        RETURN_UNLESS_OK(target_add_bytes(client, "initial", varve_slice_str("true")));
+    if (follow->keys_only)
+        RETURN_UNLESS_OK(target_add_bytes(client, "keys_only", varve_slice_str("true")));
+    RETURN_UNLESS_OK(request_perform(client, &request));
+    return report_end_of_feed(subscriber);
+}
+
+enum varve_status varve_client_follow(struct varve_client *client,
+                                      const struct varve_client_follow *follow,
+                                      varve_client_change_fn each, void *context)
+{
+    struct subscriber subscriber = {
+        .client = client, .each = each, .context = context, .pause_ms = PAUSE_MS_MIN};
+    subscriber.lines = (struct request_lines){.each = on_feed_line, .context = &subscriber};
+    if (follow->since != NULL && follow->since[0] == '\0')
+        return request_fail(client, VARVE_INVALID, "the position is empty");
+    enum varve_status status = read_feed(&subscriber, follow);
+
+    /* Reconnect with exponential backoff, until the callback ends that. A server that was never
+     * reached is not tried again, because its address may be wrong. */
+    while (subscriber.stopped == VARVE_OK && subscriber.has_connected &&
+           request_failure_is_transient(client)) {
+        struct varve_client_change retry = {.kind = VARVE_CLIENT_CHANGE_RETRY};
+        if (call_subscriber(&subscriber, &retry) != VARVE_OK)
+            break;
+        sleep_us(subscriber.pause_ms * 1000);
+        subscriber.pause_ms = min_u64(2 * subscriber.pause_ms, PAUSE_MS_MAX);
+        status = read_feed(&subscriber, follow);
+    }
+
+    buf_deinit(&subscriber.lines.rest);
+    buf_deinit(&subscriber.held);
+    change_memory_deinit(&subscriber.memory);
+    if (subscriber.stopped != VARVE_OK)
+        return request_fail(client, subscriber.stopped, "%s",
+                            varve_status_text(subscriber.stopped));
+    return status;
+}

@@ -1,0 +1,76 @@
+/*
+ * cluster/replication/peer_checkpoints.h: the copies of its store that a node offers to peers
+ * (snapshot_transfer.h). Each is a backup in data_dir/checkpoints, which shares its files with the
+ * store. Any server also stages the bases of `varve backup to` in that folder
+ * (service/backup/backup_dir.h). Thread safe.
+ */
+#ifndef CLUSTER_REPLICATION_PEER_CHECKPOINTS_H
+#define CLUSTER_REPLICATION_PEER_CHECKPOINTS_H
+
+#include <stdatomic.h>
+
+#include <varve/db.h>
+
+#include "format/backup_list.h"
+#include "format/filename.h"
+#include "os/log.h"
+#include "os/mutex.h"
+
+#define CHECKPOINTS_MAX 4u
+#define CHECKPOINT_ID_BYTES 17u /* with the NUL */
+#define CHECKPOINT_UNUSED_MS 60000u
+
+/* A node's is cluster_checkpoints(cluster); the node itself initializes and frees it. */
+struct checkpoints {
+    const char *data_dir;
+    const struct log *log;
+    atomic_bool is_making; /* checkpoints_create is running */
+    struct {
+        struct mutex lock; /* never held during I/O */
+        struct checkpoint {
+            char id[CHECKPOINT_ID_BYTES]; /* "": this one is free */
+            bool is_ready;                /* otherwise it is being made or removed */
+            uint64_t used_ms;             /* monotonic */
+            struct backup_list list;
+        } all[CHECKPOINTS_MAX];
+    } mu;
+};
+/* Both arguments are borrowed. Deinit removes the checkpoints; no call may be running. */
+void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, const struct log *log);
+void checkpoints_deinit(struct checkpoints *checkpoints);
+
+/* Makes a checkpoint of the replica `db`, and appends its description to `json`:
+ * {"id":"...","files":[{"name":"...","bytes":N,"crc32c":N}]}. Reads all tables that the newest
+ * other checkpoint does not have, so call it on a worker, and after a barrier. VARVE_BUSY: another
+ * is being made, or too many are in use. Otherwise fails like varve_replica_copy. */
+MUST_CHECK enum varve_status checkpoints_create(struct checkpoints *checkpoints,
+                                                struct varve_db *db, struct buf *json,
+                                                struct varve_error *ret_error);
+
+/* Opens the file `name` of the checkpoint `id` for a peer, and marks the checkpoint as used. The
+ * caller sends its first `*ret_bytes` bytes, and closes `*ret_fd`; the file may be longer. `id` and
+ * `name` are not trusted. VARVE_NOT_FOUND, VARVE_NO_FILES, VARVE_IO. */
+MUST_CHECK enum varve_status checkpoints_open_file(struct checkpoints *checkpoints,
+                                                   struct varve_slice id, struct varve_slice name,
+                                                   int *ret_fd, uint64_t *ret_bytes);
+
+/* Marks the checkpoint `id`, if there is one, as used. Call it while a file is being sent, which on
+ * a slow link may take longer than an unused checkpoint is kept. */
+void checkpoints_mark_used(struct checkpoints *checkpoints, struct varve_slice id);
+
+/* Removes the checkpoints that have not been used in the CHECKPOINT_UNUSED_MS before the monotonic
+ * time `now_ms`. */
+void checkpoints_expire(struct checkpoints *checkpoints, uint64_t now_ms);
+
+/* Writes the path of the entry `id` of the folder; with "", that of the folder. VARVE_TOO_LARGE. */
+MUST_CHECK enum varve_status checkpoints_path(char ret_path[FILENAME_BYTES_MAX],
+                                              const char *data_dir, const char *id);
+/* Creates the folder unless it exists. Fails like env_make_dir, and sets `ret_error`. */
+MUST_CHECK enum varve_status checkpoints_make_folder(const char *data_dir,
+                                                     struct varve_error *ret_error);
+
+/* Removes the checkpoints that earlier processes have left in `data_dir`, which no other process
+ * may use. Fails like varve_backup_clear, but not with VARVE_NOT_FOUND. */
+MUST_CHECK enum varve_status checkpoints_clear(const char *data_dir);
+
+#endif

@@ -1,0 +1,16 @@
+/* cluster/replication/thread_entry_points.h: the main functions of a node's threads, for cluster.c
+ * to start. */
+#ifndef CLUSTER_REPLICATION_THREAD_ENTRY_POINTS_H
+#define CLUSTER_REPLICATION_THREAD_ENTRY_POINTS_H
+
+/* `cluster` is a struct cluster. */
+void *proposer_main(void *cluster);
+void *channel_main(void *cluster);
+void *applier_main(void *cluster);
+void *reader_main(void *cluster);
+void *syncer_main(void *cluster);
+void *maintenance_main(void *cluster);
+void *resync_main(void *cluster);
+void *resolver_main(void *cluster);
+
+#endif

@@ -1,0 +1,66 @@
+/*
+ * cluster/supervision/etcd_dir.h: the folder of a node's own etcd. It lies beside the store, and
+ * has its name with "-etcd" appended:
+ *
+ *   data/          etcd's own files
+ *   data.old-N/    those of earlier memberships; only the operator deletes them
+ *   members.json   what the node remembers of its membership
+ *
+ * For one thread at a time. Failures are those of the file system, and set `ret_error`.
+ */
+#ifndef CLUSTER_SUPERVISION_ETCD_DIR_H
+#define CLUSTER_SUPERVISION_ETCD_DIR_H
+
+#include <limits.h>
+
+#include "cluster/etcd/admin.h"
+
+struct folder {
+    char path[PATH_MAX - 32], data_path[PATH_MAX];
+    int fd; /* holds the lock; -1: the folder is not open */
+};
+
+struct membership {
+    uint64_t own_id;   /* 0: not known yet */
+    bool is_founder;   /* this node's store begins the cluster */
+    bool must_create;  /* `init --again` has asked the next start to create a cluster */
+    bool is_replacing; /* this node has asked for its own removal, and joins again after that */
+    struct member_list list; /* the last one; its cluster id is 0 if there was none yet */
+};
+
+/* Sets the paths. That is enough for the functions that only read. */
+void folder_locate(struct folder *folder, const char *data_dir);
+/* Creates the folder if it is missing, and locks it. VARVE_LOCKED. */
+MUST_CHECK enum varve_status folder_open(struct folder *folder, struct varve_error *ret_error);
+void folder_close(struct folder *folder);
+
+/* Returns whether the folder has the data of a member of etcd, by a file of its WAL. Also true if
+ * that cannot be found out. */
+bool folder_has_data(const struct folder *folder);
+
+/* True if the open folder is on the disk of this store, or if that is unknown. Thread safe. */
+bool folder_shares_disk(const struct folder *folder, const char *data_dir);
+
+/* Reads the saved membership. Zeroes it if there is no file, and if the file is malformed, which
+ * gives VARVE_CORRUPT. */
+MUST_CHECK enum varve_status folder_read(const struct folder *folder,
+                                         struct membership *ret_membership,
+                                         struct varve_error *ret_error);
+/* Saves the membership, atomically and durably. */
+MUST_CHECK enum varve_status folder_write(const struct folder *folder,
+                                          const struct membership *membership,
+                                          struct varve_error *ret_error);
+
+/* For the following ones, the folder is open and etcd has exited. No data is no failure. */
+
+/* Renames etcd's data to the first name data.old-N that is free. */
+MUST_CHECK enum varve_status folder_put_data_aside(const struct folder *folder,
+                                                   struct varve_error *ret_error);
+/* Deletes etcd's data. That is only for a learner, on whose data no write has ever depended. */
+MUST_CHECK enum varve_status folder_discard_data(const struct folder *folder,
+                                                 struct varve_error *ret_error);
+/* Puts etcd's data aside, and forgets the membership. */
+MUST_CHECK enum varve_status folder_clear(const struct folder *folder,
+                                          struct varve_error *ret_error);
+
+#endif

@@ -1,0 +1,100 @@
+// What the screens share. Data reaches the page only as text nodes and as values of inputs.
+
+import {now} from "./api.js";
+import {duration, fromPercent, showKey, toPercent} from "./format.js";
+
+export const $ = (selector) => document.querySelector(selector);
+
+// Children that are false or undefined are left out.
+export function fill(parent, ...children) {
+  parent.replaceChildren(...children.flat().filter(Boolean));
+  return parent;
+}
+
+// el("a.button", {href}, "text"): the properties are optional.
+export function el(selector, ...children) {
+  const [tag, ...classes] = selector.split(".");
+  const properties = children[0]?.constructor === Object ? children.shift() : {};
+  const element = Object.assign(document.createElement(tag), properties);
+  element.classList.add(...classes.filter(Boolean));
+  return fill(element, ...children);
+}
+
+export function svg(tag, attributes, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const name in attributes) element.setAttribute(name, attributes[name]);
+  return fill(element, ...children);
+}
+
+export const row = (...cells) => el("tr", cells.map((cell) => el("td", cell)));
+export const table = (kind, names, rows) => el("table." + kind,
+  el("thead", el("tr", names.map((name) => el("th", name)))), el("tbody", rows));
+export const empty = (title, ...more) => el("div.empty", el("h2", title), ...more);
+export const expiry = (item) => item.expires_at && `in ${duration(item.expires_at - now())}`;
+export const changed = ({modified_at_ms: ms}) => el("time",
+  {title: new Date(ms).toLocaleString()}, `${duration(now() - ms / 1000)} ago`);
+
+// The view is in the fragment: #keys?prefix=user/
+export function address(screen, view = {}) {
+  const pairs = Object.entries(view).filter(([, value]) => value);
+  const query = pairs.map(([name, value]) => `${name}=${toPercent(String(value))}`).join("&");
+  return `#${screen}${query && "?"}${query}`;
+}
+
+export function readAddress() {
+  const [, screen, query] = location.hash.match(/^#?([^?]*)\??(.*)/);
+  const pairs = [...query.matchAll(/(\w+)=([^&]*)/g)];
+  return [screen, Object.fromEntries(pairs.map(([, name, value]) => [name, fromPercent(value)]))];
+}
+
+export const keyLink = (key, from = 0, by) =>
+  el("a", {href: address("value", {key, by})}, showKey(key.slice(from) || key, 200));
+export const consoleLink = (url, text) =>
+  /^https?:\/\//.test(url) ? el("a", {href: `${url}/ui`}, text) : text;
+export const keyInput = (label, key, placeholder) => el("input.key",
+  {value: showKey(key), ariaLabel: label, placeholder, spellcheck: false, autocapitalize: "off"});
+
+export function report(error) {
+  if (error.name === "AbortError") return;
+  if (error.status === 401) return dispatchEvent(new Event("unauthorized"));
+  fill($("#problem"), error.message).hidden = false;
+}
+
+// Makes an event handler that shows its failure, and ignores events while it runs.
+export function action(run) {
+  let busy = false;
+  return async (event) => {
+    event.preventDefault();
+    if (busy) return;
+    busy = $("#problem").hidden = true;
+    await Promise.resolve().then(run).catch(report);
+    busy = false;
+  };
+}
+
+export const button = (text, run, kind = "") =>
+  el("button." + kind, {type: "button", onclick: action(run)}, text);
+
+// A modal question. If `run` fails, it stays open and says why.
+export function ask(title, body, submit, run) {
+  const dialog = $("dialog");
+  const close = () => fill(dialog).close();
+  const failure = el("p.notice.bad", {role: "alert", hidden: true});
+  const onsubmit = action(() => run().then(close, (error) => {
+    if (error.status === 401) throw error;
+    fill(failure, error.message).hidden = false;
+  }));
+  fill(dialog, el("form", {onsubmit}, el("h2", {id: "question"}, title), body, failure,
+    el("div.bar.end", button("Cancel", close), submit))).showModal();
+}
+
+// Returns whether the user may leave the editor. If they have changed anything, it asks them.
+export const mayDiscardDraft = () => !$(".draft") || confirm("Discard your changes?");
+
+// Waits for `ms`, and then for as long as the tab is hidden.
+export async function rest(ms) {
+  await new Promise((resolve) => setTimeout(resolve, ms));
+  while (document.hidden) {
+    await new Promise((resolve) => addEventListener("visibilitychange", resolve, {once: true}));
+  }
+}

@@ -1,0 +1,24 @@
+/* Few compactions run at a time, so a list is enough. */
+#include "engine/compaction/running_compactions.h"
+
+void compactions_init(struct compactions *compactions, struct core *core,
+                      struct version_set *versions)
+{
+    *compactions = (struct compactions){.core = core, .versions = versions};
+    mutex_init(&compactions->lock);
+}
+
+void compactions_deinit(struct compactions *compactions)
+{
+    mutex_deinit(&compactions->lock);
+}
+
+void compactions_remove(struct compactions *compactions, const struct compaction_plan *plan)
+{
+    mutex_lock(&compactions->lock);
+    size_t i = 0;
+    while (compactions->running[i] != plan)
+        i++;
+    compactions->running[i] = compactions->running[--compactions->running_count];
+    mutex_unlock(&compactions->lock);
+}

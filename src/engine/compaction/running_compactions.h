@@ -1,0 +1,33 @@
+/*
+ * engine/compaction/running_compactions.h: tracks the running compactions, so that new ones can be
+ * planned without conflicts, and points to the parts of the store that compactions use.
+ */
+#ifndef ENGINE_COMPACTION_RUNNING_COMPACTIONS_H
+#define ENGINE_COMPACTION_RUNNING_COMPACTIONS_H
+
+#include "engine/manifest/version_set.h"
+#include "engine/picker/plan.h"
+#include "engine/table/table_cache.h"
+
+struct compactions {
+    struct core *core;
+    struct version_set *versions;
+    struct table_cache *tables; /* set during open, before any table is used */
+    /* Held while a compaction is planned and registered. A plan stays registered until its edit is
+     * installed, so each new plan sees the results of all finished compactions. */
+    struct mutex lock;
+    size_t running_count;
+    const struct compaction_plan
+        *running[VARVE_COMPACTION_WORKERS_MAX + 1]; /* one per worker, one for full_disk_sweep.c */
+    /* What deeper levels may still compact before it is the turn of level 0 again. Set under the
+     * lock, and cleared without it. */
+    _Atomic uint64_t tiers_turn_bytes;
+};
+void compactions_init(struct compactions *compactions, struct core *core,
+                      struct version_set *versions);
+void compactions_deinit(struct compactions *compactions);
+
+/* Removes a plan that was executed or given up. */
+void compactions_remove(struct compactions *compactions, const struct compaction_plan *plan);
+
+#endif

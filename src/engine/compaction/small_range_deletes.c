@@ -1,0 +1,285 @@
+/*
+ * The keys under each tombstone are collected from the input and from every run, one source after
+ * the other, and sorted once for each part of the flush. A key gets a point tombstone whatever its
+ * entry is: a sweep may drop an older point tombstone meanwhile, because the range hides it.
+ */
+#include "engine/compaction/small_range_deletes.h"
+
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "engine/table/merge_iterator.h"
+#include "format/range_tombstone.h"
+
+/* A range is small if it covers at most this many entries, and reading it takes at most this many
+ * bytes. Nor may it cover more than a tenth of `memtable_entries`. */
+#define SMALL_ENTRIES_MAX 10000u
+#define SMALL_FRACTION 10u
+#define SMALL_BYTES_MAX ((size_t)16 << 20)
+/* A range that overlaps more others than this stays a range. So a flush reads no entry more than a
+ * few times, however its ranges lie. */
+#define SMALL_OVERLAPS_MAX 8u
+/* A flush reads at most this much for all its ranges. */
+#define FLUSH_BYTES_MAX ((size_t)256 << 20)
+/* A part of a flush ends when its point tombstones take this fraction of `memtable_bytes`. */
+#define PART_FRACTION 4u
+
+struct point {
+    union {
+        size_t offset; /* in points.keys, while that grows */
+        const uint8_t *data;
+    };
+    uint32_t size;   /* of the internal key */
+    bool is_written; /* the tombstone's own batch wrote the key, so it gets no point tombstone */
+};
+
+struct points {
+    struct entry_iterator base;
+    struct buf keys, array; /* internal keys; a struct point for each */
+    size_t count, at;
+    size_t bytes_read;
+};
+
+static struct point *point_at(const struct points *points, size_t index)
+{
+    return (struct point *)(void *)points->array.data + index;
+}
+
+static struct varve_slice point_key(const struct point *point)
+{
+    return varve_slice_of(point->data, point->size);
+}
+
+static enum varve_status point_add(struct points *points, struct varve_slice user_key,
+                                   uint64_t sequence, bool is_written)
+{
+    const struct point point = {.offset = points->keys.size,
+                                .size = (uint32_t)(user_key.size + ENTRY_TAG_BYTES),
+                                .is_written = is_written};
+    RETURN_UNLESS_OK(buf_append_slice(&points->keys, user_key));
+    RETURN_UNLESS_OK(buf_append_fixed64(&points->keys, entry_tag(sequence, ENTRY_DELETE)));
+    RETURN_UNLESS_OK(buf_append(&points->array, &point, sizeof point));
+    points->count++;
+    return VARVE_OK;
+}
+
+/* What is left for one range. */
+struct allowance {
+    size_t entries, bytes;
+};
+
+/* Adds a point tombstone to `points` for each entry of `source` that the range tombstone deletes.
+ * Charges what it reads to `left`. VARVE_TOO_LARGE: that is used up, so the range is not small. */
+static enum varve_status source_collect(const struct small_ranges *job,
+                                        const struct range_tombstone *tombstone,
+                                        struct entry_iterator *source, struct allowance *left,
+                                        struct points *points)
+{
+    const struct range_view earlier = range_view_of(&job->ranges, tombstone->sequence - 1);
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+
+    source->ops->seek(source, entry_seek_key(target, tombstone->start));
+    for (; source->valid; source->ops->next(source)) {
+        const struct varve_slice key = entry_user_key(source->key);
+        const uint64_t sequence = entry_tag_sequence(entry_key_tag(source->key));
+        const bool is_covered = sequence < tombstone->sequence;
+        if (!range_ends_after(tombstone->end, key))
+            break;
+
+        /* Give up when the range exceeds its budget. A large value counts although it is not read,
+         * because a range tombstone frees its space sooner. */
+        struct put put;
+        RETURN_UNLESS_OK(entry_decode(entry_key_tag(source->key), source->value, &put));
+        const size_t bytes = source->key.size + source->value.size + put.reference.value_bytes;
+        points->bytes_read += source->key.size + source->value.size;
+        if (bytes > left->bytes || (is_covered && left->entries == 0))
+            return VARVE_TOO_LARGE;
+        left->bytes -= bytes;
+        if (is_covered)
+            left->entries--;
+
+        /* A newer entry is not deleted. One that an earlier range tombstone of this flush hides
+         * needs no second point tombstone. */
+        if (sequence > tombstone->sequence || range_view_hides(earlier, key, sequence))
+            continue;
+
+        /* An entry with the tombstone's own sequence follows it in the same batch, and must
+         * stay. */
+        RETURN_UNLESS_OK(point_add(points, key, tombstone->sequence, /* is_written */ !is_covered));
+    }
+    return source->status;
+}
+
+static bool overlaps_many(const struct range_list *list, const struct range_tombstone *tombstone)
+{
+    size_t overlaps = 0;
+    for (size_t i = 0; i < list->count && overlaps <= SMALL_OVERLAPS_MAX; i++) {
+        const struct range_tombstone *other = &list->items[i].tombstone;
+        if (!range_ends_after(tombstone->end, other->start))
+            break; /* the list is sorted by start */
+        if (other != tombstone && range_ends_after(other->end, tombstone->start))
+            overlaps++;
+    }
+    return overlaps > SMALL_OVERLAPS_MAX;
+}
+
+/* Tries to convert a range tombstone into point tombstones, one for each key that it deletes, and
+ * adds them to `points`. Returns false, and adds none, if it must remain a range: the work would
+ * exceed a limit, or a table cannot be read. */
+static bool range_collect(const struct small_ranges *job, const struct range_tombstone *tombstone)
+{
+    struct points *points = job->points;
+    const size_t count = points->count, key_bytes = points->keys.size;
+    struct allowance left = {
+        min_u64(SMALL_ENTRIES_MAX, job->options->memtable_entries / SMALL_FRACTION),
+        SMALL_BYTES_MAX};
+    if (points->bytes_read > FLUSH_BYTES_MAX || overlaps_many(job->ranges, tombstone))
+        return false;
+
+    /* Collect from the flushed entries, and then from the overlapping tables of each run. */
+    enum varve_status status = source_collect(job, tombstone, job->input, &left, points);
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; status == VARVE_OK && r < job->version->levels[l].run_count; r++) {
+            const struct table_list under = run_under(&job->version->levels[l].runs[r], tombstone);
+            const struct run run = {.tables = under.tables, .table_count = under.count};
+            struct entry_iterator *source = NULL;
+            if (under.count == 0)
+                continue;
+            status = run_iterator_new(job->tables, &run, /* fill */ false, &source);
+            if (status == VARVE_OK)
+                status = source_collect(job, tombstone, source, &left, points);
+            entry_iterator_free(source);
+        }
+    if (status == VARVE_OK)
+        return true;
+
+    /* The range is too large, or a read has failed. Take its points out again. */
+    points->count = count;
+    points->array.size = count * sizeof(struct point);
+    points->keys.size = key_bytes;
+    return false;
+}
+
+/* Orders points by internal key. Of equal keys, the written one comes first. */
+static int point_compare(const void *a, const void *b)
+{
+    const struct point *x = a, *y = b;
+    const int order = entry_key_compare(point_key(x), point_key(y));
+    return order != 0 ? order : y->is_written - x->is_written;
+}
+
+/* Sorts the point tombstones and removes duplicates. Also removes those of a key that the range
+ * deletion's own batch has written again (`is_written`). */
+static void points_sort_unique(struct points *points)
+{
+    struct varve_slice last = {0};
+    size_t kept = 0;
+
+    /* The buffer of keys does not move any more, so offsets can become pointers. */
+    for (size_t i = 0; i < points->count; i++)
+        point_at(points, i)->data = points->keys.data + point_at(points, i)->offset;
+    if (points->count > 0)
+        qsort(points->array.data, points->count, sizeof(struct point), point_compare);
+
+    /* A written key sorts before its equals, so they are all dropped as duplicates. */
+    for (size_t i = 0; i < points->count; i++) {
+        const struct point point = *point_at(points, i);
+        if (!point.is_written && varve_slice_compare(point_key(&point), last) != 0)
+            *point_at(points, kept++) = point;
+        last = point_key(&point);
+    }
+    points->count = kept;
+}
+
+/* Removes the sorted points below `user_key`, and makes `points` ready to take more. What stays
+ * comes from the few ranges that contain that key. */
+static enum varve_status points_drop_below(struct points *points, struct varve_slice user_key)
+{
+    struct points old = *points;
+    enum varve_status status = VARVE_OK;
+    points->keys = points->array = (struct buf){0};
+    points->count = 0;
+
+    for (size_t i = 0; status == VARVE_OK && i < old.count; i++) {
+        const struct varve_slice key = point_key(point_at(&old, i));
+        if (varve_slice_compare(entry_user_key(key), user_key) >= 0)
+            status = point_add(points, entry_user_key(key), entry_tag_sequence(entry_key_tag(key)),
+                               /* is_written */ false);
+    }
+    buf_deinit(&old.keys);
+    buf_deinit(&old.array);
+    return status;
+}
+
+static void points_move_to(struct points *points, size_t at)
+{
+    points->at = at;
+    points->base.valid = at < points->count;
+    if (points->base.valid)
+        points->base.key = point_key(point_at(points, at));
+}
+
+static void points_seek_first(struct entry_iterator *base)
+{
+    points_move_to(container_of(base, struct points, base), 0);
+}
+
+/* A flush seeks only the start of its current part, below which there is no point. */
+static void points_seek(struct entry_iterator *base, struct varve_slice internal_key)
+{
+    points_seek_first(base);
+}
+
+static void points_next(struct entry_iterator *base)
+{
+    struct points *points = container_of(base, struct points, base);
+    points_move_to(points, points->at + 1);
+}
+
+static void points_free(struct entry_iterator *base)
+{
+    struct points *points = container_of(base, struct points, base);
+    buf_deinit(&points->keys);
+    buf_deinit(&points->array);
+    free(points);
+}
+
+static const struct entry_iterator_ops points_ops = {
+    .seek_first = points_seek_first, .seek = points_seek, .next = points_next, .free = points_free};
+
+enum varve_status small_ranges_attach(struct small_ranges *job, struct entry_iterator **input)
+{
+    job->points = calloc(1, sizeof *job->points);
+    if (job->points == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    job->points->base.ops = &points_ops;
+    job->input = *input;
+
+    struct entry_iterator *children[] = {*input, &job->points->base};
+    *input = NULL;
+    return merge_iterator_new(children, ARRAY_COUNT(children), input);
+}
+
+enum varve_status small_ranges_convert_part(struct small_ranges *job, struct varve_slice start,
+                                            struct buf *rest, struct varve_slice *ret_end)
+{
+    struct points *points = job->points;
+    RETURN_UNLESS_OK(points_drop_below(points, start));
+
+    /* The list is sorted by start, so the ranges that are left have no key in this part. */
+    *ret_end = (struct varve_slice){0};
+    for (; job->next < range_list_count(job->ranges); job->next++) {
+        const struct range_tombstone *tombstone = &job->ranges->items[job->next].tombstone;
+        const bool is_full =
+            points->keys.size + points->array.size >= job->options->memtable_bytes / PART_FRACTION;
+        if (is_full && varve_slice_compare(tombstone->start, start) > 0) { /* no part is empty */
+            *ret_end = tombstone->start;
+            break;
+        }
+        const bool is_converted = range_collect(job, tombstone);
+        if (!is_converted)
+            RETURN_UNLESS_OK(range_tombstone_encode(tombstone, rest));
+    }
+    points_sort_unique(points);
+    return VARVE_OK;
+}

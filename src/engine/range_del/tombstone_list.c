@@ -1,0 +1,442 @@
+/*
+ * Tombstones may overlap, and are not split into fragments. A search finds the last one that starts
+ * at or before the key, and walks back from there. If a tombstone ends before the key, so do all
+ * between it and the nearest one that is wider. So the walk is as long as ranges are nested, not as
+ * long as the list.
+ */
+#include "engine/range_del/tombstone_list.h"
+
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+
+/* The keys of a tombstone. Lists share them, so that a commit copies no keys but its own. */
+struct range_bounds {
+    _Atomic uint32_t references;
+    uint8_t bytes[];
+};
+
+static void bounds_unref(struct range_bounds *bounds)
+{
+    if (atomic_fetch_sub_explicit(&bounds->references, 1, memory_order_acq_rel) == 1)
+        free(bounds);
+}
+
+struct range_list *range_list_ref(struct range_list *list)
+{
+    if (list != NULL)
+        atomic_fetch_add_explicit(&list->references, 1, memory_order_relaxed);
+    return list;
+}
+
+void range_list_unref(struct range_list *list)
+{
+    if (list == NULL || atomic_fetch_sub_explicit(&list->references, 1, memory_order_acq_rel) != 1)
+        return;
+    for (size_t i = 0; i < list->count; i++)
+        bounds_unref(list->items[i].bounds);
+    free(list);
+}
+
+/* The number of tombstones that start at or before the key. */
+static size_t starts_count(const struct range_list *list, struct varve_slice user_key)
+{
+    size_t low = 0, high = list->count;
+    while (low < high) {
+        const size_t middle = low + (high - low) / 2;
+        if (user_key_compare(list->items[middle].tombstone.start, user_key) <= 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+/* Returns the item that has the same range and sequence as `wanted`, or NULL. */
+static struct range_item *item_find(struct range_list *list, const struct range_tombstone *wanted)
+{
+    for (size_t at = starts_count(list, wanted->start); at-- > 0;) {
+        const struct range_tombstone *found = &list->items[at].tombstone;
+        if (varve_slice_compare(found->start, wanted->start) != 0)
+            break;
+        if (found->sequence == wanted->sequence &&
+            varve_slice_compare(found->end, wanted->end) == 0)
+            return &list->items[at];
+    }
+    return NULL;
+}
+
+/* Inserts a copy of the tombstone in the order of start keys, unless the list has it already. The
+ * list must have room for one more item. */
+static enum varve_status item_add(struct range_list *list, const struct range_tombstone *tombstone)
+{
+    const struct varve_slice start = tombstone->start, end = tombstone->end;
+    if (item_find(list, tombstone) != NULL)
+        return VARVE_OK;
+
+    /* One allocation holds both keys: the start, and the end right after it. */
+    struct range_bounds *bounds = malloc(sizeof *bounds + start.size + end.size);
+    if (bounds == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    atomic_init(&bounds->references, 1);
+    slice_copy(slice_copy(bounds->bytes, start), end);
+
+    struct range_item *item = &list->items[starts_count(list, start)];
+    memmove(item + 1, item, (size_t)(list->items + list->count - item) * sizeof *item);
+    list->count++;
+    *item = (struct range_item){.tombstone = *tombstone, .bounds = bounds};
+    item->tombstone.start.data = bounds->bytes;
+    item->tombstone.end.data = bounds->bytes + start.size;
+    return VARVE_OK;
+}
+
+static enum varve_status item_remove(struct range_list *list,
+                                     const struct range_tombstone *tombstone)
+{
+    struct range_item *item = item_find(list, tombstone);
+    if (item == NULL)
+        return status_raise(VARVE_CORRUPT);
+    bounds_unref(item->bounds);
+    list->count--;
+    memmove(item, item + 1, (size_t)(list->items + list->count - item) * sizeof *item);
+    return VARVE_OK;
+}
+
+/* Computes each item's `wider`, which lets searches skip items, and the list's `sequence_max`. */
+static void list_index(struct range_list *list)
+{
+    for (size_t i = 0; i < list->count; i++) {
+        struct range_item *item = &list->items[i];
+        item->wider = i;
+        while (item->wider > 0 &&
+               range_end_reaches(item->tombstone.end, list->items[item->wider - 1].tombstone.end))
+            item->wider = list->items[item->wider - 1].wider;
+        list->sequence_max = max_u64(list->sequence_max, item->tombstone.sequence);
+    }
+}
+
+enum varve_status range_list_apply(struct range_list *base, struct varve_slice added,
+                                   struct varve_slice retired, struct range_list **ret_list)
+{
+    struct range_tombstone tombstone;
+    size_t capacity = range_list_count(base);
+
+    /* Lists are immutable, so an unchanged one can be used again. */
+    if (added.size == 0 && retired.size == 0) {
+        *ret_list = range_list_ref(base);
+        return VARVE_OK;
+    }
+
+    for (struct varve_slice rest = added; range_tombstone_take(&rest, &tombstone);)
+        capacity++;
+    struct range_list *list = calloc(1, sizeof *list + capacity * sizeof *list->items);
+    if (list == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    atomic_init(&list->references, 1);
+
+    /* Copy the items of `base`. Their keys are shared, not copied. */
+    for (; list->count < range_list_count(base); list->count++) {
+        list->items[list->count] = base->items[list->count];
+        atomic_fetch_add_explicit(&base->items[list->count].bounds->references, 1,
+                                  memory_order_relaxed);
+    }
+
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && range_tombstone_take(&added, &tombstone))
+        status = item_add(list, &tombstone);
+    while (status == VARVE_OK && range_tombstone_take(&retired, &tombstone))
+        status = item_remove(list, &tombstone);
+    list_index(list);
+
+    /* An empty list is NULL. */
+    if (status != VARVE_OK || list->count == 0) {
+        range_list_unref(list);
+        list = NULL;
+    }
+    *ret_list = list;
+    return status;
+}
+
+/* Sets `is_covered` for each tombstone that the one at `index` makes unnecessary: it is older, its
+ * range lies within the other's, and no reader in `keep` sees it without seeing the other. */
+static void covered_mark(const struct range_list *list, size_t index,
+                         const struct snapshots_keep *keep, bool *is_covered)
+{
+    const struct range_tombstone *cover = &list->items[index].tombstone;
+
+    /* The list is sorted by start, so the candidates reach from the first one with the cover's
+     * start to the last one that starts before the cover's end. */
+    size_t at = index;
+    while (at > 0 && varve_slice_compare(list->items[at - 1].tombstone.start, cover->start) == 0)
+        at--;
+
+    for (; at < list->count; at++) {
+        const struct range_tombstone *older = &list->items[at].tombstone;
+        if (!range_ends_after(cover->end, older->start))
+            break;
+        if (older->sequence < cover->sequence && range_end_reaches(cover->end, older->end) &&
+            !snapshots_keep_needs(keep, older->sequence, cover->sequence))
+            is_covered[at] = true;
+    }
+}
+
+enum varve_status range_list_covered(const struct range_list *list, uint64_t since,
+                                     const struct snapshots_keep *keep, struct buf *out)
+{
+    if (range_list_count(list) < 2)
+        return VARVE_OK;
+    bool *is_covered = calloc(list->count, sizeof *is_covered);
+    if (is_covered == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    /* Go backwards, because among tombstones with the same start, the newest is last. A covered
+     * tombstone need not be tried as a cover: whatever it covers is marked already. */
+    for (size_t i = list->count; i-- > 0;)
+        if (list->items[i].tombstone.sequence > since && !is_covered[i])
+            covered_mark(list, i, keep, is_covered);
+
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < list->count; i++)
+        if (is_covered[i])
+            status = range_tombstone_encode(&list->items[i].tombstone, out);
+    free(is_covered);
+    return status;
+}
+
+enum varve_status range_list_add_pruned(struct range_list *base, struct varve_slice added,
+                                        uint64_t since, const struct snapshots_keep *keep,
+                                        struct range_list **ret_list)
+{
+    const struct varve_slice none = {0};
+    struct range_list *all = NULL;
+    struct buf covered = {0};
+
+    enum varve_status status = range_list_apply(base, added, none, &all);
+    if (status == VARVE_OK)
+        status = range_list_covered(all, since, keep, &covered);
+    if (status == VARVE_OK)
+        status = range_list_apply(all, none, buf_slice(&covered), ret_list);
+    buf_deinit(&covered);
+    range_list_unref(all);
+    return status;
+}
+
+enum varve_status range_list_encode(const struct range_list *list, struct buf *out)
+{
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < range_list_count(list); i++)
+        status = range_tombstone_encode(&list->items[i].tombstone, out);
+    return status;
+}
+
+const struct range_tombstone *range_view_search(struct range_view view, struct varve_slice user_key,
+                                                uint64_t sequence, bool any)
+{
+    const struct range_tombstone *newest = NULL;
+    for (size_t l = 0; l < view.count; l++) {
+        const struct range_list *list = view.lists[l];
+        if (list->sequence_max <= sequence) /* a tombstone hides only older entries */
+            continue;
+
+        /* Walk back through the tombstones that start at or before the key. */
+        for (size_t at = starts_count(list, user_key); at > 0;) {
+            const struct range_item *item = &list->items[--at];
+            if (!range_ends_after(item->tombstone.end, user_key)) {
+                /* It ends too early, so jump to the nearest earlier one that ends later. */
+                at = item->wider;
+            } else if (item->tombstone.sequence > sequence &&
+                       item->tombstone.sequence <= view.sequence) {
+                /* It is newer than the entry, and the reader can see it. */
+                if (any)
+                    return &item->tombstone;
+                newest = &item->tombstone;
+                sequence = newest->sequence; /* from here on, look only for newer ones */
+            }
+        }
+    }
+    return newest;
+}
+
+/* Follows the ranges that touch or overlap, until one ends after `last`. */
+bool range_view_hides_all(struct range_view view, struct varve_slice first, struct varve_slice last,
+                          uint64_t sequence)
+{
+    const struct range_tombstone *hiding = range_view_hiding(view, first, sequence);
+    while (hiding != NULL && !range_ends_after(hiding->end, last))
+        hiding = range_view_hiding(view, hiding->end, sequence);
+    return hiding != NULL;
+}
+
+uint64_t range_view_newest(struct range_view view)
+{
+    uint64_t newest = 0;
+    for (size_t l = 0; l < view.count; l++) {
+        const struct range_list *list = view.lists[l];
+        if (list->sequence_max <= view.sequence) /* all are visible, which saves the loop below */
+            newest = max_u64(newest, list->sequence_max);
+        for (size_t i = 0; newest < list->sequence_max && i < list->count; i++)
+            if (list->items[i].tombstone.sequence <= view.sequence)
+                newest = max_u64(newest, list->items[i].tombstone.sequence);
+    }
+    return newest;
+}
+
+/* Wraps the iterator of a table or memtable, and seeks past the ranges in which all its entries are
+ * deleted. */
+struct skip_iterator {
+    struct entry_iterator base;
+    struct entry_iterator *child;
+    struct range_view view;
+    uint64_t sequence; /* of the child's newest entry */
+    /* The bound of the range that was skipped last, since a seek or a change of direction; empty:
+     * none. */
+    struct varve_slice passed;
+    bool backward;
+};
+
+/* Returns the newest tombstone over the key that is newer than all entries of the child, or
+ * NULL. */
+static const struct range_tombstone *skip_range_at(const struct skip_iterator *it,
+                                                   struct varve_slice internal_key)
+{
+    return range_view_hiding(it->view, entry_user_key(internal_key), it->sequence);
+}
+
+/* Moves to the first entry at or after the bound, or to the last one before it. */
+static void child_seek_past(struct entry_iterator *child, struct varve_slice bound, bool backward)
+{
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    child->ops->seek(child, entry_seek_key(target, bound));
+    if (backward && !child->valid && child->status == VARVE_OK)
+        child->ops->seek_last(child);
+    while (backward && child->valid && user_key_compare(entry_user_key(child->key), bound) >= 0)
+        child->ops->prev(child); /* more than once if a memtable has grown */
+}
+
+/* Moves the child out of deleted ranges, and makes its entry the current one. It first skips
+ * `range`, unless that is NULL, and then each range that the child's entry lies in. */
+static void skip_ranges(struct skip_iterator *it, const struct range_tombstone *range,
+                        bool backward)
+{
+    struct entry_iterator *child = it->child;
+    if (backward != it->backward) /* the last skip says nothing about the new direction */
+        it->passed.size = 0;
+    it->backward = backward;
+
+    while (range != NULL || child->valid) {
+        if (range == NULL)
+            range = skip_range_at(it, child->key);
+        if (range == NULL) /* the entry lies in no deleted range */
+            break;
+
+        const struct varve_slice bound = backward ? range->start : range->end;
+        if (bound.size == 0) { /* the range is open on this side, so no entry is left */
+            it->base.valid = false;
+            it->base.status = VARVE_OK;
+            return;
+        }
+
+        /* Each skip must get further than the last. If a damaged table has keys out of order, the
+         * seeks could otherwise go round in a circle. */
+        const int order = user_key_compare(bound, it->passed);
+        if (it->passed.size > 0 && (backward ? order >= 0 : order <= 0)) {
+            it->base.valid = false;
+            it->base.status = status_raise(VARVE_CORRUPT);
+            return;
+        }
+
+        child_seek_past(child, bound, backward);
+        it->passed = bound;
+        range = NULL;
+    }
+
+    it->base.valid = child->valid;
+    it->base.status = child->status;
+    it->base.key = child->key;
+    it->base.value = child->value;
+}
+
+static void skip_seek(struct entry_iterator *base, struct varve_slice internal_key)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    const struct range_tombstone *range = skip_range_at(it, internal_key);
+    it->passed.size = 0;
+    if (range == NULL)
+        it->child->ops->seek(it->child, internal_key);
+    skip_ranges(it, range, /* backward */ false);
+}
+
+static void skip_seek_first(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    it->passed.size = 0;
+    it->child->ops->seek_first(it->child);
+    skip_ranges(it, NULL, /* backward */ false);
+}
+
+static void skip_seek_last(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    it->passed.size = 0;
+    it->child->ops->seek_last(it->child);
+    skip_ranges(it, NULL, /* backward */ true);
+}
+
+static void skip_next(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    it->child->ops->next(it->child);
+    skip_ranges(it, NULL, /* backward */ false);
+}
+
+static void skip_prev(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    it->child->ops->prev(it->child);
+    skip_ranges(it, NULL, /* backward */ true);
+}
+
+static enum varve_status skip_read_value(struct entry_iterator *base, struct put *put)
+{
+    return entry_iterator_read_value(container_of(base, struct skip_iterator, base)->child, put);
+}
+
+static void skip_free(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    entry_iterator_free(it->child);
+    free(it);
+}
+
+static const struct entry_iterator_ops skip_ops = {
+    .seek_first = skip_seek_first,
+    .seek_last = skip_seek_last,
+    .seek = skip_seek,
+    .next = skip_next,
+    .prev = skip_prev,
+    .free = skip_free,
+    .read_value = skip_read_value,
+};
+
+enum varve_status range_view_skip(struct range_view view, uint64_t sequence,
+                                  struct entry_iterator **it)
+{
+    /* Only a tombstone that is newer than all entries of the iterator lets it skip a range. */
+    bool may_hide = false;
+    for (size_t l = 0; l < view.count; l++)
+        may_hide = may_hide || view.lists[l]->sequence_max > sequence;
+    if (!may_hide)
+        return VARVE_OK;
+
+    struct skip_iterator *skip = malloc(sizeof *skip);
+    if (skip == NULL) {
+        entry_iterator_free(*it);
+        *it = NULL;
+        return status_raise(VARVE_NO_MEMORY);
+    }
+    *skip = (struct skip_iterator){
+        .base.ops = &skip_ops, .child = *it, .view = view, .sequence = sequence};
+    *it = &skip->base;
+    return VARVE_OK;
+}

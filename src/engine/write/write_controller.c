@@ -1,0 +1,354 @@
+/*
+ * Everything here happens before a commit group has written anything, so a group for which there is
+ * no room fails without side effects. While a thread waits, it releases wal.lock, and others may
+ * rotate or flush; so all conditions are rechecked after each wait.
+ */
+#include "engine/write/write_controller.h"
+
+#include <assert.h>
+
+#include "base/minmax.h"
+#include "engine/core/background_scheduler.h"
+#include "engine/core/core.h"
+#include "engine/manifest/read_state.h"
+#include "engine/read/iterators.h"
+#include "engine/table/block_cache.h"
+#include "engine/table/table_cache.h"
+#include "engine/wal/disk_reserve.h"
+#include "engine/wal/wal.h"
+#include "engine/write/disk_admission.h"
+#include "engine/write/stall.h"
+#include "engine/write/write_request.h"
+
+#define GROW_RETRY_US ((uint64_t)500000)
+/* A range deletion that waits for room looks at the snapshots again at this interval. */
+#define RANGES_CHECK_MS 100u
+
+/* A commit group is slowed down in slices. At 100 % of compaction debt, each gets a fixed delay,
+ * and one of two that go by its size. The steep one admits 4 MiB a second. */
+#define SLOWDOWN_FIXED_US 200.0
+#define SLOWDOWN_SLICE_BYTES ((size_t)1 << 20)
+#define SLOWDOWN_GENTLE_US 20000.0
+#define SLOWDOWN_STEEP_US 250000.0
+/* Writes that have waited this long are not delayed further. After 5 s, varved refuses new ones. */
+#define SLOWDOWN_WAIT_US_MAX 3000000u
+
+/* A memtable below an eighth of memtable_bytes is not flushed early to free memory. If readers hold
+ * the memory, such flushes would free little and create many small tables. */
+#define EARLY_FLUSH_FRACTION_MIN 8u
+
+/* A memtable is rotated after this many range deletions. Its list drops covered tombstones, but the
+ * WAL keeps them all, and a repair has to handle them. */
+#define MEMTABLE_RANGE_DELETES_MAX 2048u
+
+/* True if the active memtable's range tombstones take half of the room that the flushed ones leave
+ * below RANGE_TOMBSTONES_MAX. Their flush makes room. It is due only while no other memtable waits,
+ * so that it stalls no write. */
+static bool ranges_need_flush(const struct write_room *room)
+{
+    const struct figures *figures = &room->core->figures;
+    const size_t count = range_list_count(memtable_ranges(room->wal->memtable));
+    return count > 0 && atomic_load(&figures->waiting_memtables) == 0 &&
+           2 * count + atomic_load(&figures->flushed_ranges) >= RANGE_TOMBSTONES_MAX;
+}
+
+/* True if the active memtable must be rotated before the next write. */
+static bool memtable_is_full(const struct write_room *room)
+{
+    const struct wal_set *wal = room->wal;
+    const struct varve_options *options = &room->core->options;
+    const uint64_t last_us =
+        atomic_load_explicit(&room->core->figures.last_commit_us, memory_order_relaxed);
+    if (wal->must_rotate) /* the WAL segment is damaged, or cannot grow */
+        return true;
+    if (memtable_used_bytes(wal->memtable) >= options->memtable_bytes ||
+        memtable_entry_count(wal->memtable) >= options->memtable_entries)
+        return true;
+
+    /* On a small or nearly full disk, flush early, while the memtable's table still fits. */
+    if ((wal->must_flush || wal->writer.offset >= wal->max_bytes) &&
+        memtable_entry_count(wal->memtable) > 0)
+        return true;
+
+    /* Also rotate to keep the WAL short in a store with few writes, and to limit the number of
+     * range tombstones. */
+    return wal_is_long(wal, last_us) || ranges_need_flush(room) ||
+           wal->range_deletes >= MEMTABLE_RANGE_DELETES_MAX;
+}
+
+/* True if the active memtable may be rotated before it is full, to free memory. It must be large
+ * enough, and at least as large as each memtable that already awaits its flush. */
+static bool early_flush_is_worthwhile(const struct write_room *room)
+{
+    const struct varve_options *options = &room->core->options;
+    const size_t bytes = memtable_used_bytes(room->wal->memtable);
+    return atomic_load(&room->core->figures.waiting_memtables) + 1 < options->max_memtables &&
+           bytes >= options->memtable_bytes / EARLY_FLUSH_FRACTION_MIN &&
+           bytes >= read_state_slot_largest_waiting_bytes(room->read_state);
+}
+
+/* Trims the caches if `needed` more bytes would come near the memory budget. Returns true if those
+ * bytes then stay well below it. See "Memory" in engine/core/README.md. */
+static bool memory_make_room(struct write_room *room, size_t needed)
+{
+    struct memory_budget *memory = &room->core->memory;
+    if (needed == 0 || !memory_budget_is_near(memory, needed))
+        return true;
+
+    iterators_reclaim(room->iterators, /* all */ true);
+    memtable_pool_trim(room->memtables);
+    table_cache_trim(room->tables, needed);
+    block_cache_trim(room->blocks, needed);
+    return !memory_budget_is_near(memory, needed);
+}
+
+/* Rotates the memtable, or stalls the write, until the active memtable has room for it. This is the
+ * policy for write stalls. wal.lock is released during a wait, so each round checks everything
+ * again. */
+static enum varve_status memtable_make_room_locked(struct write_room *room,
+                                                   const struct write_size *size)
+{
+    struct core *core = room->core;
+    struct wal_set *wal = room->wal;
+    enum varve_status status = VARVE_OK;
+
+    while (status == VARVE_OK) {
+        const bool full = memtable_is_full(room) || write_space_deletes_are_due(room->space, size);
+        const enum varve_stall_cause cause = stall_cause_now(room->stall, full);
+        const size_t needed =
+            memtable_bytes_needed(wal->memtable, size->entries, size->entry_bytes);
+
+        if (core_state(core) == VARVE_STATE_READ_ONLY) {
+            /* A write to the WAL or the manifest has failed, perhaps while this thread waited. */
+            return status_raise(VARVE_READ_ONLY);
+        } else if (cause != VARVE_STALL_BY_NOTHING) {
+            /* Level 0 has too many runs, or the memtable is full while too many others await their
+             * flush. Wait for the compaction or the flush. */
+            status = stall_wait_locked(room->stall, cause);
+
+            /* That job has no disk space. Only deletes and their flushes can free some, so a group
+             * without puts may exceed both limits. */
+            if (status == VARVE_NO_SPACE && !size->puts) {
+                if (!full)
+                    return VARVE_OK;
+                status = wal_rotate_locked(wal);
+            }
+        } else if (full) {
+            /* Start a new memtable and WAL segment, and schedule the flush of the old one. */
+            status = wal_rotate_locked(wal);
+        } else if (memory_make_room(room, needed)) {
+            /* The usual case: the memtable has room, or may grow. */
+            return VARVE_OK;
+        } else if (early_flush_is_worthwhile(room)) {
+            /* Memory is short, and this memtable holds much of it. Flush it before it is full. */
+            status = wal_rotate_locked(wal);
+            if (status == VARVE_OK)
+                COUNT(core->counters.early_flushes, 1);
+        } else if (atomic_load(&core->figures.waiting_memtables) > 0 &&
+                   memory_budget_is_over(&core->memory, needed)) {
+            /* The write would exceed the budget, and a pending flush will free memory. */
+            status = stall_wait_locked(room->stall, VARVE_STALL_BY_MEMORY);
+        } else {
+            /* The write still fits. Or readers hold the memory, and waiting would not free it. */
+            return VARVE_OK;
+        }
+    }
+    return status;
+}
+
+/* Makes one attempt to find room for a group, in the memtable and in the WAL segment. */
+static enum varve_status room_try_locked(struct write_room *room, const struct write_size *size)
+{
+    if (size->puts)
+        RETURN_UNLESS_OK(write_space_admit_puts_locked(room->space));
+    RETURN_UNLESS_OK(memtable_make_room_locked(room, size));
+
+    /* A synced write makes all earlier ones durable, also those in the previous segment. */
+    if (size->sync || room->wal->must_seal)
+        RETURN_UNLESS_OK(wal_seal_locked(room->wal));
+    return write_space_extend_segment_locked(room->space, size);
+}
+
+/* Finds room for a commit group in the memtable and the WAL. While the disk is full, frees space
+ * and tries again, until nothing is left that may help. */
+static enum varve_status room_retry_locked(struct write_room *room, const struct write_size *size)
+{
+    unsigned waits = 0;
+    if (!size->puts) /* for a group with puts, each attempt makes the corresponding check */
+        RETURN_UNLESS_OK(write_space_admit_deletes_locked(room->space, size));
+
+    for (;;) {
+        const bool had_to_rotate = room->wal->must_rotate;
+        const enum varve_status status = room_try_locked(room, size);
+        if (status != VARVE_NO_SPACE)
+            return status;
+
+        /* The attempt sets `must_rotate` if the WAL segment cannot grow although the disk has
+         * space. The next attempt then starts a new segment. Otherwise space has to be freed
+         * first. */
+        const bool asks_for_rotation = !had_to_rotate && room->wal->must_rotate;
+        if (asks_for_rotation)
+            continue;
+        if (!write_space_free_locked(room->space, size, &waits))
+            return VARVE_NO_SPACE;
+    }
+}
+
+/* Returns the delay that the compaction debt now demands for `bytes`, at most a slice. */
+static uint64_t slowdown_us(struct write_room *room, size_t bytes)
+{
+    const double debt = atomic_load(&room->stall->debt_percent) / 100.0;
+    double slice_us = SLOWDOWN_GENTLE_US * debt;
+
+    /* The cube spans the speeds of all disks, so writers settle at what compactions can follow well
+     * before a limit is reached. It would gain nothing while none can run, as on a full disk. */
+    if (background_is_compacting(room->background))
+        slice_us = max_double(slice_us, SLOWDOWN_STEEP_US * debt * debt * debt);
+    return (uint64_t)(SLOWDOWN_FIXED_US * debt + slice_us * (double)bytes / SLOWDOWN_SLICE_BYTES);
+}
+
+/* Backpressure: delays a commit group of `bytes` by the compaction debt, so that writes slow down
+ * gradually instead of stopping. Releases wal.lock meanwhile, which flushes and backups need. */
+static void slow_down_locked(struct write_room *room, size_t bytes)
+{
+    struct core *core = room->core;
+    if (atomic_load_explicit(&room->stall->debt_percent, memory_order_relaxed) == 0)
+        return;
+    /* Puts are refused then. They must not hold up the deletes that would free a full disk. */
+    if (core_state(core) != VARVE_STATE_OK)
+        return;
+    COUNT(core->counters.slowdowns, 1);
+
+    /* Sleep slice by slice, so that a large batch notices when the debt falls. */
+    uint64_t waited_us = stall_writes_wait_ms(room->stall) * 1000;
+    mutex_unlock(&room->wal->lock);
+    for (size_t left = bytes; left > 0; left = left_of(left, SLOWDOWN_SLICE_BYTES)) {
+        if (waited_us >= SLOWDOWN_WAIT_US_MAX || atomic_load(&core->interrupted))
+            break;
+        const uint64_t delay_us = slowdown_us(room, min_u64(left, SLOWDOWN_SLICE_BYTES));
+        if (!core->stepped) /* without threads, the simulation lets the counted time pass */
+            sleep_us(delay_us);
+        COUNT(core->counters.slowdown_us, delay_us);
+        waited_us += delay_us;
+    }
+    mutex_lock(&room->wal->lock);
+}
+
+enum varve_status write_room_find_locked(struct write_room *room, const struct write_size *size)
+{
+    assert(mutex_is_held(&room->wal->lock));
+    slow_down_locked(room, size->bytes);
+    room->stall->causes = 0; /* this group has not stalled yet */
+
+    /* The list of range tombstones is full, so the group's range deletions will be refused. But the
+     * snapshot that kept the list long may be gone, and then a compaction makes room for the next
+     * attempt. */
+    if (size->ranges > 0 &&
+        atomic_load(&room->core->figures.flushed_ranges) + size->ranges > RANGE_TOMBSTONES_MAX)
+        background_schedule_compaction(room->background);
+
+    const enum varve_status status = room_retry_locked(room, size);
+    if (status == VARVE_NO_SPACE)
+        core_no_space(room->core, CORE_NO_SPACE_LOG, "writing to the WAL");
+    return status;
+}
+
+/* True if a job is queued or running that may shorten the list of range tombstones. */
+static bool ranges_may_shrink(struct write_room *room, const struct read_state *read_state,
+                              bool is_flushing, bool is_compacting)
+{
+    for (size_t i = 0; is_flushing && i < read_state->waiting_count; i++)
+        if (memtable_ranges(read_state->waiting[i]) != NULL)
+            return true;
+
+    const uint64_t horizon = snapshots_horizon(&room->wal->versions->snapshots);
+    return is_compacting && version_may_retire_ranges(read_state->version, horizon);
+}
+
+enum varve_status write_room_await_ranges(struct write_room *room, size_t ranges)
+{
+    struct background *background = room->background;
+    uint64_t seen = 0;
+
+    for (;;) {
+        /* Check the jobs before the read state. A job that has ended by then has published its
+         * result. */
+        const bool is_flushing = background_is_flushing(background);
+        const bool is_compacting =
+            background_is_compacting(background) || background_is_sweeping(background);
+        uint64_t sequence = 0;
+        struct read_state *read_state = read_state_slot_acquire(room->read_state, &sequence);
+        const bool fits = read_state_range_count(read_state) + ranges <= RANGE_TOMBSTONES_MAX;
+        const bool may_shrink = ranges_may_shrink(room, read_state, is_flushing, is_compacting);
+
+        /* Tombstones that only the active memtable has are not flushed by any job yet. Waiting does
+         * not help then, but the caller's next attempt may rotate that memtable. */
+        const bool may_rotate =
+            read_state->waiting_count == 0 &&
+            read_state_range_count(read_state) > range_list_count(read_state->version->ranges);
+        read_state_unref(read_state);
+
+        if (fits || (may_rotate && !may_shrink))
+            return VARVE_OK;
+        RETURN_UNLESS_OK(core_check_interrupted(room->core));
+        if (!may_shrink) /* no job is at work that could make room */
+            return status_raise(VARVE_BUSY);
+        if (!background_wait(background, &seen, RANGES_CHECK_MS))
+            return status_raise(VARVE_BUSY); /* a store without threads has no job to run */
+    }
+}
+
+/* Rotates the memtable if it is full or `force` is set. Stalls while too many memtables await a
+ * flush. Does not stall on level 0, because a rotation adds no data. */
+static enum varve_status rotate_locked(struct write_room *room, bool force)
+{
+    enum varve_status status = VARVE_OK;
+    room->stall->causes = 0; /* this rotation has not stalled yet */
+    while (status == VARVE_OK) {
+        if (core_state(room->core) == VARVE_STATE_READ_ONLY)
+            return status_raise(VARVE_READ_ONLY);
+        if (!force && !memtable_is_full(room))
+            return VARVE_OK;
+        enum varve_stall_cause cause = stall_cause_of_rotation(room->stall, /* must_rotate */ true);
+        if (cause == VARVE_STALL_BY_NOTHING)
+            return wal_rotate_locked(room->wal);
+        status = stall_wait_locked(room->stall, cause);
+    }
+
+    /* The wait has failed. On a full disk, rotate although that exceeds max_memtables, because the
+     * flush may free space. */
+    if (status == VARVE_NO_SPACE)
+        return wal_rotate_locked(room->wal);
+    return status;
+}
+
+enum varve_status write_room_rotate_locked(struct write_room *room)
+{
+    enum varve_status status = VARVE_OK;
+    do
+        status = rotate_locked(room, /* force */ true);
+    while (status == VARVE_NO_SPACE && reserve_free_space(room->reserve));
+    if (status == VARVE_NO_SPACE)
+        core_no_space(room->core, CORE_NO_SPACE_LOG, "starting a new WAL segment");
+    reserve_check(room->reserve);
+    return status;
+}
+
+bool write_room_log_grows(struct write_room *room)
+{
+    uint64_t now_us = env_mono_us(room->core->env);
+    mutex_lock(&room->wal->lock);
+    struct wal_writer *writer = &room->wal->writer;
+    enum varve_status status = VARVE_NO_SPACE; /* the last test's result, until a retry is due */
+    if (now_us >= room->grow_at_us) {
+        /* Do what the next write would do: rotate if the memtable or its segment is full. */
+        status = rotate_locked(room, /* force */ false);
+
+        /* Ask for one byte more than is allocated already. */
+        if (status == VARVE_OK && !room->wal->must_rotate)
+            status = wal_writer_extend(writer, writer->written_until - writer->offset + 1);
+        room->grow_at_us = status == VARVE_OK ? 0 : now_us + GROW_RETRY_US;
+    }
+    mutex_unlock(&room->wal->lock);
+    return status == VARVE_OK;
+}

@@ -1,0 +1,346 @@
+/* jansson is recursive and allocates memory for every value, so the nesting depth and the number of
+ * values are checked before it is called. */
+#include "json/body_validator.h"
+
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "json/base64.h"
+#include "json/limits.h"
+
+#define POINTER_BYTES sizeof(((struct validation_error *)0)->pointer)
+
+void body_refusal_deinit(struct body_refusal *refusal)
+{
+    free(refusal->errors);
+    *refusal = (struct body_refusal){0};
+}
+
+enum varve_status validator_stop(struct validator *validator, enum body_fault fault,
+                                 const char *format, ...)
+{
+    static const enum varve_status statuses[] = {
+        [BODY_FAULT_SYNTAX] = VARVE_INVALID,      [BODY_FAULT_CONTENT] = VARVE_INVALID,
+        [BODY_FAULT_TOO_MANY] = VARVE_TOO_LARGE,  [BODY_FAULT_VALUE_TOO_LARGE] = VARVE_TOO_LARGE,
+        [BODY_FAULT_NO_MEMORY] = VARVE_NO_MEMORY,
+    };
+    body_refusal_deinit(&validator->refusal);
+    validator->refusal.fault = fault;
+
+    va_list args;
+    va_start(args, format);
+    vsnprintf(validator->refusal.detail, sizeof validator->refusal.detail, format, args);
+    va_end(args);
+
+    validator->full = true;
+    validator->status = status_raise(statuses[fault]);
+    return validator->status;
+}
+
+enum varve_status validator_too_many(struct validator *validator, const char *whole, uint64_t limit,
+                                     uint64_t actual, const char *parts)
+{
+    (void)validator_stop(validator, BODY_FAULT_TOO_MANY, "%s has at most %" PRIu64 " %s", whole,
+                         limit, parts);
+    validator->refusal.limit = limit;
+    validator->refusal.actual = actual;
+    return validator->status;
+}
+
+enum varve_status validator_out_of_memory(struct validator *validator)
+{
+    return validator_stop(validator, BODY_FAULT_NO_MEMORY, "out of memory");
+}
+
+enum varve_status validator_check_shape(struct validator *validator, struct varve_slice text)
+{
+    if (!scanner_count_values(text, 0, &validator->value_count))
+        return validator_stop(validator, BODY_FAULT_SYNTAX,
+                              "the body has more than %u levels of nesting", LIMIT_JSON_DEPTH);
+    if (validator->value_count > LIMIT_JSON_VALUES)
+        return validator_too_many(validator, "a body", LIMIT_JSON_VALUES, validator->value_count,
+                                  "JSON values");
+    return VARVE_OK;
+}
+
+/* Appends an error to the refusal's list. Returns false if no further one can be added. Without
+ * memory this one is left out too; the refusal's detail still says what is wrong. */
+static bool add_error(struct body_refusal *refusal, const char *pointer, const char *detail)
+{
+    if (refusal->errors == NULL)
+        refusal->errors = calloc(LIMIT_PROBLEM_ERRORS, sizeof *refusal->errors);
+    if (refusal->errors == NULL || refusal->error_count == LIMIT_PROBLEM_ERRORS)
+        return false;
+
+    struct validation_error *error = &refusal->errors[refusal->error_count++];
+    snprintf(error->pointer, sizeof error->pointer, "%s", pointer);
+    snprintf(error->detail, sizeof error->detail, "%s", detail);
+    return refusal->error_count < LIMIT_PROBLEM_ERRORS;
+}
+
+/* Writes `parent`/`member` as a JSON pointer (RFC 6901), in which a member's ~ becomes ~0 and its /
+ * becomes ~1. `member` may be NULL. Truncates a pointer that is too long. */
+static void write_pointer(const char *parent, const char *member, char ret_pointer[POINTER_BYTES])
+{
+    snprintf(ret_pointer, POINTER_BYTES, "%s%s", parent, member != NULL ? "/" : "");
+    size_t at = strlen(ret_pointer);
+    for (; member != NULL && *member != '\0' && at + 2 < POINTER_BYTES; member++) {
+        if (*member == '~' || *member == '/') {
+            ret_pointer[at++] = '~';
+            ret_pointer[at++] = *member == '~' ? '0' : '1';
+        } else {
+            ret_pointer[at++] = *member;
+        }
+    }
+    ret_pointer[at] = '\0';
+}
+
+void validator_report(struct validator *validator, const char *parent, const char *member,
+                      const char *format, ...)
+{
+    char pointer[POINTER_BYTES], detail[VALIDATION_DETAIL_BYTES];
+    write_pointer(parent, member, pointer);
+
+    va_list args;
+    va_start(args, format);
+    vsnprintf(detail, sizeof detail, format, args);
+    va_end(args);
+
+    /* The first error is also the detail of the whole refusal. */
+    if (validator->status == VARVE_OK)
+        (void)validator_stop(validator, BODY_FAULT_CONTENT, "%s: %s",
+                             pointer[0] != '\0' ? pointer : "the body", detail);
+    validator->full = !add_error(&validator->refusal, pointer, detail);
+}
+
+static void report_too_large(struct validator *validator, const char *parent, size_t actual)
+{
+    (void)validator_stop(validator, BODY_FAULT_VALUE_TOO_LARGE,
+                         "%s/value: the value is larger than %zu bytes", parent,
+                         validator->value_bytes_max);
+    validator->refusal.limit = validator->value_bytes_max;
+    validator->refusal.actual = actual;
+}
+
+/* Finds the line and column of `at` in the body. Both start at 1, and columns count bytes. */
+static void find_place(const struct validator *validator, const uint8_t *at, size_t *ret_line,
+                       size_t *ret_column)
+{
+    const uint8_t *line = validator->body.data;
+    *ret_line = 1;
+    for (const uint8_t *c = line; c < at; c++) {
+        if (*c == '\n') {
+            line = c + 1;
+            ++*ret_line;
+        }
+    }
+    *ret_column = (size_t)(at - line) + 1;
+}
+
+enum varve_status validator_refuse(struct validator *validator, const uint8_t *at,
+                                   const char *detail)
+{
+    size_t line = 0, column = 0;
+    find_place(validator, at, &line, &column);
+    (void)validator_stop(validator, BODY_FAULT_SYNTAX, "line %zu, column %zu: %s", line, column,
+                         detail);
+    if (validator->pointer != NULL)
+        (void)add_error(&validator->refusal, validator->pointer, detail);
+    return validator->status;
+}
+
+enum varve_status validator_check_beginning(struct validator *validator)
+{
+    const struct varve_slice body = validator->body;
+    if (slice_begins(body, varve_slice_str("\xef\xbb\xbf")) ||
+        slice_begins(body, varve_slice_str("\xff\xfe{")))
+        return validator_refuse(validator, body.data,
+                                "JSON must be UTF-8 without a byte order mark");
+
+    /* cmd.exe keeps the single quotes around an argument, and Windows shells drop double quotes. */
+    const bool has_lost_quotes = body.data[0] == '{' && memchr(body.data, '"', body.size) == NULL &&
+                                 memchr(body.data, ':', body.size) != NULL;
+    if (has_lost_quotes || slice_begins(body, varve_slice_str("'{")))
+        return validator_refuse(
+            validator, body.data,
+            "JSON needs double quotes; if your shell changes them, send the body from a file");
+    return VARVE_OK;
+}
+
+enum varve_status validator_check_syntax(struct validator *validator, enum varve_status status,
+                                         const struct syntax_error *error)
+{
+    if (status == VARVE_INVALID)
+        return validator_refuse(validator, error->at, error->detail);
+    if (status != VARVE_OK)
+        return validator_out_of_memory(validator);
+    return VARVE_OK;
+}
+
+enum varve_status validator_parse(struct validator *validator, struct varve_slice text,
+                                  json_t **ret_value)
+{
+    struct syntax_error error;
+    const enum varve_status status = tree_parse(text, (struct varve_slice){0}, ret_value, &error);
+    return validator_check_syntax(validator, status, &error);
+}
+
+void validator_report_unknown(struct validator *validator, const char *parent, const char *member,
+                              const char *hint)
+{
+    if (!validator->full)
+        validator_report(validator, parent, member, "the member \"%.64s\" is unknown%s", member,
+                         hint);
+}
+
+bool validator_blame_unknown(struct validator *validator, const char *parent,
+                             struct varve_slice object, const struct syntax_error *error,
+                             bool (*is_known)(struct varve_slice name), bool includes_value)
+{
+    struct scanner scanner = scanner_of(object);
+    struct varve_slice quoted, value;
+    if (error->code == json_error_premature_end_of_input) /* no member is to blame */
+        return false;
+
+    /* Find the member that contains the error. */
+    do {
+        if (!scanner_take_member(&scanner, &quoted, &value) || error->at < quoted.data)
+            return false;
+    } while (error->at >= (includes_value ? scanner.at : value.data));
+
+    json_t *name =
+        json_loadb((const char *)quoted.data, quoted.size, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
+    const bool is_unknown = json_is_string(name) && !is_known(tree_slice(name));
+    if (is_unknown)
+        validator_report_unknown(validator, parent, json_string_value(name), "");
+    json_decref(name);
+    return is_unknown;
+}
+
+enum varve_status validator_parse_envelope(struct validator *validator, const char *parent,
+                                           struct varve_slice text,
+                                           bool (*is_known)(struct varve_slice name),
+                                           struct envelope *ret_envelope)
+{
+    struct syntax_error error;
+    const enum varve_status status = envelope_parse(ret_envelope, text, &error);
+
+    /* If an unknown member occurs twice, say that it is unknown, not that it is a duplicate. */
+    if (status == VARVE_INVALID && error.code == json_error_duplicate_key &&
+        validator_blame_unknown(validator, parent, text, &error, is_known,
+                                /* includes_value */ false))
+        return status;
+    return validator_check_syntax(validator, status, &error);
+}
+
+bool validator_read_encoding(struct validator *validator, const char *parent, const json_t *object,
+                             enum value_encoding *ret_encoding)
+{
+    const json_t *encoding = json_object_get(object, "encoding");
+    if (encoding == NULL || value_encoding_find(tree_slice(encoding), ret_encoding))
+        return true;
+    validator_report(validator, parent, "encoding", "\"encoding\" must be " VALUE_ENCODINGS);
+    return false;
+}
+
+/* Decodes the envelope's "value" according to `encoding`, and appends it to `bytes`. Returns false
+ * after it has recorded an error in `validator`. */
+static bool decode_value(struct validator *validator, const char *parent,
+                         const struct envelope *envelope, enum value_encoding encoding,
+                         struct buf *bytes)
+{
+    if (encoding != VALUE_JSON && envelope->string.data == NULL) {
+        validator_report(validator, parent, "value",
+                         "\"value\" is not a string; for a JSON document add "
+                         "\"encoding\":\"json\"");
+        return false;
+    }
+    if (encoding == VALUE_UTF8 && text_has_nul(envelope->string)) {
+        validator_report(validator, parent, "value",
+                         "text must not contain NUL; send it as base64");
+        return false;
+    }
+
+    const struct varve_slice text = encoding == VALUE_JSON ? envelope->value : envelope->string;
+    enum varve_status status;
+    if (encoding == VALUE_BASE64)
+        status = base64_decode(text, bytes);
+    else
+        status = buf_append_slice(bytes, text);
+    if (status == VARVE_INVALID)
+        validator_report(
+            validator, parent, "value",
+            "not base64 (RFC 4648 section 4: padded, without line breaks); for text add "
+            "\"encoding\":\"utf8\"");
+    else if (status != VARVE_OK)
+        (void)validator_out_of_memory(validator);
+    return status == VARVE_OK;
+}
+
+void validator_read_value(struct validator *validator, const char *parent,
+                          const struct envelope *envelope, struct buf *bytes,
+                          struct varve_slice *ret_value)
+{
+    enum value_encoding encoding = VALUE_BASE64;
+    bool is_encoding_valid = validator_read_encoding(validator, parent, envelope->tree, &encoding);
+    size_t from = bytes->size;
+    if (envelope->value.size == 0) {
+        validator_report(validator, parent, NULL, "the member \"value\" is missing");
+        return;
+    }
+    if (!is_encoding_valid || !decode_value(validator, parent, envelope, encoding, bytes))
+        return;
+    struct varve_slice value = varve_slice_of(bytes->data + from, bytes->size - from);
+    if (value.size > validator->value_bytes_max)
+        report_too_large(validator, parent, value.size);
+    else
+        *ret_value = value;
+}
+
+uint64_t validator_read_time(struct validator *validator, const char *parent, const char *name,
+                             const json_t *object, uint64_t max, const char *unit)
+{
+    const json_t *member = json_object_get(object, name);
+    if (member == NULL || validator->full)
+        return 0;
+
+    const json_int_t number = json_integer_value(member); /* 0 if it is not an integer */
+    if (number >= 1 && (uint64_t)number <= max)
+        return (uint64_t)number;
+    validator_report(validator, parent, name,
+                     "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s%s", name, max, unit,
+                     json_is_string(member) ? ", not a string" : "");
+    return 0;
+}
+
+void validator_read_lifetime(struct validator *validator, const char *parent, const json_t *object,
+                             struct lifetime *ret_lifetime)
+{
+    const uint64_t ttl_s =
+        validator_read_time(validator, parent, "ttl", object, LIMIT_TTL_S, "seconds");
+    const uint64_t ttl_ms =
+        validator_read_time(validator, parent, "ttl_ms", object, LIMIT_TTL_MS, "milliseconds");
+    const uint64_t at_s = validator_read_time(validator, parent, "expires_at", object,
+                                              LIMIT_EXPIRES_AT_S, "unix seconds");
+    const uint64_t at_ms = validator_read_time(validator, parent, "expires_at_ms", object,
+                                               LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
+
+    /* An exported item may have both "expires_at", which is rounded, and the exact "expires_at_ms".
+     * The exact one counts. */
+    *ret_lifetime = (struct lifetime){.ttl_ms = ttl_ms > 0 ? ttl_ms : ttl_s * 1000,
+                                      .expires_at_ms = at_ms > 0 ? at_ms : at_s * 1000};
+
+    /* A time to live cannot be combined with an expiry time, nor with its other unit. */
+    const char *first = ttl_s > 0 ? "ttl" : "ttl_ms", *second = NULL;
+    if (ret_lifetime->ttl_ms > 0 && ret_lifetime->expires_at_ms > 0)
+        second = at_ms > 0 ? "expires_at_ms" : "expires_at";
+    else if (ttl_s > 0 && ttl_ms > 0)
+        second = "ttl_ms";
+    if (second != NULL && !validator->full)
+        validator_report(validator, parent, second, "\"%s\" and \"%s\" cannot be combined", first,
+                         second);
+}

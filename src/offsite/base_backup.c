@@ -1,0 +1,314 @@
+/*
+ * The backup on the server is named after the bucket. So a later run finds what this one has left,
+ * and commands for different buckets leave each other alone. If two commands for one bucket replace
+ * each other's backup, or the client turns to another node, a download fails on its checksum.
+ */
+#include "offsite/base_backup.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "client/file_download.h"
+#include "offsite/prune.h"
+#include "os/env.h"
+#include "os/mutex.h"
+
+#define ROUTE "/admin/backups"
+#define PATH_BYTES (sizeof ROUTE + DOWNLOAD_NAME_BYTES)
+#define PROGRESS_MS 10000u
+#define REUSE_MS (PRUNE_GRACE_MS / 7) /* an object this young is far from being pruned */
+
+struct upload {
+    struct base_request *request;
+    struct bucket bucket; /* a handle that waits out outages */
+    struct download download;
+    struct download_list served;
+    struct base base;
+    struct buf bytes; /* of the file that is being sent */
+    uint64_t sent_bytes;
+    struct varve_error *error;
+};
+
+enum varve_status server_fail(const struct varve_client *client, enum varve_status status,
+                              struct varve_error *ret_error)
+{
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    return error_set(ret_error, status, "%s", client->failure.text);
+}
+
+/* The feed's callback: reads the position from the first event, and ends the feed with
+ * VARVE_END. */
+static enum varve_status on_feed_start(void *context, const struct varve_client_change *change)
+{
+    struct server_position *server = context;
+    if (change->kind != VARVE_CLIENT_CHANGE_START ||
+        sscanf(change->position, "%" SCNx64 ".%" SCNu64, &server->history, &server->revision) != 2)
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_END;
+}
+
+enum varve_status server_ask_about(struct varve_client *client, struct varve_slice prefix,
+                                   const char *group, struct server_position *ret_position)
+{
+    const struct varve_client_follow what = {.prefix = prefix, .heartbeat_s = 1, .group = group};
+    const enum varve_status status =
+        varve_client_follow(client, &what, on_feed_start, ret_position);
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+enum varve_status server_ask(struct varve_client *client, struct server_position *ret_position,
+                             struct varve_error *ret_error)
+{
+    struct group *group = NULL;
+    enum varve_status status = groups_read(client, &client->named, &group);
+    const bool is_sharded = status == VARVE_OK;
+    snprintf(ret_position->group, sizeof ret_position->group, "%s",
+             is_sharded ? group->listed.name : "");
+
+    /* A server that is not sharded responds with 404 when it is asked for its map. */
+    if (is_sharded || client->failure.http_status == 404)
+        status = server_ask_about(client, (struct varve_slice){0},
+                                  is_sharded ? ret_position->group : NULL, ret_position);
+    return server_fail(client, status, ret_error);
+}
+
+enum varve_status server_follow(struct varve_client *client, const struct server_position *server,
+                                uint64_t revision, varve_client_change_fn each, void *context)
+{
+    char since[64];
+    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, server->history, revision);
+    const struct varve_client_follow what = {
+        .since = since, .heartbeat_s = 1, .group = server->group[0] != '\0' ? server->group : NULL};
+    return varve_client_follow(client, &what, each, context);
+}
+
+/* Writes the path of the backup on the server. Returns its name, which is the end of that. */
+static const char *backup_path_write(const struct bucket *bucket, char ret_path[PATH_BYTES])
+{
+    snprintf(ret_path, PATH_BYTES, ROUTE "/" VARVE_CLIENT_OFFSITE_PREFIX "%016" PRIx64,
+             hash_slice(varve_slice_str(bucket->address)));
+    return ret_path + strlen(ROUTE "/");
+}
+
+enum varve_status base_clear(struct varve_client *client, const struct bucket *bucket,
+                             struct varve_error *ret_error)
+{
+    char path[PATH_BYTES];
+    enum varve_status result = VARVE_OK;
+    (void)backup_path_write(bucket, path);
+    /* Each request goes to the next node in turn. */
+    for (size_t i = 0; i < client->named.count; i++) {
+        enum varve_status status = target_begin(client, path);
+        if (status == VARVE_OK)
+            status = request_perform_in_turn(
+                client, &(struct request){.method = "DELETE", .headers = {"Accept: */*"}});
+
+        /* VARVE_INVALID is a refusal. A node that is down, or has no such backup, is no failure. */
+        if (status == VARVE_INVALID)
+            result = server_fail(client, status, ret_error);
+    }
+    return result;
+}
+
+/* Downloads a file of the backup into upload->bytes. */
+static enum varve_status file_fetch(struct upload *upload, const char *name)
+{
+    struct varve_client *client = upload->request->client;
+    const struct download_file *file = download_list_find(&upload->served, name);
+    enum varve_status status = VARVE_OK;
+    if (file != NULL)
+        status = download_bytes(&upload->download, &upload->served, file, &upload->bytes);
+    else
+        status = request_fail(client, VARVE_CORRUPT, "the server's backup lacks %s", name);
+    return server_fail(client, status, upload->error);
+}
+
+/* Returns the object in which the previous base has the same table, or NULL. That object can be
+ * used again, because tables never change, and that base keeps it from being pruned. */
+static const struct object *known_table_find(const struct base_request *request,
+                                             const struct backup_file *file)
+{
+    const struct base *previous = request->previous;
+    for (size_t i = 0; file->kind == FILE_TABLE && i < previous->list.count; i++) {
+        const struct backup_file *known = &previous->list.files[i];
+        char name[OBJECT_NAME_BYTES];
+        if (known->kind == FILE_TABLE && known->id == file->id && known->bytes == file->bytes &&
+            known->crc == file->crc)
+            return catalog_find(request->catalog, base_file_name(previous, i, name));
+    }
+    return NULL;
+}
+
+/* Puts upload->bytes as `name`, unless an interrupted attempt has just done that. An older object
+ * that no base names may be pruned at any time, so it is put again. */
+static enum varve_status file_put(struct upload *upload, const char *name)
+{
+    const struct object *listed = catalog_find(upload->request->catalog, name);
+    if (listed != NULL && !listed->is_archived && listed->bytes == upload->bytes.size &&
+        left_of(env_wall_ms(env_posix()), listed->modified_ms) < REUSE_MS)
+        return VARVE_OK;
+    upload->sent_bytes += upload->bytes.size;
+    return bucket_put(&upload->bucket, name, buf_slice(&upload->bytes), upload->error);
+}
+
+/* Downloads a file of the backup from the server, and uploads it to the bucket. `name` begins with
+ * OBJECT_FILE_PREFIX, and this function appends the file's digest. */
+static enum varve_status file_copy(struct upload *upload, const struct backup_file *file,
+                                   char name[OBJECT_NAME_BYTES])
+{
+    char path[FILENAME_BYTES_MAX], *digest = name + strlen(OBJECT_FILE_PREFIX);
+    RETURN_UNLESS_OK(filename_path(path, "", file->kind, file->id));
+    RETURN_UNLESS_OK(file_fetch(upload, path + strlen("/")));
+
+    const struct varve_slice bytes = buf_slice(&upload->bytes);
+    if (upload->bucket.is_encrypted)
+        RETURN_UNLESS_OK(cipher_digest(&upload->bucket.cipher, bytes, digest, upload->error));
+    else
+        RETURN_UNLESS_OK(object_digest(bytes, digest, upload->error));
+    return file_put(upload, name);
+}
+
+/* Makes sure that the bucket has the file, and adds its digest to the base. A table of the previous
+ * base is not sent again, if its object is still usable. */
+static enum varve_status file_send(struct upload *upload, const struct backup_file *file)
+{
+    char name[OBJECT_NAME_BYTES] = OBJECT_FILE_PREFIX;
+    const struct object *known = known_table_find(upload->request, file);
+    if (known != NULL && !known->is_archived && known->bytes == file->bytes)
+        memcpy(name, known->name, sizeof name);
+    else
+        RETURN_UNLESS_OK(file_copy(upload, file, name));
+
+    const char *digest = name + strlen(OBJECT_FILE_PREFIX);
+    if (buf_append_format(&upload->base.digests, "%s\n", digest) != VARVE_OK)
+        return error_no_memory(upload->error);
+    return VARVE_OK;
+}
+
+/* Sends all files of the base, and logs the progress now and then. */
+static enum varve_status files_send(struct upload *upload)
+{
+    const struct backup_list *list = &upload->base.list;
+    uint64_t logged_ms = monotonic_ms();
+    for (size_t i = 0; i < list->count; i++) {
+        if (monotonic_ms() - logged_ms >= PROGRESS_MS) {
+            logged_ms = monotonic_ms();
+            log_write(upload->request->log, VARVE_LOG_INFO,
+                      "sending a base: %zu of %zu files are in the bucket", i, list->count);
+        }
+        RETURN_UNLESS_OK(file_send(upload, &list->files[i]));
+    }
+    return VARVE_OK;
+}
+
+/* Fetches two lists of the backup at `path` on the server: the files that can be downloaded, into
+ * upload->served, and the backup's own list (the file BACKUP), into upload->base. */
+static enum varve_status lists_fetch(struct upload *upload, const char *path)
+{
+    struct varve_client *client = upload->request->client;
+    enum varve_status status = download_list(&(struct download){.client = client, .route = path},
+                                             "GET", /* wait_ms */ 0, &upload->served);
+    if (status != VARVE_OK)
+        return server_fail(client, status, upload->error);
+
+    RETURN_UNLESS_OK(file_fetch(upload, BACKUP_LIST_NAME));
+    status = backup_list_decode(buf_slice(&upload->bytes), &upload->base.list);
+    if (status != VARVE_OK)
+        return error_set(upload->error, status, "the server's list of files cannot be used: %s",
+                         varve_status_text(status));
+    return VARVE_OK;
+}
+
+/* Uploads the base's list of files, which completes the base. Call it after all its files are sent,
+ * so that a base in the bucket is always complete. */
+static enum varve_status base_put(struct upload *upload)
+{
+    const struct backup_list *list = &upload->base.list;
+    struct object object = {.kind = OBJECT_BASE,
+                            .history = upload->request->span.line,
+                            .last = list->revision,
+                            .time_ms = list->store_time_ms};
+    object_name_write(&object);
+    upload->request->sent = object;
+    buf_clear(&upload->bytes);
+    if (base_encode(&upload->base, &upload->bytes) != VARVE_OK)
+        return error_no_memory(upload->error);
+
+    RETURN_UNLESS_OK(
+        catalog_put(&upload->bucket, &object, buf_slice(&upload->bytes), upload->error));
+    log_write(upload->request->log, VARVE_LOG_INFO,
+              "the base at revision %" PRIu64 " is complete: %zu files, %" PRIu64
+              " bytes, of which %" PRIu64 " were sent",
+              list->revision, list->count, backup_list_bytes(list), upload->sent_bytes);
+    return VARVE_OK;
+}
+
+/* Copies the backup at `path` on the server to the bucket, as a base. `history` is the id of the
+ * store of which the server has made it. */
+static enum varve_status backup_upload(struct upload *upload, const char *path, uint64_t history)
+{
+    const struct base_request *request = upload->request;
+    if (history != request->span.history)
+        return error_set(upload->error, VARVE_HISTORY_CHANGED,
+                         "%s has another store than the one that is followed",
+                         nodes_url(&request->client->named));
+    RETURN_UNLESS_OK(lists_fetch(upload, path));
+
+    /* Wait until the other thread has uploaded the changes up to this backup. A rollback of the
+     * server is detected by comparing the bucket's last changes with its own, so no base may be
+     * ahead of them. */
+    if (!job_wait_sent(request->job, request->connection, upload->base.list.revision))
+        return error_set(upload->error, VARVE_UNREACHABLE,
+                         "the changes up to the new base have not been sent");
+
+    /* Wait out an outage of the bucket: for another base, the server would read its whole store. */
+    const struct retry_policy policy = {RETRY_OUTAGE_MS, *request->log,
+                                        request->job->options->stop_requested};
+    RETURN_UNLESS_OK(
+        bucket_copy(request->catalog->bucket, &policy, &upload->bucket, upload->error));
+    RETURN_UNLESS_OK(files_send(upload));
+    return base_put(upload);
+}
+
+enum varve_status base_send(struct base_request *request, struct varve_error *ret_error)
+{
+    char path[PATH_BYTES];
+    struct varve_client *client = request->client;
+    struct varve_client_backup made = {0};
+    struct upload upload = {
+        .request = request, .download = {.client = client, .route = ROUTE}, .error = ret_error};
+    const char *name = backup_path_write(request->catalog->bucket, path);
+
+    /* Remove the backup of an earlier attempt. If that fails, so does the next call, and says
+     * why. */
+    (void)!base_clear(client, request->catalog->bucket, NULL);
+    enum varve_status status =
+        server_fail(client, varve_client_backup(client, name, /* flags */ 0, &made), ret_error);
+
+    /* The caller limits how often the server has to read its whole store. A backup that fails on
+     * damage or on a full disk has also cost it that work. */
+    request->has_cost_server =
+        status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_NO_SPACE;
+
+    /* A request that a stop has ended may have made the backup all the same. */
+    if (status != VARVE_OK && !atomic_load(client->stop_requested))
+        return status;
+    if (status == VARVE_OK)
+        status = backup_upload(&upload, path, made.history);
+
+    /* Remove the backup from the server, even if the command is being stopped. If this fails, the
+     * next base or the next start does it. */
+    const atomic_bool *stop_requested = client->stop_requested;
+    client->stop_requested = NULL;
+    (void)!base_clear(client, request->catalog->bucket, NULL);
+    client->stop_requested = stop_requested;
+
+    bucket_close(&upload.bucket);
+    download_list_deinit(&upload.served);
+    base_deinit(&upload.base);
+    buf_deinit(&upload.bytes);
+    return status;
+}

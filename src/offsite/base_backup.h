@@ -1,0 +1,63 @@
+/*
+ * offsite/base_backup.h: sends a base: the server makes a backup, and the files that the bucket
+ * lacks are copied through this process's memory, one at a time. Not thread safe.
+ */
+#ifndef OFFSITE_BASE_BACKUP_H
+#define OFFSITE_BASE_BACKUP_H
+
+#include "client/shard_groups.h"
+#include "offsite/catalog.h"
+#include "offsite/job_state.h"
+#include "os/log.h"
+
+struct base_request {
+    struct varve_client *client;
+    const struct catalog *catalog;
+    const struct base *previous; /* the newest one in the bucket; may be empty */
+    struct span_id span;         /* whose history the server must still have */
+    const struct log *log;
+    struct job *job;
+    uint64_t connection;  /* the subscriber's; it is open before the base is made */
+    bool has_cost_server; /* result: the server has worked on a backup, whatever came of it */
+    struct object sent;   /* result: the new base */
+};
+
+/* Has the server make a backup, and copies that to the bucket as a base (a full backup). Fails like
+ * varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another store.
+ * VARVE_UNREACHABLE also if the thread that uploads the change feed loses its connection before it
+ * has sent the changes up to the base. */
+MUST_CHECK enum varve_status base_send(struct base_request *request, struct varve_error *ret_error);
+
+/* Removes from each node the temporary backup that an earlier upload of a base (a full backup) to
+ * this bucket has left there. Fails only if a node refuses for a reason that will not pass: a wrong
+ * token, or no folder for backups. */
+MUST_CHECK enum varve_status base_clear(struct varve_client *client, const struct bucket *bucket,
+                                        struct varve_error *ret_error);
+
+struct server_position {
+    char group[SLOT_NAME_BYTES]; /* empty: the store is not sharded */
+    uint64_t history, revision;
+};
+/* Asks the server for its present history and revision, and for its group if it is sharded. Fails
+ * like varve_client_follow. */
+MUST_CHECK enum varve_status server_ask(struct varve_client *client,
+                                        struct server_position *ret_position,
+                                        struct varve_error *ret_error);
+
+/* Like server_ask, for a token that may read only `prefix`. Sets no group. `group` may be NULL
+ * unless the store is sharded. */
+MUST_CHECK enum varve_status server_ask_about(struct varve_client *client,
+                                              struct varve_slice prefix, const char *group,
+                                              struct server_position *ret_position);
+
+/* Like varve_client_follow, for all changes of that server after `revision`, with a heartbeat each
+ * second. */
+MUST_CHECK enum varve_status server_follow(struct varve_client *client,
+                                           const struct server_position *server, uint64_t revision,
+                                           varve_client_change_fn each, void *context);
+
+/* Like error_set, with the client's last failure. Returns VARVE_OK as it is. */
+enum varve_status server_fail(const struct varve_client *client, enum varve_status status,
+                              struct varve_error *ret_error);
+
+#endif

@@ -1,0 +1,96 @@
+/* Threads poll, because `stop_requested` is set by a signal handler, which cannot wake them. */
+#include "offsite/job_state.h"
+
+#include "base/minmax.h"
+
+#define PAUSE_MS_MIN 250u
+#define BASE_HANGS_MS (UINT64_C(24) * 3600 * 1000)
+
+struct job_state job_read(struct job *job)
+{
+    mutex_lock(&job->mu.lock);
+    const struct job_state state = job->mu.state;
+    mutex_unlock(&job->mu.lock);
+    return state;
+}
+
+bool job_is_failing(struct job *job)
+{
+    const uint64_t begun_ms = atomic_load(&job->base_begun_ms);
+    return atomic_load(&job->base_failures) > 1 || atomic_load(&job->prune_failures) > 1 ||
+           (begun_ms != 0 && monotonic_ms() - begun_ms > BASE_HANGS_MS);
+}
+
+void job_set_span(struct job *job, struct span_id span)
+{
+    mutex_lock(&job->mu.lock);
+    if (!span_id_equals(job->mu.state.span, span))
+        job->mu.state = (struct job_state){.span = span};
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_connection(struct job *job, uint64_t connection)
+{
+    mutex_lock(&job->mu.lock);
+    job->mu.state.connection = connection;
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms)
+{
+    mutex_lock(&job->mu.lock);
+    job->mu.state.sent_connection = job->mu.state.connection;
+    job->mu.state.sent_revision = revision;
+    job->mu.state.sent_ms = sent_ms;
+    job->mu.state.is_upload_failing = false;
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_upload_failing(struct job *job)
+{
+    mutex_lock(&job->mu.lock);
+    job->mu.state.is_upload_failing = true;
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_restorable(struct job *job, struct span_id span, bool is_restorable)
+{
+    mutex_lock(&job->mu.lock);
+    if (span_id_equals(job->mu.state.span, span))
+        job->mu.state.is_restorable = is_restorable;
+    mutex_unlock(&job->mu.lock);
+}
+
+bool job_wait(const struct job *job, uint64_t ms)
+{
+    for (uint64_t waited = 0; waited < ms && !atomic_load(job->options->stop_requested);
+         waited += JOB_TICK_MS)
+        sleep_us(JOB_TICK_MS * UINT64_C(1000));
+    return !atomic_load(job->options->stop_requested);
+}
+
+bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision)
+{
+    do {
+        const struct job_state state = job_read(job);
+        if (state.connection != connection)
+            return false;
+        if (state.sent_connection == connection && state.sent_revision >= revision)
+            return true;
+        if (state.is_upload_failing)
+            return false;
+    } while (job_wait(job, JOB_TICK_MS));
+    return false;
+}
+
+uint64_t job_next_pause_ms(uint64_t pause_ms, uint64_t max_ms)
+{
+    return min_u64(max_u64(2 * pause_ms, PAUSE_MS_MIN), max_ms);
+}
+
+void job_warn(const struct job *job, const char *what, const struct varve_error *error)
+{
+    if (!atomic_load(job->options->stop_requested))
+        log_write(&job->options->log, VARVE_LOG_WARNING, "%s: %s%s%s", what, error->path,
+                  error->path[0] != '\0' ? ": " : "", error->text);
+}

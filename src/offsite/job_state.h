@@ -1,0 +1,96 @@
+/*
+ * offsite/job_state.h: what the three threads of `varve backup to` share. README.md describes them.
+ * Thread safe.
+ */
+#ifndef OFFSITE_JOB_STATE_H
+#define OFFSITE_JOB_STATE_H
+
+#include <stdatomic.h>
+
+#include "os/log.h"
+#include "os/mutex.h"
+
+struct job_options {
+    const char *address;         /* of the bucket */
+    const char *key_file;        /* NULL: it is not encrypted */
+    uint64_t interval_ms;        /* the longest that a commit waits to be sent */
+    uint64_t every_ms;           /* between two bases */
+    uint64_t keep_ms;            /* how far back a restore stays possible */
+    struct log log;              /* called by all threads */
+    atomic_bool *stop_requested; /* set it to end the job */
+};
+
+/* Names the span that the subscriber is extending. */
+struct span_id {
+    uint64_t history; /* of the server; 0: nothing is being followed */
+    uint64_t line;    /* the id of its folder in the bucket */
+    /* Where it began after a gap; only a base at or above this revision leads into it. 0: it
+     * continues what the bucket had. */
+    uint64_t begin;
+    uint64_t disk; /* that of struct bucket */
+};
+
+struct job_state {
+    struct span_id span; /* from the subscriber */
+    /* From the subscriber: the time of the newest state that it has sent, by monotonic_ms; 0: none.
+     * It wraps around for a state from before the machine's start, so use only differences. */
+    uint64_t sent_ms;
+    bool is_restorable; /* from the maintainer: a complete base and changes lead to that state */
+
+    /* From the subscriber: the number of its open connection to the feed, or 0. The revision of the
+     * state that it has sent counts only if it was sent on that connection. */
+    uint64_t connection, sent_connection, sent_revision;
+    bool is_upload_failing; /* from the subscriber: the bucket refuses changes, or stays down */
+};
+
+struct job {
+    const struct job_options *options;
+    struct {
+        struct mutex lock; /* a leaf; never held during input or output */
+        struct job_state state;
+    } mu;
+
+    /* From the maintainer, for job_is_failing. They outlast a span. */
+    _Atomic unsigned base_failures, prune_failures; /* in a row */
+    _Atomic uint64_t base_begun_ms; /* of the base that is being sent, by monotonic_ms; 0: none */
+};
+
+struct job_state job_read(struct job *job);
+
+/* Whether bases or pruning keep failing: twice in a row, or with a base that hangs for a day. */
+bool job_is_failing(struct job *job);
+
+/* For the subscriber. A span that differs from the current one is not restorable yet. */
+void job_set_span(struct job *job, struct span_id span);
+void job_set_connection(struct job *job, uint64_t connection);
+void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms);
+void job_set_upload_failing(struct job *job); /* until the next job_set_sent */
+/* For the maintainer. Does nothing if the subscriber has left `span` meanwhile. */
+void job_set_restorable(struct job *job, struct span_id span, bool is_restorable);
+
+static inline bool span_id_equals(struct span_id a, struct span_id b)
+{
+    return a.history == b.history && a.line == b.line && a.begin == b.begin && a.disk == b.disk;
+}
+
+#define JOB_TICK_MS 50u /* how often a waiting thread looks at the shared state */
+
+/* Sleeps for `ms`. Returns false, without sleeping on, as soon as a stop is requested. */
+bool job_wait(const struct job *job, uint64_t ms);
+
+/* Waits until the subscriber has uploaded the changes up to `revision` that it got on this
+ * connection to the feed. Returns false if the connection or the job ends first, or the bucket
+ * refuses changes. */
+bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision);
+
+/* The longest pauses while the backup is not current. A listing may cost hundreds of requests. */
+#define JOB_PAUSE_MS_MAX 30000u
+#define JOB_LISTING_PAUSE_MS_MAX 300000u
+
+/* Returns the pause after one more failure: 250 ms, and then twice the last, up to `max_ms`. */
+uint64_t job_next_pause_ms(uint64_t pause_ms, uint64_t max_ms);
+
+/* Logs "WHAT: ERROR", unless the job is ending, which cancels requests. */
+void job_warn(const struct job *job, const char *what, const struct varve_error *error);
+
+#endif

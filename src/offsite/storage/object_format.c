@@ -1,0 +1,277 @@
+/*
+ * A name is parsed leniently, written again and compared. So it has one spelling, and since its
+ * numbers have a fixed width, names sort by their revisions.
+ */
+#include "offsite/storage/object_format.h"
+
+#include <assert.h>
+#include <gnutls/crypto.h>
+#include <stdio.h>
+#include <string.h>
+#include <zstd.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "base/text/hex.h"
+#include "client/item_json.h"
+#include "engine/core/revision_bump.h"
+#include "json/jansson_tree.h"
+
+#define DIGEST_LINE_BYTES (DIGEST_DIGITS + 1)
+
+void object_name_write(struct object *object)
+{
+    if (object->kind == OBJECT_BASE)
+        snprintf(object->name, sizeof object->name,
+                 HISTORY_FORMAT "/base/%016" PRIu64 "-%013" PRIu64 ".zst", object->history,
+                 object->last, object->time_ms);
+    else if (object->kind == OBJECT_FORK || object->kind == OBJECT_IDLE)
+        snprintf(object->name, sizeof object->name, HISTORY_FORMAT "/%s/%016" PRIu64 "-%013" PRIu64,
+                 object->history, object->kind == OBJECT_FORK ? "fork" : "idle", object->last,
+                 object->time_ms);
+    else /* OBJECT_CHANGES */
+        snprintf(object->name, sizeof object->name,
+                 HISTORY_FORMAT "/changes/%016" PRIu64 "-%016" PRIu64 "-%013" PRIu64 ".zst",
+                 object->history, object->since, object->last, object->time_ms);
+}
+
+static bool is_hex(const uint8_t *text, size_t size)
+{
+    for (size_t i = 0; i < size; i++)
+        if (hex_digit_value(text[i]) < 0)
+            return false;
+    return true;
+}
+
+/* Whether `name` consists of `prefix` and this many hexadecimal digits. */
+static bool name_is(const char *name, const char *prefix, size_t digits)
+{
+    const size_t size = strlen(prefix);
+    return strlen(name) == size + digits && strncmp(name, prefix, size) == 0 &&
+           is_hex((const uint8_t *)name + size, digits);
+}
+
+/* Parses the name of an object in a history's folder: HISTORY/changes/SINCE-LAST-TIME, or
+ * HISTORY/KIND/REVISION-TIME. Returns false if it is neither, or its numbers are out of range. */
+static bool history_object_name_parse(const char *name, struct object *object)
+{
+    if (sscanf(name, "%16" SCNx64 "/base/%16" SCNu64 "-%15" SCNu64, &object->history, &object->last,
+               &object->time_ms) == 3)
+        object->kind = OBJECT_BASE;
+    else if (sscanf(name, "%16" SCNx64 "/changes/%16" SCNu64 "-%16" SCNu64 "-%15" SCNu64,
+                    &object->history, &object->since, &object->last, &object->time_ms) == 4)
+        object->kind = OBJECT_CHANGES;
+    else if (sscanf(name, "%16" SCNx64 "/fork/%16" SCNu64 "-%15" SCNu64, &object->history,
+                    &object->last, &object->time_ms) == 3)
+        object->kind = OBJECT_FORK;
+    else if (sscanf(name, "%16" SCNx64 "/idle/%16" SCNu64 "-%15" SCNu64, &object->history,
+                    &object->last, &object->time_ms) == 3)
+        object->kind = OBJECT_IDLE;
+    else
+        return false;
+    if (object->kind != OBJECT_CHANGES) /* the others have only one revision */
+        object->since = object->last;
+
+    /* sscanf is lenient, so accept only the exact spelling that varve would write. */
+    object_name_write(object);
+    return strcmp(object->name, name) == 0 && object->history != 0 &&
+           object->since <= object->last && object->last < LINEAGE_REVISION_LIMIT;
+}
+
+bool object_name_parse(const char *name, struct object *ret_object)
+{
+    *ret_object = (struct object){0};
+    if (slice_begins(varve_slice_str(name), varve_slice_str(OBJECT_MARK_PREFIX)))
+        ret_object->kind = OBJECT_MARK;
+    else if (name_is(name, OBJECT_FILE_PREFIX, DIGEST_DIGITS))
+        ret_object->kind = OBJECT_FILE;
+    else if (name_is(name, OBJECT_TEMPORARY_PREFIX, HEX_DIGITS_ALL))
+        ret_object->kind = OBJECT_TEMPORARY;
+    else
+        return history_object_name_parse(name, ret_object);
+
+    return snprintf(ret_object->name, sizeof ret_object->name, "%s", name) < (int)OBJECT_NAME_BYTES;
+}
+
+bool object_folder_is_reserved(const char *name)
+{
+    return strcmp(name, "files") == 0 || strcmp(name, "tmp") == 0 ||
+           name_is(name, "", HEX_DIGITS_ALL);
+}
+
+enum varve_status object_digest(struct varve_slice bytes, char ret_digits[DIGEST_DIGITS + 1],
+                                struct varve_error *ret_error)
+{
+    uint8_t digest[DIGEST_DIGITS / 2];
+    if (gnutls_hash_fast(GNUTLS_DIG_SHA256, bytes.data, bytes.size, digest) != 0)
+        return error_set(ret_error, VARVE_UNSUPPORTED, "this system does not allow SHA-256");
+    hex_encode(digest, sizeof digest, ret_digits);
+    return VARVE_OK;
+}
+
+/* Replaces the content of `out` by `plain` as one zstd frame with a checksum. */
+static enum varve_status compress(struct varve_slice plain, struct buf *out)
+{
+    buf_clear(out);
+    RETURN_UNLESS_OK(buf_reserve(out, ZSTD_compressBound(plain.size)));
+    ZSTD_CCtx *zstd = ZSTD_createCCtx();
+    if (zstd == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    size_t size = ZSTD_CCtx_setParameter(zstd, ZSTD_c_checksumFlag, 1);
+    if (!ZSTD_isError(size))
+        size = ZSTD_compress2(zstd, out->data, out->capacity, plain.data, plain.size);
+    ZSTD_freeCCtx(zstd);
+    if (ZSTD_isError(size)) /* the output has room, so only an allocation can have failed */
+        return status_raise(VARVE_NO_MEMORY);
+    out->size = size;
+    return VARVE_OK;
+}
+
+/* Appends the first line of a packed object: {"object":NAME}. */
+static enum varve_status append_name_line(const char *name, struct buf *out)
+{
+    RETURN_UNLESS_OK(tree_write(json_pack("{s:o}", "object", tree_text(name)), out));
+    return buf_append_byte(out, '\n');
+}
+
+enum varve_status object_pack(const char *name, struct varve_slice content, struct buf *out)
+{
+    struct buf plain = {0};
+    enum varve_status status = append_name_line(name, &plain);
+    if (ZSTD_compressBound(plain.size + content.size) > OBJECT_BYTES_MAX)
+        status = status_raise(VARVE_TOO_LARGE);
+    if (status == VARVE_OK)
+        status = buf_append_slice(&plain, content);
+    if (status == VARVE_OK)
+        status = compress(buf_slice(&plain), out);
+    buf_deinit(&plain);
+    return status;
+}
+
+enum varve_status object_unpack(const char *name, struct varve_slice packed, struct buf *memory,
+                                struct varve_slice *ret_content)
+{
+    /* `memory` gets the first line that is expected, and after it the decompressed object. */
+    buf_clear(memory);
+    RETURN_UNLESS_OK(append_name_line(name, memory));
+    const size_t line_size = memory->size;
+
+    /* zstd reports an invalid frame, and one without a size, as sizes near the maximum. */
+    const unsigned long long size = ZSTD_getFrameContentSize(packed.data, packed.size);
+    if (size > OBJECT_BYTES_MAX || size < line_size)
+        return status_raise(VARVE_CORRUPT);
+    RETURN_UNLESS_OK(buf_reserve(memory, size));
+
+    /* The first line has the name under which the object was packed. */
+    uint8_t *plain = memory->data + line_size;
+    if (ZSTD_decompress(plain, size, packed.data, packed.size) != size ||
+        memcmp(plain, memory->data, line_size) != 0)
+        return status_raise(VARVE_CORRUPT);
+    memory->size += size;
+    *ret_content = varve_slice_of(plain + line_size, size - line_size);
+    return VARVE_OK;
+}
+
+void base_deinit(struct base *base)
+{
+    backup_list_deinit(&base->list);
+    buf_deinit(&base->digests);
+}
+
+enum varve_status base_encode(const struct base *base, struct buf *out)
+{
+    RETURN_UNLESS_OK(buf_append_slice(out, buf_slice(&base->digests)));
+    return backup_list_encode(&base->list, out);
+}
+
+enum varve_status base_decode(struct varve_slice content, struct base *base)
+{
+    /* The content is one line with a digest for each file, and then the list of the files. */
+    size_t size = 0;
+    while (content.size - size >= DIGEST_LINE_BYTES && is_hex(content.data + size, DIGEST_DIGITS) &&
+           content.data[size + DIGEST_DIGITS] == '\n')
+        size += DIGEST_LINE_BYTES;
+    if (size == 0)
+        return status_raise(VARVE_CORRUPT);
+
+    RETURN_UNLESS_OK(backup_list_decode(slice_skip(content, size), &base->list));
+    if (size != base->list.count * DIGEST_LINE_BYTES)
+        return status_raise(VARVE_CORRUPT);
+    return buf_append(&base->digests, content.data, size);
+}
+
+const char *base_file_name(const struct base *base, size_t index, char ret_name[OBJECT_NAME_BYTES])
+{
+    assert((index + 1) * DIGEST_LINE_BYTES <= base->digests.size);
+    snprintf(ret_name, OBJECT_NAME_BYTES, OBJECT_FILE_PREFIX "%.*s", (int)DIGEST_DIGITS,
+             (const char *)base->digests.data + index * DIGEST_LINE_BYTES);
+    return ret_name;
+}
+
+struct changes_reader {
+    const struct object *object;
+    varve_client_change_fn each;
+    void *context;
+    struct change_memory memory;
+    uint64_t revision; /* of the previous line */
+    bool in_commit;    /* that line has announced more */
+};
+
+/* True if `change` may be the next line of the object: it is a put with a value, a delete or a
+ * range deletion, and its time and revision fit the object's name and the line before it. */
+static bool is_valid_next_change(const struct changes_reader *reader,
+                                 const struct varve_client_change *change)
+{
+    const uint64_t revision = change->item.revision;
+    const bool is_put = change->kind == VARVE_CLIENT_CHANGE_PUT;
+    if (!is_put && change->kind != VARVE_CLIENT_CHANGE_DELETE &&
+        change->kind != VARVE_CLIENT_CHANGE_DELETE_RANGE)
+        return false;
+    if (change->time_ms == 0 || change->time_ms > reader->object->time_ms ||
+        (is_put && change->item.value.data == NULL))
+        return false;
+    if (reader->in_commit)
+        return revision == reader->revision;
+    return revision > reader->revision && revision <= reader->object->last;
+}
+
+/* Parses and validates one line of an object of changes, and passes it to the reader's callback. */
+static enum varve_status line_decode(struct changes_reader *reader, struct varve_slice line)
+{
+    struct varve_client_change change = {0};
+    const enum varve_status status = item_read_change(line, &reader->memory, &change);
+    if (status == VARVE_INVALID || (status == VARVE_OK && !is_valid_next_change(reader, &change)))
+        return status_raise(VARVE_CORRUPT);
+    if (status != VARVE_OK)
+        return status;
+
+    reader->revision = change.item.revision;
+    reader->in_commit = change.more;
+    return reader->each(reader->context, &change);
+}
+
+enum varve_status changes_decode(const struct object *object, struct varve_slice content,
+                                 varve_client_change_fn each, void *context)
+{
+    struct changes_reader reader = {
+        .object = object, .each = each, .context = context, .revision = object->since};
+    if (object->since == object->last) /* it begins a span, and may have that revision's commit */
+        reader.revision = left_of(object->since, 1);
+
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && content.size > 0) {
+        const uint8_t *newline = memchr(content.data, '\n', content.size);
+        if (newline == NULL)
+            break;
+        const size_t size = (size_t)(newline - content.data);
+        status = line_decode(&reader, varve_slice_of(content.data, size));
+        content = slice_skip(content, size + 1);
+    }
+    change_memory_deinit(&reader.memory);
+
+    /* The object must not end within a line, or within a commit. */
+    if (status == VARVE_OK && (content.size > 0 || reader.in_commit))
+        return status_raise(VARVE_CORRUPT);
+    return status;
+}

@@ -1,0 +1,154 @@
+/*
+ * What root does in the directories of other users. The owner of a store can replace any of its
+ * files by a link to a file of root, and waits for root to run a repair that copies it. So:
+ *
+ * 1. Root opens and creates the files of another user's directory as that user, and never through a
+ *    symbolic link. The kernel then refuses a hard link to root's file, and new files belong to the
+ *    user. Only this thread's file system identity changes, and only for one call, because a server
+ *    still needs root's rights for its ports and certificates, and a restore has two directories.
+ * 2. On the way to the directory, root follows a link of another user only into a directory of the
+ *    same user. Each step is relative to a descriptor, so nothing can be exchanged after its check.
+ *
+ * Root cannot always change its identity: it may lack the capability, the user may be unknown in
+ * its namespace, and gVisor has no setfsuid. It then opens nothing there, and the error names the
+ * user.
+ */
+#include "os/env_posix.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/fsuid.h>
+#include <sys/prctl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "os/process_fork_safety.h"
+
+/* Returns the user who controls where the link `name` leads: the directory's owner, or in a
+ * directory of root the link's own. Returns 0 for root, and -1 after a failure. */
+static uid_t link_owner(int dir_fd, const char *name)
+{
+    struct stat dir, link;
+    if (fstatat(dir_fd, "", &dir, AT_EMPTY_PATH) != 0 ||
+        fstatat(dir_fd, name, &link, AT_SYMLINK_NOFOLLOW) != 0)
+        return (uid_t)-1;
+    return dir.st_uid != 0 ? dir.st_uid : link.st_uid;
+}
+
+/* Opens the directory `name`, one component of a path, with O_PATH. A symbolic link that another
+ * user controls is followed only to a directory of that user, and fails with ELOOP otherwise.
+ * Returns the descriptor, or -1 with errno. */
+static int open_component(int dir_fd, const char *name)
+{
+    const struct posix_name at = {dir_fd, name};
+    struct stat target;
+    int fd = posix_open_at(&at, O_PATH | O_DIRECTORY | O_NOFOLLOW);
+    if (fd >= 0 || errno != ENOTDIR) /* with these flags, a link gives ENOTDIR */
+        return fd;
+
+    const uid_t owner = link_owner(dir_fd, name);
+    fd = posix_open_at(&at, O_PATH | O_DIRECTORY);
+    if (fd >= 0 && owner != 0 && (fstat(fd, &target) != 0 || target.st_uid != owner)) {
+        close(fd);
+        errno = ELOOP;
+        return -1;
+    }
+    return fd;
+}
+
+/* Opens the directory that the first `size` bytes of at->name lead to, one component at a time, so
+ * that each symbolic link on the way is checked. Returns an O_PATH descriptor, or -1 with errno. */
+static int walk_to_dir(const struct posix_name *at, size_t size)
+{
+    char path[PATH_MAX], *rest = path;
+    if (size >= sizeof path || at->name[0] == '\0') {
+        errno = size > 0 ? ENAMETOOLONG : ENOENT;
+        return -1;
+    }
+    snprintf(path, sizeof path, "%.*s", (int)size, at->name);
+    int fd = open_component(at->dir_fd, path[0] == '/' ? "/" : ".");
+    while (fd >= 0 && rest != NULL) {
+        const char *name = strsep(&rest, "/");
+        if (name[0] == '\0') /* a leading, trailing or doubled slash */
+            continue;
+        const int next = open_component(fd, name);
+        close_keeping_errno(fd);
+        fd = next;
+    }
+    return fd;
+}
+
+/* For root: runs `call` for `at` as the user who owns the directory at->dir_fd, and follows no link
+ * that another user controls. Returns the result of `call`, or -1 with errno. */
+static int call_as_dir_owner(const struct posix_name *at, posix_call_fn call, int flags)
+{
+    struct stat dir;
+    if (fstatat(at->dir_fd, "", &dir, AT_EMPTY_PATH) != 0)
+        return -1;
+
+    /* In root's own directory, a symbolic link (ELOOP) is followed if it is root's too. */
+    if (dir.st_uid == 0) {
+        const int result = call(at, flags | O_NOFOLLOW);
+        if (result < 0 && errno == ELOOP && link_owner(at->dir_fd, at->name) == 0)
+            return call(at, flags);
+        return result;
+    }
+
+    /* Take the owner's file system identity, in this thread and for this call only. */
+    int death_signal = 0;
+    (void)prctl(PR_GET_PDEATHSIG, &death_signal); /* a change of identity clears it */
+    const gid_t group = (gid_t)setfsgid(dir.st_gid);
+    const uid_t user = (uid_t)setfsuid(dir.st_uid);
+
+    /* These calls report no error. They return the previous identity, so a repetition shows whether
+     * they have worked. */
+    const bool is_owner =
+        (gid_t)setfsgid(dir.st_gid) == dir.st_gid && (uid_t)setfsuid(dir.st_uid) == dir.st_uid;
+    const int result = is_owner ? call(at, flags | O_NOFOLLOW) : -1;
+    const int error = is_owner ? errno : status_errno_needs_user(dir.st_uid);
+    (void)setfsuid(user);
+    (void)setfsgid(group);
+    (void)prctl(PR_SET_PDEATHSIG, death_signal);
+    errno = error;
+    return result;
+}
+
+int posix_call_as_owner(const struct posix_name *at, posix_call_fn call, int flags)
+{
+    if (geteuid() != 0)
+        return call(at, flags);
+    const char *slash = strrchr(at->name, '/');
+    if (slash == NULL || slash[1] == '\0')
+        return call_as_dir_owner(at, call, flags);
+
+    /* It is the owner of the name's last directory who counts, so open that first. */
+    const struct posix_name leaf = {walk_to_dir(at, (size_t)(slash - at->name) + 1), slash + 1};
+    if (leaf.dir_fd < 0)
+        return -1;
+    const int result = call_as_dir_owner(&leaf, call, flags);
+    close_keeping_errno(leaf.dir_fd);
+    return result;
+}
+
+int posix_open_dir(const struct posix_name *at, bool no_links)
+{
+    const int flags = O_PATH | O_DIRECTORY | (no_links ? O_NOFOLLOW : 0);
+    if (geteuid() != 0)
+        return posix_open_at(at, flags);
+    if (no_links)
+        return posix_call_as_owner(at, posix_open_at, flags);
+    return walk_to_dir(at, strlen(at->name));
+}
+
+int env_posix_open_dir(const char *path)
+{
+    const int dir_fd = posix_open_dir(&(struct posix_name){AT_FDCWD, path}, /* no_links */ false);
+    if (dir_fd < 0)
+        return -1;
+    const int fd = posix_open_at(&(struct posix_name){dir_fd, "."}, O_RDONLY | O_DIRECTORY);
+    close_keeping_errno(dir_fd);
+    return fd;
+}

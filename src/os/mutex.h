@@ -1,0 +1,76 @@
+/*
+ * os/mutex.h: mutex, condition variable and read-write lock. A mutex knows its owner, so functions
+ * named _locked can assert that it is held. The pthread calls fail only because of bugs, so these
+ * wrappers abort on a failure.
+ */
+#ifndef OS_MUTEX_H
+#define OS_MUTEX_H
+
+#include <pthread.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "base/status.h"
+
+struct mutex {
+    pthread_mutex_t lock;
+    _Atomic uintptr_t holder; /* the owning thread; 0: unlocked */
+};
+void mutex_init(struct mutex *mutex);
+void mutex_deinit(struct mutex *mutex);
+void mutex_lock(struct mutex *mutex);
+bool mutex_try_lock(struct mutex *mutex); /* false if it is held by anyone */
+void mutex_unlock(struct mutex *mutex);
+bool mutex_is_held(struct mutex *mutex); /* true if this thread holds it */
+
+/* Uses the monotonic clock. */
+struct cond {
+    pthread_cond_t cond;
+};
+void cond_init(struct cond *cond);
+void cond_init_untimed(struct cond *cond); /* cheaper, but not for cond_wait_for */
+void cond_deinit(struct cond *cond);
+void cond_wait(struct cond *cond, struct mutex *mutex);
+/* Both return false on timeout. */
+bool cond_wait_for(struct cond *cond, struct mutex *mutex, uint64_t timeout_ms);
+bool cond_wait_for_us(struct cond *cond, struct mutex *mutex, uint64_t timeout_us);
+void cond_signal(struct cond *cond);
+void cond_broadcast(struct cond *cond);
+
+/* Many readers or one writer. Waiting writers go before new readers, so readers cannot starve them.
+ * Not recursive in either mode. */
+struct rwlock {
+    pthread_rwlock_t lock;
+#ifndef __GLIBC__
+    struct mutex turnstile; /* held by the writer that waits for `lock` */
+    _Atomic bool has_waiting_writer;
+#endif
+};
+void rwlock_init(struct rwlock *lock);
+void rwlock_deinit(struct rwlock *lock);
+void rwlock_read_lock(struct rwlock *lock);
+void rwlock_read_unlock(struct rwlock *lock);
+void rwlock_write_lock(struct rwlock *lock);
+void rwlock_write_unlock(struct rwlock *lock);
+
+/* The monotonic clock. A store uses env_mono_us instead, which tests can replace. */
+uint64_t monotonic_us(void);
+uint64_t monotonic_ms(void);
+/* Like monotonic_ms, but it also counts the time for which the machine is suspended. */
+uint64_t boottime_ms(void);
+
+/* Uses the monotonic clock. */
+void sleep_us(uint64_t us);
+
+/* Starts a joinable thread. VARVE_NO_THREADS: a limit on threads or on memory is reached. */
+MUST_CHECK enum varve_status thread_start(pthread_t *ret_thread, void *(*run)(void *context),
+                                          void *context);
+
+/* What all readers would write to is kept in this many stripes, so that processors do not contend
+ * for a cache line. */
+#define PROCESSOR_STRIPES 16u
+/* The stripe of the processor that runs this thread. Only a hint: it may change at any time, and is
+ * arbitrary if the system does not report the processor. */
+unsigned processor_stripe(void);
+
+#endif

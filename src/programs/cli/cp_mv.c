@@ -1,0 +1,293 @@
+/*
+ * varve cp and varve mv. They read a page of keys, write it with conditions, and continue after it.
+ * All operations for one key are in one batch, so a moved key always has exactly one of its names.
+ */
+#include <string.h>
+
+#include "base/hash_slot.h"
+#include "programs/cli/command.h"
+#include "programs/common/key_range.h"
+
+/* A conflict makes the whole page be sent again, so pages are small. */
+#define PAGE_KEYS 500u
+#define PAGE_BYTES ((size_t)2 << 20)
+#define OPS_PER_KEY_MAX 4u
+
+struct page {
+    struct varve_client_op ops[OPS_PER_KEY_MAX * PAGE_KEYS];
+    struct buf copies[PAGE_KEYS]; /* the old key, the new key and the value, for `ops` */
+    size_t op_count, key_count, bytes;
+};
+
+struct copy {
+    struct cli *cli;
+    bool is_move;
+    struct varve_slice from, to; /* two keys, or two prefixes */
+    struct page page;
+    struct key_bound next; /* the first key after those that were read */
+    uint64_t read, skipped;
+    uint64_t would_replace; /* by a dry run with --overwrite */
+    struct cli_bulk bulk;
+};
+
+static void report_skipped(struct copy *copy, struct varve_slice key, const char *reason)
+{
+    progress_clear_line();
+    cli_note_key(key, reason);
+    copy->skipped++;
+}
+
+/* Reports a key that cli_write_bulk has left out. `ops` are those that add_ops has made for it. */
+static void on_skipped(void *context, const struct varve_client_op *ops, enum varve_status status)
+{
+    struct copy *copy = context;
+    const struct varve_slice new_key = ops[copy->bulk.ops_per_key - 1].key;
+    const bool has_source_changed = copy->is_move && ops[0].failed;
+    if (status == VARVE_TOO_LARGE)
+        report_skipped(copy, ops[0].key,
+                       "skipped: the value is too large for a batch; raise the server's "
+                       "max_body_bytes or max_value_bytes");
+    else if (has_source_changed && ops[0].revision == 0)
+        report_skipped(copy, ops[0].key, "skipped: it has just expired or been deleted");
+    else if (has_source_changed)
+        report_skipped(copy, ops[0].key, "skipped: it has just changed; run the command again");
+    else if (GIVEN(copy->cli, overwrite)) /* then only a dry run checks the destination */
+        copy->would_replace++;
+    else
+        report_skipped(copy, new_key, "skipped: this key exists; --overwrite replaces it");
+}
+
+/* Adds the operations for one key to the page. They borrow the bytes of `item` and `new_key`. The
+ * first operation of a move is about the source, and the last one is always about the destination.
+ */
+static void add_ops(struct copy *copy, const struct varve_client_item *item,
+                    struct varve_slice new_key)
+{
+    struct varve_client_op *ops = &copy->page.ops[copy->page.op_count];
+    const bool is_dry = GIVEN(copy->cli, dry_run);
+    struct varve_attributes attributes = item->attributes;
+    if (!copy->is_move) /* as with files, a copy gets a new modification time */
+        attributes.modified_at_ms = 0;
+
+    /* A copy cannot lose a write to its source, so it does not check that, and may cross slots. */
+    size_t count = 0;
+    if (copy->is_move)
+        ops[count++] =
+            (struct varve_client_op){VARVE_CLIENT_CHECK, item->key, .revision = item->revision};
+    /* A dry run always names the destination, so that a wrong slot or token is refused. */
+    if (is_dry || !GIVEN(copy->cli, overwrite))
+        ops[count++] = (struct varve_client_op){VARVE_CLIENT_CHECK, new_key, .revision = 0};
+    if (!is_dry && copy->is_move)
+        ops[count++] = (struct varve_client_op){VARVE_CLIENT_DELETE, item->key};
+    if (!is_dry)
+        ops[count++] = (struct varve_client_op){VARVE_CLIENT_PUT, new_key, item->value,
+                                                .attributes = attributes};
+    copy->page.op_count += count;
+    copy->bulk.ops_per_key = count;
+
+    /* Dividing such a batch among groups could commit the delete without the put. */
+    if (copy->is_move && slot_of_key(item->key) != slot_of_key(new_key))
+        copy->bulk.must_not_divide = true;
+}
+
+/* Copies an item into the page. VARVE_END: the page is full now. */
+static enum varve_status add_item(void *context, const struct varve_client_item *item)
+{
+    struct copy *copy = context;
+    struct page *page = &copy->page;
+    if (!slice_begins(item->key, copy->from)) /* the server has sent a key that was not asked for */
+        return status_raise(VARVE_CORRUPT);
+    const struct varve_slice suffix = slice_skip(item->key, copy->from.size);
+    key_bound_after(&copy->next, item->key);
+    copy->read++;
+
+    struct buf *bytes = &page->copies[page->key_count++];
+    RETURN_UNLESS_OK(buf_append_slice(bytes, item->key));
+    RETURN_UNLESS_OK(buf_append_slice(bytes, copy->to));
+    RETURN_UNLESS_OK(buf_append_slice(bytes, suffix));
+    RETURN_UNLESS_OK(buf_append_slice(bytes, item->value));
+    page->bytes += bytes->size;
+
+    const struct varve_slice new_key =
+        varve_slice_of(bytes->data + item->key.size, copy->to.size + suffix.size);
+    struct varve_client_item saved = *item;
+    saved.key.data = bytes->data;
+    saved.value.data = new_key.data + new_key.size;
+    if (new_key.size > VARVE_KEY_BYTES_MAX)
+        report_skipped(copy, item->key, "skipped: its new name would be too long");
+    else
+        add_ops(copy, &saved, new_key);
+    return page->key_count == PAGE_KEYS || page->bytes >= PAGE_BYTES ? VARVE_END : VARVE_OK;
+}
+
+static void clear_page(struct page *page)
+{
+    for (size_t i = 0; i < page->key_count; i++)
+        buf_deinit(&page->copies[i]);
+    page->op_count = page->key_count = page->bytes = 0;
+}
+
+static enum cli_exit write_page(struct copy *copy)
+{
+    const enum cli_exit result = cli_write_bulk(&copy->bulk, copy->page.ops, copy->page.op_count);
+    if (result == CLI_REFUSED && strcmp(store_failure(copy->cli->store)->code, "cross_slot") == 0)
+        cli_note("a key cannot move between slots: keep its {tag}, or use cp and then del");
+    return result;
+}
+
+static enum cli_exit copy_key(struct copy *copy)
+{
+    /* Unlike a plain get, one in a batch returns the expiry. */
+    struct cli *cli = copy->cli;
+    struct varve_client_op get = {VARVE_CLIENT_GET, copy->from};
+    enum varve_status status = STORE_CALL(cli->store, batch, &get, 1, cli_sync(cli), NULL);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &copy->from);
+    if (get.revision == 0)
+        return cli_fail_key(
+            CLI_ABSENT, copy->from,
+            "there is no such key; for the keys that begin with it, put --prefix before it");
+
+    status = add_item(
+        copy, &(struct varve_client_item){get.key, get.value, get.revision, get.attributes});
+    if (status_failed(status))
+        return cli_fail(CLI_OTHER, "out of memory");
+    return write_page(copy);
+}
+
+static enum cli_exit copy_pages(struct copy *copy, struct progress *progress)
+{
+    struct cli *cli = copy->cli;
+    for (;;) {
+        const struct key_bound start = copy->next;
+        const struct varve_client_range range = {.prefix = copy->from,
+                                                 .start = key_bound_slice(&start),
+                                                 .limit = PAGE_KEYS,
+                                                 .keys_only = GIVEN(cli, dry_run),
+                                                 .paged = true};
+        clear_page(&copy->page);
+        const enum varve_status status =
+            STORE_CALL(cli->store, range, &range, add_item, copy, NULL);
+        if (status != VARVE_OK && status != VARVE_END)
+            return cli_fail_store(cli, status, NULL);
+
+        const enum cli_exit result = write_page(copy);
+        progress_set(progress, copy->read);
+        const bool may_have_more =
+            status == VARVE_END && slice_begins(key_bound_slice(&copy->next), copy->from);
+        if (result != CLI_OK || !may_have_more)
+            return result;
+    }
+}
+
+static enum cli_exit copy_prefix(struct copy *copy)
+{
+    struct cli *cli = copy->cli;
+    struct progress progress;
+    cli_warn_of_wildcard(cli, copy->from);
+    progress_begin(&progress, "keys", /* has_output */ false, /* total */ 0);
+    const enum cli_exit result = copy_pages(copy, &progress);
+    progress_end(&progress);
+    if (result != CLI_OK || !copy->is_move || copy->skipped > 0 || GIVEN(cli, dry_run))
+        return result;
+
+    /* Success must mean that the source is empty, but others may have written behind the scan. */
+    const long key_size = cli_first_key_size(cli, copy->from);
+    if (key_size < 0)
+        return cli_fail_store(cli, store_failure(cli->store)->status, NULL);
+    if (key_size > 0)
+        return cli_fail_key(CLI_CONDITION, copy->from,
+                            "keys were created here during the move; run the command again");
+    return CLI_OK;
+}
+
+/* Prints how many keys were written or skipped, also after a failure. Returns `result`, or
+ * CLI_OTHER if only the printing has failed. */
+static enum cli_exit print_summary(const struct copy *copy, enum cli_exit result)
+{
+    const bool is_dry = GIVEN(copy->cli, dry_run);
+    const uint64_t written = copy->bulk.written + copy->would_replace;
+    if (GIVEN(copy->cli, json)) {
+        const enum varve_status status = output_tree(
+            json_pack("{s:o, s:o, s:b, s:b}", "written", tree_uint(written), "skipped",
+                      tree_uint(copy->skipped), "complete", result == CLI_OK, "dry_run", is_dry));
+        return result != CLI_OK ? result : output_exit_status(status);
+    }
+    if (!GIVEN(copy->cli, prefix) && !is_dry) /* like put, it is silent about a single key */
+        return result;
+
+    fprintf(stderr, "%" PRIu64 " key%s %s%s", written, plural_s(written), is_dry ? "would be " : "",
+            copy->is_move ? "moved" : "copied");
+    if (result == CLI_UNKNOWN)
+        fprintf(stderr, ", and perhaps more");
+    if (copy->would_replace > 0)
+        fprintf(stderr, ", replacing %" PRIu64, copy->would_replace);
+    if (copy->skipped > 0)
+        fprintf(stderr, ", %" PRIu64 " skipped", copy->skipped);
+    fputc('\n', stderr);
+    return result;
+}
+
+static enum cli_exit copy_or_move(struct cli *cli, int count, char **operands, bool is_move)
+{
+    const bool is_prefix = GIVEN(cli, prefix);
+    if (is_prefix && TEXT_OF(cli, prefix)[0] == '\0')
+        return cli_fail(CLI_USAGE, "--prefix is empty");
+    if (count != (is_prefix ? 1 : 2))
+        return cli_fail(CLI_USAGE, "expected KEY NEW_KEY, or --prefix PREFIX NEW_PREFIX");
+
+    struct varve_slice from = {0}, to = {0};
+    if (!cli_read_key(cli, is_prefix ? TEXT_OF(cli, prefix) : operands[0], &from) ||
+        !cli_read_key(cli, operands[count - 1], &to))
+        return CLI_USAGE;
+    if (varve_slice_compare(from, to) == 0)
+        return cli_fail(CLI_USAGE, "the source and the destination are the same");
+    /* A new key could otherwise be taken for a source, by this run or by a repeated one. */
+    if (is_prefix && (slice_begins(from, to) || slice_begins(to, from)))
+        return cli_fail(CLI_USAGE, "the prefixes overlap; go through a third prefix, in two steps");
+
+    struct copy copy = {
+        .cli = cli,
+        .is_move = is_move,
+        .from = from,
+        .to = to,
+        .bulk = {.cli = cli, .on_skipped = on_skipped, .context = &copy},
+    };
+    enum cli_exit result = is_prefix ? copy_prefix(&copy) : copy_key(&copy);
+    clear_page(&copy.page);
+    if (result == CLI_OK && copy.skipped > 0)
+        result = CLI_CONDITION;
+    return print_summary(&copy, result);
+}
+
+static enum cli_exit run_cp(struct cli *cli, int count, char **operands)
+{
+    return copy_or_move(cli, count, operands, /* is_move */ false);
+}
+
+static enum cli_exit run_mv(struct cli *cli, int count, char **operands)
+{
+    return copy_or_move(cli, count, operands, /* is_move */ true);
+}
+
+const struct command command_cp = {
+    .name = "cp",
+    .operands = "[--prefix] KEY NEW_KEY",
+    .summary = "copy a key, or all keys with a prefix",
+    .options = WITH(prefix) | WITH(overwrite) | WITH(dry_run) | WITH(no_sync),
+    .operands_max = 2,
+    .destroys_data = true,
+    .needs = NEEDS_STORE,
+    .run = run_cp,
+};
+
+const struct command command_mv = {
+    .name = "mv",
+    .operands = "[--prefix] KEY NEW_KEY",
+    .summary = "rename a key, or all keys with a prefix",
+    .options = WITH(prefix) | WITH(overwrite) | WITH(dry_run) | WITH(no_sync),
+    .operands_max = 2,
+    .destroys_data = true,
+    .needs = NEEDS_STORE,
+    .run = run_mv,
+};

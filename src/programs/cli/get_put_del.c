@@ -1,0 +1,394 @@
+/* The commands for keys: get, ttl, put and del. */
+#include <assert.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "base/buf.h"
+#include "base/text/log_escape.h"
+#include "client/item_json.h"
+#include "client/request.h"
+#include "programs/cli/command.h"
+#include "programs/cli/output.h"
+#include "programs/common/key_range.h"
+
+#define READ_BYTES ((size_t)1 << 16)
+#define SHOWN_KEYS 5u
+
+static enum varve_status format_item(void *context, const struct varve_client_item *item)
+{
+    return item_text_write(context, item, VALUE_BASE64);
+}
+
+/* Passes the key's item to `each`, if there is one. It reads a range that holds only this key,
+ * because a get does not return the attributes. */
+static enum varve_status read_item(struct cli *cli, struct varve_slice key, bool keys_only,
+                                   varve_client_item_fn each, void *context)
+{
+    struct key_bound end;
+    key_bound_after(&end, key);
+    const struct varve_client_range range = {.start = key,
+                                             .end = key_bound_slice(&end),
+                                             .limit = 1,
+                                             .keys_only = keys_only,
+                                             .paged = true};
+    return STORE_CALL(cli->store, range, &range, each, context, NULL);
+}
+
+/* Runs `varve get --json`: prints the key as a line of an export. */
+static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
+{
+    struct buf line = {0};
+    const enum varve_status status = read_item(cli, key, /* keys_only */ false, format_item, &line);
+    enum cli_exit result = CLI_OK;
+    if (status != VARVE_OK)
+        result = cli_fail_store(cli, status, &key);
+    else if (line.size == 0)
+        result = cli_fail_key(CLI_ABSENT, key, "there is no such key");
+    else
+        result = output_exit_status(output_json(buf_slice(&line)));
+    buf_deinit(&line);
+    return result;
+}
+
+/* Runs `varve get`: prints the value of one key. */
+static enum cli_exit get(struct cli *cli, int count, char **operands)
+{
+    struct varve_slice key = {0}, value = {0};
+    if (!cli_read_key(cli, operands[0], &key))
+        return CLI_USAGE;
+    if (GIVEN(cli, json))
+        return get_json(cli, key);
+
+    enum varve_status status = STORE_CALL(cli->store, get, key, &value, NULL);
+    if (status == VARVE_NOT_FOUND && cli->says_nil) /* for the shell's GET, that is no failure */
+        return output_exit_status(output_text("(nil)\n"));
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &key);
+
+    /* In the shell each value ends with a line feed. On a terminal, output_value has added it. */
+    status = output_value(value, GIVEN(cli, raw));
+    if (status == VARVE_OK && cli->in_shell && !output_is_terminal())
+        status = output_text("\n");
+    return output_exit_status(status);
+}
+
+const struct command command_get = {
+    .name = "get",
+    .operands = "KEY",
+    .summary = "print a value: its exact bytes, escaped on a terminal",
+    .options = WITH(raw),
+    .operands_min = 1,
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = get,
+};
+
+/* Copies an item. Only its numbers stay valid. */
+static enum varve_status save_item(void *context, const struct varve_client_item *item)
+{
+    *(struct varve_client_item *)context = *item;
+    return VARVE_OK;
+}
+
+/* Returns the Unix time of the store's last response. A server's own clock counts, because this
+ * machine's may differ from it. */
+static int64_t time_of_response(const struct store *store)
+{
+    const char *date = store->client != NULL ? request_header(store->client, "Date") : NULL;
+    const time_t seconds = date != NULL ? curl_getdate(date, NULL) : -1;
+    return seconds >= 0 ? seconds : time(NULL);
+}
+
+/* Runs `varve ttl`: prints the seconds until a key expires, or like Redis -1 if it never does. */
+static enum cli_exit ttl(struct cli *cli, int count, char **operands)
+{
+    struct varve_slice key = {0};
+    struct varve_client_item item = {0};
+    if (!cli_read_key(cli, operands[0], &key))
+        return CLI_USAGE;
+    const enum varve_status status = read_item(cli, key, /* keys_only */ true, save_item, &item);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &key);
+    if (item.revision == 0)
+        return cli_fail_key(CLI_ABSENT, key, "there is no such key");
+
+    /* The number is JSON too, so --json changes nothing. */
+    const uint64_t expires_at_ms = item.attributes.expires_at_ms;
+    if (expires_at_ms == 0)
+        return output_exit_status(output_text("-1\n"));
+    const uint64_t left_s = left_of(expires_at_ms / 1000, (uint64_t)time_of_response(cli->store));
+    return output_exit_status(output_format("%" PRIu64 "\n", left_s));
+}
+
+const struct command command_ttl = {
+    .name = "ttl",
+    .operands = "KEY",
+    .summary = "print the seconds until a key expires, or -1 if it never does",
+    .operands_min = 1,
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = ttl,
+};
+
+/* Appends the rest of the file to `value`. Fails as soon as that is larger than any store accepts.
+ * `name` stands for the file in messages. */
+static enum cli_exit read_to_end(int fd, const char *name, struct buf *value)
+{
+    while (value->size <= VARVE_VALUE_BYTES_MAX) {
+        if (buf_reserve(value, READ_BYTES) != VARVE_OK)
+            return cli_fail(CLI_OTHER, "%s: out of memory", name);
+
+        const ssize_t size = read(fd, value->data + value->size, READ_BYTES);
+        if (size == 0)
+            return CLI_OK;
+        if (size > 0)
+            value->size += (size_t)size;
+        else if (errno != EINTR || cli_interrupted) /* retry after a signal, except Ctrl-C */
+            return cli_fail(CLI_USAGE, "%s: %s", name, strerror(errno));
+    }
+    return cli_fail(CLI_REFUSED, "the value is too large: no store accepts more than %u MiB",
+                    VARVE_VALUE_BYTES_MAX >> 20);
+}
+
+/* Reads the file, or standard input if `path` is NULL. */
+static enum cli_exit read_value(const char *path, struct buf *value)
+{
+    if (path == NULL) {
+        if (isatty(STDIN_FILENO) == 1)
+            fprintf(stderr, "varve: reading the value from the terminal; press Ctrl-D to finish\n");
+        return read_to_end(STDIN_FILENO, "standard input", value);
+    }
+
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return cli_fail(CLI_USAGE, "%s: %s", path, strerror(errno));
+    enum cli_exit result = read_to_end(fd, path, value);
+    close(fd);
+    return result;
+}
+
+/* Puts the value with the time to live and the conditions that the options give. */
+static enum cli_exit write_value(struct cli *cli, struct varve_slice key, struct varve_slice value)
+{
+    /* Revision 0 stands for an absent key. */
+    const bool expects_absent = GIVEN(cli, if_revision) && NUMBER_OF(cli, if_revision) == 0;
+    const struct varve_client_write how = {
+        .ttl_ms = NUMBER_OF(cli, ttl),
+        .if_absent = GIVEN(cli, if_absent) || expects_absent,
+        .if_revision = NUMBER_OF(cli, if_revision),
+        .sync = cli_sync(cli),
+    };
+    uint64_t revision = 0;
+    const enum varve_status status = STORE_CALL(cli->store, put, key, value, &how, &revision);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &key);
+    if (!GIVEN(cli, json))
+        return CLI_OK;
+    return output_exit_status(output_tree(json_pack("{s:o}", "revision", tree_uint(revision))));
+}
+
+/* Puts a value from the command line. Other programs read standard input for -, and a file for
+ * @FILE. Either could also be the value itself, so they are refused unless they follow --. */
+static enum cli_exit put_operand(struct cli *cli, struct varve_slice key, const char *value)
+{
+    if (!cli->has_double_dash && strcmp(value, "-") == 0)
+        return cli_fail(CLI_USAGE, "to store standard input, leave out the -; "
+                                   "to store a dash, use: put KEY -- -");
+    if (!cli->has_double_dash && value[0] == '@' && access(value + 1, F_OK) == 0)
+        return cli_fail(CLI_USAGE,
+                        "to store the file, use --file %s; to store this text, use: put KEY -- %s",
+                        value + 1, value);
+    return write_value(cli, key, varve_slice_str(value));
+}
+
+/* Runs `varve put`. The value is the second operand, or comes from --file or standard input. */
+static enum cli_exit put(struct cli *cli, int count, char **operands)
+{
+    if (count == 2 && GIVEN(cli, file))
+        return cli_fail(CLI_USAGE, "use a value on the command line or --file, but not both");
+    /* Standard input carries the shell's script, so it cannot supply the value. */
+    if (count == 1 && !GIVEN(cli, file) && cli->in_shell && isatty(STDIN_FILENO) != 1)
+        return cli_fail(CLI_USAGE, "the value is missing");
+
+    struct varve_slice key = {0};
+    if (!cli_read_key(cli, operands[0], &key))
+        return CLI_USAGE;
+    if (count == 2)
+        return put_operand(cli, key, operands[1]);
+
+    struct buf value = {0};
+    enum cli_exit result = read_value(TEXT_OF(cli, file), &value);
+    const bool looks_like_assignment =
+        value.size == 0 && !GIVEN(cli, file) && memchr(key.data, '=', key.size) != NULL;
+    if (result == CLI_OK && looks_like_assignment)
+        result = cli_fail_key(
+            CLI_USAGE, key,
+            "the value is missing: use put KEY VALUE, or put KEY \"\" for an empty one");
+    if (result == CLI_OK)
+        result = write_value(cli, key, buf_slice(&value));
+    buf_deinit(&value);
+    return result;
+}
+
+const struct command command_put = {
+    .name = "put",
+    .operands = "KEY [VALUE]",
+    .summary = "write a value; without VALUE, the bytes of --file or of standard input",
+    .options = WITH(file) | WITH(ttl) | WITH(if_absent) | WITH(if_revision) | WITH(no_sync),
+    .operands_min = 1,
+    .operands_max = 2,
+    .takes_value = true,
+    .destroys_data = true,
+    .needs = NEEDS_WRITER,
+    .run = put,
+};
+
+static enum varve_status print_example_key(void *context, const struct varve_client_item *item)
+{
+    char text[ESCAPE_SHORT_BYTES];
+    fprintf(stderr, "  %s\n", escape_short(item->key, text));
+    return VARVE_OK;
+}
+
+/* Shows the first of the `count` keys that have the prefix, and asks whether to delete them all.
+ * Returns CLI_OK only if the user agrees. */
+static enum cli_exit confirm_deletion(struct cli *cli, struct varve_slice prefix, uint64_t count)
+{
+    const struct varve_client_range first = {
+        .prefix = prefix, .keys_only = true, .paged = true, .limit = SHOWN_KEYS};
+    char text[ESCAPE_SHORT_BYTES];
+    fprintf(stderr, "%" PRIu64 " %s with \"%s\":\n", count,
+            count == 1 ? "key begins" : "keys begin", escape_short(prefix, text));
+    enum varve_status status = STORE_CALL(cli->store, range, &first, print_example_key, NULL, NULL);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
+    if (count > SHOWN_KEYS)
+        fprintf(stderr, "  ...\n");
+
+    if (isatty(STDIN_FILENO) != 1) /* nobody can be asked */
+        return cli_fail(CLI_USAGE, "nothing was deleted: add --yes to delete them");
+    if (cli_confirm("Delete them?"))
+        return CLI_OK;
+    return cli_fail(CLI_USAGE, "nothing was deleted");
+}
+
+/* Performs the deletion of a prefix or a range that `op` describes. A server gets it as a request
+ * of its own, because a batch could not reach all groups of a sharded store. */
+static enum varve_status delete_range(struct cli *cli, struct varve_client_op op)
+{
+    if (cli->store->client == NULL)
+        return directory_batch(cli->store->directory, &op, 1, cli_sync(cli), NULL);
+
+    struct varve_client_range range = {.start = op.key, .end = op.end};
+    if (op.kind == VARVE_CLIENT_DELETE_PREFIX)
+        range = (struct varve_client_range){.prefix = op.key};
+    return varve_client_delete_range(cli->store->client, &range, cli_sync(cli), NULL);
+}
+
+/* Deletes all keys. A range deletion needs both bounds and excludes its end. So this deletes from
+ * the least possible key, a single NUL, up to the greatest, and then the greatest itself. */
+static enum varve_status delete_all(struct cli *cli)
+{
+    uint8_t bytes[VARVE_KEY_BYTES_MAX];
+    const struct varve_slice greatest =
+        varve_slice_of(memset(bytes, 0xff, sizeof bytes), sizeof bytes);
+    struct varve_client_op ops[] = {
+        {.kind = VARVE_CLIENT_DELETE_RANGE, .key = varve_slice_of("", 1), .end = greatest},
+        {.kind = VARVE_CLIENT_DELETE, .key = greatest},
+    };
+    enum varve_status status =
+        STORE_CALL(cli->store, batch, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
+
+    /* A sharded store refuses a batch that spans its groups, so it gets the two one at a time. */
+    const char *code = store_failure(cli->store)->code;
+    const bool is_sharded = strcmp(code, "needs_group") == 0 || strcmp(code, "cross_slot") == 0;
+    if (status == VARVE_OK || !is_sharded)
+        return status;
+    RETURN_UNLESS_OK(delete_range(cli, ops[0]));
+    return STORE_CALL(cli->store, batch, &ops[1], 1, cli_sync(cli), NULL);
+}
+
+/* Deletes the keys with the prefix in --prefix, or with --all every key. Asks first, unless --yes
+ * is given. */
+static enum cli_exit delete_prefix(struct cli *cli)
+{
+    struct varve_client_op op = {.kind = VARVE_CLIENT_DELETE_PREFIX};
+    if (!GIVEN(cli, all) && !cli_read_key(cli, TEXT_OF(cli, prefix), &op.key))
+        return CLI_USAGE;
+    if (op.key.size > VARVE_KEY_BYTES_MAX)
+        return cli_fail(CLI_USAGE, "the prefix is too long: a key has at most %u bytes",
+                        (unsigned)VARVE_KEY_BYTES_MAX);
+    cli_warn_of_wildcard(cli, op.key);
+
+    if (!GIVEN(cli, yes)) {
+        const struct varve_client_range range = {.prefix = op.key};
+        uint64_t count = 0;
+        const enum varve_status status = STORE_CALL(cli->store, count, &range, &count);
+        if (status != VARVE_OK)
+            return cli_fail_store(cli, status, NULL);
+        if (count == 0) {
+            cli_note("there are no such keys");
+            return CLI_OK;
+        }
+        const enum cli_exit result = confirm_deletion(cli, op.key, count);
+        if (result != CLI_OK)
+            return result;
+    }
+    if (GIVEN(cli, all))
+        return cli_report(cli, delete_all(cli));
+    return cli_report(cli, delete_range(cli, op));
+}
+
+/* Warns if `key` does not exist, and seems meant as a folder or a pattern. Deleting an absent key
+ * succeeds, so the user would think that many keys are gone. */
+static void warn_of_folder_or_wildcard(struct cli *cli, struct varve_slice key)
+{
+    assert(key.size > 0); /* cli_run and cli_read_key refuse an empty one */
+    cli_warn_of_wildcard(cli, key);
+    if (key.data[key.size - 1] == '/' && cli_first_key_size(cli, key) > (long)key.size)
+        cli_note_key(key, "there is no such key; del --prefix deletes the keys that begin with it");
+}
+
+/* Runs `varve del`: deletes the keys in the operands one by one, and stops at the first failure.
+ * Without operands it deletes a prefix or all keys. */
+static enum cli_exit del(struct cli *cli, int count, char **operands)
+{
+    const struct varve_client_write how = {.if_revision = NUMBER_OF(cli, if_revision),
+                                           .sync = cli_sync(cli)};
+    const bool has_prefix = GIVEN(cli, prefix) && TEXT_OF(cli, prefix)[0] != '\0';
+    if (GIVEN(cli, prefix) && !has_prefix && !GIVEN(cli, all))
+        return cli_fail(CLI_USAGE, "--prefix: it is empty; deleting all keys needs --all");
+    if ((count > 0) + has_prefix + GIVEN(cli, all) != 1) /* exactly one of the three */
+        return cli_fail(CLI_USAGE, "expected keys, or --prefix, or --all");
+    if (GIVEN(cli, if_revision) && (count != 1 || how.if_revision == 0))
+        return cli_fail(CLI_USAGE,
+                        "--if-revision needs exactly one key and a revision of at least 1");
+
+    if (count == 0)
+        return delete_prefix(cli);
+    for (int i = 0; i < count; i++) {
+        struct varve_slice key = {0};
+        if (!cli_read_key(cli, operands[i], &key))
+            return CLI_USAGE;
+        warn_of_folder_or_wildcard(cli, key);
+        const enum varve_status status = STORE_CALL(cli->store, delete, key, &how, NULL);
+        if (status != VARVE_OK)
+            return cli_fail_store(cli, status, &key);
+    }
+    return CLI_OK;
+}
+
+const struct command command_del = {
+    .name = "del",
+    .operands = "[KEY...]",
+    .summary = "delete keys, or all keys with a prefix",
+    .options = WITH(if_revision) | WITH(no_sync) | WITH(prefix) | WITH(all) | WITH(yes),
+    .operands_max = OPERANDS_MANY,
+    .destroys_data = true,
+    .needs = NEEDS_STORE,
+    .run = del,
+};

@@ -1,8 +1,0 @@
-/* programs/common/commit.h: the commit from which the programs were built, for --version. */
-#ifndef PROGRAMS_COMMON_COMMIT_H
-#define PROGRAMS_COMMON_COMMIT_H
-
-/* What config/packaging/commit.sh printed during the build. */
-extern const char build_commit[];
-
-#endif

@@ -1,0 +1,66 @@
+/*
+ * programs/common/embedded_store.h: a store that this process opens itself, behind the interface of
+ * varve/client.h. A handle is for one thread at a time.
+ */
+#ifndef PROGRAMS_COMMON_EMBEDDED_STORE_H
+#define PROGRAMS_COMMON_EMBEDDED_STORE_H
+
+#include <varve/client.h>
+#include <varve/options.h>
+
+#include "base/status.h"
+
+struct directory;
+
+/* Opens the store in the directory `path`, and returns its first handle. Fails like varve_open. */
+MUST_CHECK enum varve_status directory_open(const char *path, const struct varve_options *options,
+                                            struct directory **ret_dir,
+                                            struct varve_error *ret_error);
+/* Returns another handle to the same store. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status directory_share(struct directory *dir, struct directory **ret_dir);
+/* Frees the handle. The last one also closes the store, and VARVE_OK then means that all writes are
+ * on stable storage. */
+enum varve_status directory_close(struct directory *dir);
+
+/* Each function below behaves like the varve_client function of the same name, and its results are
+ * borrowed in the same way. */
+
+/* Reads one key. The value is valid until the handle's next call. */
+MUST_CHECK enum varve_status directory_get(struct directory *dir, struct varve_slice key,
+                                           struct varve_slice *ret_value, uint64_t *ret_revision);
+/* Executes the operations atomically, and stores their results in them. */
+MUST_CHECK enum varve_status directory_batch(struct directory *dir, struct varve_client_op *ops,
+                                             size_t count, enum varve_client_sync sync,
+                                             uint64_t *ret_revision);
+MUST_CHECK enum varve_status directory_put(struct directory *dir, struct varve_slice key,
+                                           struct varve_slice value,
+                                           const struct varve_client_write *how,
+                                           uint64_t *ret_revision);
+MUST_CHECK enum varve_status directory_delete(struct directory *dir, struct varve_slice key,
+                                              const struct varve_client_write *how,
+                                              uint64_t *ret_revision);
+/* Calls `each` for every item of the range, and stops if that returns anything but VARVE_OK. */
+MUST_CHECK enum varve_status directory_range(struct directory *dir,
+                                             const struct varve_client_range *range,
+                                             varve_client_item_fn each, void *context,
+                                             uint64_t *ret_revision);
+MUST_CHECK enum varve_status
+directory_count(struct directory *dir, const struct varve_client_range *range, uint64_t *ret_count);
+MUST_CHECK enum varve_status directory_follow(struct directory *dir,
+                                              const struct varve_client_follow *follow,
+                                              varve_client_change_fn each, void *context);
+/* Returns the store's statistics, health or version as JSON, in the form that a server gives. */
+MUST_CHECK enum varve_status directory_read(struct directory *dir, enum varve_client_document which,
+                                            struct varve_slice *ret_json);
+MUST_CHECK enum varve_status directory_flush(struct directory *dir);
+MUST_CHECK enum varve_status directory_compact(struct directory *dir, struct varve_slice start,
+                                               struct varve_slice end);
+MUST_CHECK enum varve_status directory_discard_damaged(struct directory *dir, bool accept_data_loss,
+                                                       varve_loss_fn each, void *context);
+/* Backs up the store to the new directory `name`. */
+MUST_CHECK enum varve_status directory_backup(struct directory *dir, const char *name,
+                                              unsigned flags,
+                                              struct varve_client_backup *ret_backup);
+const struct varve_client_failure *directory_failure(const struct directory *dir);
+
+#endif

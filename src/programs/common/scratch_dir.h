@@ -1,0 +1,42 @@
+/*
+ * programs/common/scratch_dir.h: a private directory for a temporary store. Such a store has the
+ * data of an encrypted backup in the clear, so it must not outlive its command. Not thread safe.
+ */
+#ifndef PROGRAMS_COMMON_SCRATCH_DIR_H
+#define PROGRAMS_COMMON_SCRATCH_DIR_H
+
+#include "engine/backup/staged_dir.h"
+
+/* The real environment, but it hides a part of a disk's free space. A temporary store often shares
+ * its disk with the server, whose puts must not fail. A restore and the store's compactions go by
+ * the free space that they see, and so leave that part alone. It must not be moved in memory. */
+struct scratch_env {
+    struct env env; /* first, so that its operations find the rest */
+    struct env_ops ops;
+    uint64_t hidden_bytes;
+    uint64_t time_ms; /* if the caller sets it, the wall clock stands still at that time */
+};
+/* Hides a tenth of the disk of `dir`, or half of its free space if that is less. */
+void scratch_env_init(struct scratch_env *scratch, const char *dir);
+
+struct scratch {
+    struct staged_dir dir;
+    char path[FILENAME_BYTES_MAX]; /* an empty directory, for the store */
+    struct scratch_env disk;       /* for restoring and opening it */
+};
+
+/* Creates the directory in TMPDIR or /var/tmp, with `purpose` in its name. First removes those that
+ * killed commands have left there. Fails like staged_dir_begin. Call scratch_remove only after a
+ * success. */
+MUST_CHECK enum varve_status scratch_create(struct scratch *scratch, const char *purpose,
+                                            struct varve_error *ret_error);
+
+/* Removes the directory and its store, which must be closed. VARVE_IO: something is left. */
+MUST_CHECK enum varve_status scratch_remove(struct scratch *scratch, struct varve_error *ret_error);
+
+/* Sets the handler of the signals that ask a command to stop, so that it can remove its files
+ * first. SIG_DFL undoes that. A signal that is ignored, as under nohup, stays ignored. The handler
+ * also interrupts a system call that waits. */
+void stop_signals_handle(void (*handler)(int number));
+
+#endif

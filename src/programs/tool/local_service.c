@@ -1,0 +1,586 @@
+/* Each file is read before it is replaced, so that a failure can put it back. */
+#include "programs/tool/local_service.h"
+
+#include <assert.h>
+#include <ctype.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <netdb.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "os/env.h"
+#include "os/secret_file.h"
+#include "os/subprocess.h"
+#include "os/system_info.h"
+#include "programs/common/print_line.h"
+#include "programs/common/systemd_unit.h"
+#include "service/config/managed_token_list.h"
+
+#define DROP_IN_TITLE "# Written by varve-tool, which also replaces and removes this file.\n"
+#define SECURED_LINE "# varved keeps TLS and tokens outside a cluster too.\n"
+#define TOKENS_GROUP "varve-tokens"
+#define USUAL_DATA_DIR "/var/lib/varve" /* systemd itself makes the folders beside this one */
+#define RESTARTS_MAX 1u /* a varved that systemd has restarted more often does not come up */
+#define FILE_BYTES_MAX (64u << 10)
+#define SUFFIX_BYTES 24u /* room for ".new-PID" or ".old-N" after the path of a store */
+
+extern char **environ;
+
+static enum varve_status fail_errno(const char *path, const char *what,
+                                    struct varve_error *ret_error)
+{
+    return error_set_path(ret_error, status_of_errno(errno), path, "cannot %s: %s", what,
+                          strerror(errno));
+}
+
+/* Programs */
+
+/* Runs a program with these arguments, and discards its output. */
+#define RUN(ret_error, ...) run_quietly((char *const[]){__VA_ARGS__, NULL}, ret_error)
+static enum varve_status run_quietly(char *const *arguments, struct varve_error *ret_error)
+{
+    struct buf out = {0};
+    const enum varve_status status =
+        subprocess_run(arguments, SUBPROCESS_NO_TIMEOUT, &out, ret_error);
+    buf_deinit(&out);
+    return status;
+}
+
+/* Reading */
+
+/* Reads a file into `out`, which stays empty if there is no such file. */
+static enum varve_status read_if_exists(const char *path, struct buf *out,
+                                        struct varve_error *ret_error)
+{
+    const enum varve_status status =
+        secret_file_read(path, SECRET_FILE_ANY, FILE_BYTES_MAX, out, ret_error);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+/* Does the work of machine_read without systemd: loads the settings as varved would, from the
+ * environment and from `config_path`, which may be NULL. Then reads the secret that they name. */
+static enum varve_status read_without_unit(struct machine *machine, const char *config_path,
+                                           struct varve_error *ret_error)
+{
+    struct service_config *config = &machine->config;
+    char *const arguments[] = {"varved", "--config", (char *)config_path};
+    const int count = config_path != NULL ? 3 : 1;
+    enum config_action action = CONFIG_RUN;
+    RETURN_UNLESS_OK(config_load(config, count, arguments, environ, &action, ret_error));
+    if (config->secret_file[0] == '\0')
+        return error_set(
+            ret_error, VARVE_INVALID,
+            "the settings in --config and the variables VARVE_* name no secret; to use " UNIT
+            ", unset VARVE_DATA_DIR");
+
+    snprintf(machine->secret_path, sizeof machine->secret_path, "%s", config->secret_file);
+    folder_locate(&machine->folder, config->data_dir);
+    return secret_file_read(machine->secret_path, SECRET_FILE_ANY, FILE_BYTES_MAX,
+                            &machine->old_secret, ret_error);
+}
+
+/* Asks systemd whether a property of `unit` begins with `prefix`. */
+static enum varve_status property_begins(const char *unit, const char *property, const char *prefix,
+                                         bool *ret_begins, struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    const enum varve_status status = unit_show(unit, property, &text, ret_error);
+    *ret_begins = slice_begins(buf_slice(&text), varve_slice_str(prefix));
+    buf_deinit(&text);
+    return status;
+}
+
+/* Sets `was_running`, which also holds while varved is "activating", and `uses_socket_unit`. */
+static enum varve_status read_unit_states(struct machine *machine, struct varve_error *ret_error)
+{
+    bool is_active = false, is_enabled = false;
+    RETURN_UNLESS_OK(property_begins(SOCKET_UNIT, "ActiveState", "active", &is_active, ret_error));
+    RETURN_UNLESS_OK(
+        property_begins(SOCKET_UNIT, "UnitFileState", "enabled", &is_enabled, ret_error));
+    machine->uses_socket_unit = is_active || is_enabled;
+    return property_begins(UNIT, "ActiveState", "activ", &machine->was_running, ret_error);
+}
+
+enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
+                               struct varve_error *ret_error)
+{
+    *ret_machine =
+        (struct machine){.has_unit = config_path == NULL && getenv("VARVE_DATA_DIR") == NULL};
+    if (!ret_machine->has_unit)
+        return read_without_unit(ret_machine, config_path, ret_error);
+    if (geteuid() != 0)
+        return error_set(ret_error, VARVE_INVALID, "this needs root; try sudo");
+
+    /* The secret, the tokens and the CA are in the folder of the unit's file of settings. */
+    char dir[CONFIG_TEXT_BYTES] = "";
+    RETURN_UNLESS_OK(unit_load_config(&ret_machine->config, dir, ret_error));
+    snprintf(ret_machine->secret_path, sizeof ret_machine->secret_path, "%s/" UNIT_SECRET, dir);
+    snprintf(ret_machine->tokens_path, sizeof ret_machine->tokens_path, "%s/tokens", dir);
+    snprintf(ret_machine->ca_path, sizeof ret_machine->ca_path, "%s/" UNIT_CA, dir);
+    folder_locate(&ret_machine->folder, ret_machine->config.data_dir);
+
+    /* Remember what machine_revert has to restore. */
+    RETURN_UNLESS_OK(read_unit_states(ret_machine, ret_error));
+    RETURN_UNLESS_OK(read_if_exists(DROP_IN, &ret_machine->old_drop_in, ret_error));
+    RETURN_UNLESS_OK(read_if_exists(ret_machine->secret_path, &ret_machine->old_secret, ret_error));
+    RETURN_UNLESS_OK(read_if_exists(ret_machine->ca_path, &ret_machine->old_ca, ret_error));
+
+    /* `secure` leaves its mark in the second line of the drop-in. */
+    ret_machine->is_secured = slice_begins(buf_slice(&ret_machine->old_drop_in),
+                                           varve_slice_str(DROP_IN_TITLE SECURED_LINE));
+    return VARVE_OK;
+}
+
+uint64_t machine_memory_bytes(const struct machine *machine)
+{
+    static const char *const limits[] = {"MemoryMax", "MemoryHigh"};
+    uint64_t bytes = memory_limit_of_process();
+    struct buf text = {0};
+    for (size_t i = 0; machine->has_unit && i < ARRAY_COUNT(limits); i++) {
+        /* A limit that is not set reads "infinity". */
+        const enum varve_status status = unit_show(UNIT, limits[i], &text, NULL);
+        if (status == VARVE_OK && isdigit(text.data[0]))
+            bytes = min_u64(bytes, strtoull((const char *)text.data, NULL, 10));
+    }
+    buf_deinit(&text);
+    return bytes;
+}
+
+void machine_find_name(char ret_name[HOST_NAME_BYTES])
+{
+    const struct addrinfo hints = {.ai_flags = AI_CANONNAME};
+    struct addrinfo *found = NULL;
+    if (gethostname(ret_name, HOST_NAME_BYTES) != 0)
+        ret_name[0] = '\0';
+
+    /* Prefer the canonical name, unless that is localhost, which other machines cannot use. */
+    if (getaddrinfo(ret_name, NULL, &hints, &found) == 0) {
+        if (found->ai_canonname != NULL && strncmp(found->ai_canonname, "localhost", 9) != 0)
+            snprintf(ret_name, HOST_NAME_BYTES, "%s", found->ai_canonname);
+        freeaddrinfo(found);
+    }
+    for (char *at = ret_name; *at != '\0'; at++)
+        *at = (char)tolower((unsigned char)*at);
+}
+
+void machine_deinit(struct machine *machine)
+{
+    buf_deinit(&machine->old_drop_in);
+    buf_deinit(&machine->old_secret);
+    buf_deinit(&machine->old_ca);
+}
+
+/* Writing */
+
+/* Replaces a file atomically, and gives it the permissions `mode`. If `content` is empty, removes
+ * the file instead. */
+static enum varve_status put_file(const char *path, const struct buf *content, mode_t mode,
+                                  struct varve_error *ret_error)
+{
+    if (content->size == 0) {
+        if (unlink(path) != 0 && errno != ENOENT)
+            return fail_errno(path, "remove it", ret_error);
+        return VARVE_OK;
+    }
+
+    /* The content may be a secret, so only root can read the file until the chmod below. */
+    char dir[PATH_MAX];
+    snprintf(dir, sizeof dir, "%s", path);
+    const mode_t mask = umask(0077);
+    const enum varve_status status =
+        env_replace_file(env_posix(), dirname(dir), path, buf_slice(content));
+    umask(mask);
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, path, "cannot write it: %s",
+                              status_reason(status));
+    if (chmod(path, mode) != 0)
+        return fail_errno(path, "change its mode", ret_error);
+    return VARVE_OK;
+}
+
+/* Saves the secret that is about to be replaced or removed, with the suffix .old. It may be the
+ * only copy, and other machines or backups may still need it. */
+static enum varve_status keep_old_secret(const struct machine *machine,
+                                         struct varve_error *ret_error)
+{
+    char path[PATH_MAX];
+    if (machine->old_secret.size == 0)
+        return VARVE_OK;
+    snprintf(path, sizeof path, "%s.old", machine->secret_path);
+    return put_file(path, &machine->old_secret, 0600, ret_error);
+}
+
+/* True if the operator has set token_file to a file of their own. */
+static bool uses_own_tokens(const struct machine *machine)
+{
+    const char *path = machine->config.token_file;
+    return path[0] != '\0' && strcmp(path, machine->tokens_path) != 0;
+}
+
+/* Creates the file of tokens if it is missing, and lets a group read it. systemd gives varved a new
+ * user at each start, so the file cannot belong to that user. */
+static enum varve_status prepare_tokens(const struct machine *machine,
+                                        struct varve_error *ret_error)
+{
+    const char *path = machine->tokens_path;
+    RETURN_UNLESS_OK(RUN(ret_error, "groupadd", "--system", "--force", TOKENS_GROUP));
+
+    const int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (fd < 0 || close(fd) != 0 || chmod(path, 0640) != 0)
+        return fail_errno(path, "create it", ret_error);
+    return RUN(ret_error, "chgrp", TOKENS_GROUP, (char *)path);
+}
+
+/* Creates the folder `path` beside a store that is not in the usual place, with the store's owner.
+ * Appends a line to `drop_in` that lets the unit write there. In its sandbox, varved may be unable
+ * to create the folder itself. */
+static enum varve_status grant_folder(const char *data_dir, const char *path, struct buf *drop_in,
+                                      struct varve_error *ret_error)
+{
+    if (strcmp(data_dir, USUAL_DATA_DIR) == 0)
+        return VARVE_OK; /* systemd makes the folders there */
+
+    /* If there is no store yet, varved is to create that too, so it can write beside it. */
+    struct stat store;
+    if (stat(data_dir, &store) != 0)
+        return VARVE_OK;
+
+    const bool is_new = mkdir(path, 0700) == 0;
+    if (!is_new && errno != EEXIST)
+        return fail_errno(path, "create it", ret_error);
+    if (is_new && lchown(path, store.st_uid, store.st_gid) != 0)
+        return fail_errno(path, "create it", ret_error);
+
+    /* With the minus, the unit still starts if somebody removes the folder. */
+    if (buf_append_format(drop_in, "ReadWritePaths=-%s\n", path) != VARVE_OK)
+        return error_no_memory(ret_error);
+    return VARVE_OK;
+}
+
+bool machine_keeps_listen(const struct machine *machine, bool is_node)
+{
+    const struct service_config *config = &machine->config;
+    const char *host = config->listen_host;
+
+    /* A loopback address is replaced, so that others can connect. The exception is a single server
+     * that this tool has opened before: the operator has then closed it again on purpose. */
+    if (config_host_is_loopback(host))
+        return !is_node && machine->old_drop_in.size > 0 && config->file_sets_listen;
+
+    /* A wildcard address may come from this tool's drop-in. It is the operator's choice only if the
+     * file of settings has it too. */
+    if (strcmp(host, "0.0.0.0") == 0 || strcmp(host, "::") == 0)
+        return config->file_sets_listen && !config->overridden[CONFIG_AT_listen];
+    return true;
+}
+
+/* Appends the lines of the drop-in that only a node has. */
+static enum varve_status format_node_lines(const struct node_settings *settings, struct buf *out)
+{
+    const struct hosts *hosts = &settings->hosts;
+    RETURN_UNLESS_OK(buf_append_format(out,
+                                       "StateDirectory=varve-etcd\n"
+                                       "Environment=VARVE_CLUSTER=%s VARVE_NODE_NAME=%s\n"
+                                       "Environment=VARVE_CLUSTER_JOIN=",
+                                       settings->cluster, settings->name));
+    for (size_t i = 0; i < hosts->count; i++)
+        RETURN_UNLESS_OK(buf_append_format(out, "%s:%u%s", hosts->at[i].name, hosts->at[i].port,
+                                           i + 1 < hosts->count ? "," : "\n"));
+    return VARVE_OK;
+}
+
+/* Appends the text of the systemd drop-in that gives varved these settings. VARVE_NO_MEMORY. */
+static enum varve_status format_drop_in(const struct machine *machine,
+                                        const struct node_settings *settings, struct buf *out)
+{
+    const struct service_config *config = &machine->config;
+    const struct host *own = &settings->own;
+    const bool is_node = settings->cluster[0] != '\0';
+    const char *secured_mark = !is_node || machine->is_secured ? SECURED_LINE : "";
+
+    /* The secret's path is spelled out, because systemd's specifier for that folder, %d, needs
+     * version 251. IPAddressAllow is for a downgrade: the unit of 0.4.0 filters addresses. */
+    RETURN_UNLESS_OK(buf_append_format(
+        out,
+        DROP_IN_TITLE "%s"
+                      "[Unit]\nWants=network-online.target\nAfter=network-online.target\n\n"
+                      "[Service]\nIPAddressAllow=any\n"
+                      "LoadCredential=" UNIT_CREDENTIAL ":%s\n"
+                      "Environment=VARVE_SECRET_FILE=" CONFIG_UNIT_SECRET_PATH "\n"
+                      "Environment=VARVE_PEER_URL=https://%s:%u\n",
+        secured_mark, machine->secret_path, own->name, own->port));
+    if (is_node)
+        RETURN_UNLESS_OK(format_node_lines(settings, out));
+
+    /* Listen on all networks. If the file of settings has no `listen` now, one that the operator
+     * adds later is to win over this, even one on loopback. */
+    if (!machine_keeps_listen(machine, is_node)) {
+        const bool is_ipv6 = own->name[0] == '[' || strcmp(config->listen_host, "::") == 0;
+        const char *file_wins = config->file_sets_listen ? "" : " " CONFIG_ANY_LISTEN_WINS "=1";
+        RETURN_UNLESS_OK(buf_append_format(out, "Environment=VARVE_LISTEN=%s:%u%s\n",
+                                           is_ipv6 ? "[::]" : "0.0.0.0", own->port, file_wins));
+    }
+
+    if (uses_own_tokens(machine))
+        return VARVE_OK;
+    return buf_append_format(
+        out, "SupplementaryGroups=" TOKENS_GROUP "\nEnvironment=VARVE_TOKEN_FILE=%s\n",
+        machine->tokens_path);
+}
+
+enum varve_status machine_stop(const struct machine *machine, struct varve_error *ret_error)
+{
+    if (machine->has_unit)
+        return RUN(ret_error, "systemctl", "stop", UNIT);
+
+    /* Try the lock of etcd's folder, which a running node holds even if it has no store. */
+    struct folder folder = machine->folder;
+    const enum varve_status status = folder_open(&folder, ret_error);
+    folder_close(&folder);
+    if (status == VARVE_LOCKED)
+        return error_set(ret_error, status,
+                         "varved is running; stop it first, as containers.md shows");
+    return status;
+}
+
+/* Enables and starts the unit. Does not wait, because a node counts as started only when it has a
+ * store, which may take hours. */
+static enum varve_status start_unit(struct varve_error *ret_error)
+{
+    RETURN_UNLESS_OK(RUN(ret_error, "systemctl", "daemon-reload"));
+    RETURN_UNLESS_OK(RUN(ret_error, "systemctl", "enable", "--quiet", UNIT));
+    RETURN_UNLESS_OK(RUN(ret_error, "systemctl", "reset-failed", UNIT));
+    return RUN(ret_error, "systemctl", "start", "--no-block", UNIT);
+}
+
+/* Writes the secret and the drop-in, and stops varved, so that its next start uses them. An empty
+ * text removes its file. */
+static enum varve_status install_and_stop(const struct machine *machine, const struct buf *secret,
+                                          const struct buf *drop_in, struct varve_error *ret_error)
+{
+    assert(machine->has_unit);
+    RETURN_UNLESS_OK(put_file(machine->secret_path, secret, 0600, ret_error));
+    if (mkdir(DROP_IN_DIR, 0755) != 0 && errno != EEXIST)
+        return fail_errno(DROP_IN_DIR, "create it", ret_error);
+    RETURN_UNLESS_OK(put_file(DROP_IN, drop_in, 0644, ret_error));
+    RETURN_UNLESS_OK(RUN(ret_error, "systemctl", "daemon-reload"));
+    return machine_stop(machine, ret_error);
+}
+
+/* Creates the files and folders that varved needs for these settings. If the secret or the drop-in
+ * changes, installs both and stops varved. Builds their texts in the empty buffers `secret` and
+ * `drop_in`, which the caller frees. */
+static enum varve_status apply_settings(const struct machine *machine,
+                                        const struct node_settings *settings, struct buf *secret,
+                                        struct buf *drop_in, struct varve_error *ret_error)
+{
+    if (secret_append_text(&settings->secret, secret) != VARVE_OK ||
+        format_drop_in(machine, settings, drop_in) != VARVE_OK)
+        return error_no_memory(ret_error);
+    if (!uses_own_tokens(machine))
+        RETURN_UNLESS_OK(prepare_tokens(machine, ret_error));
+
+    /* Beside the store lie the folder of managed tokens, and on a node that of etcd. */
+    const char *data_dir = machine->config.data_dir;
+    const struct managed_file tokens = managed_file_locate(data_dir);
+    RETURN_UNLESS_OK(grant_folder(data_dir, tokens.dir, drop_in, ret_error));
+    if (settings->cluster[0] != '\0')
+        RETURN_UNLESS_OK(grant_folder(data_dir, machine->folder.path, drop_in, ret_error));
+
+    if (varve_slice_compare(buf_slice(secret), buf_slice(&machine->old_secret)) != 0)
+        RETURN_UNLESS_OK(keep_old_secret(machine, ret_error));
+    else if (varve_slice_compare(buf_slice(drop_in), buf_slice(&machine->old_drop_in)) == 0)
+        return VARVE_OK; /* neither has changed, so varved can keep running */
+    return install_and_stop(machine, secret, drop_in, ret_error);
+}
+
+/* Writes the secret's CA to `ca_path`, for everybody to read. */
+static enum varve_status publish_ca(const struct machine *machine, const struct secret *secret,
+                                    struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    enum varve_status status = secret_append_cas(secret, NULL, &text, ret_error);
+    if (status == VARVE_OK)
+        status = put_file(machine->ca_path, &text, 0644, ret_error);
+    buf_deinit(&text);
+    return status;
+}
+
+enum varve_status machine_configure(struct machine *machine, const struct node_settings *settings,
+                                    struct varve_error *ret_error)
+{
+    assert(machine->has_unit);
+    struct buf secret = {0}, drop_in = {0};
+    enum varve_status status = apply_settings(machine, settings, &secret, &drop_in, ret_error);
+    if (status == VARVE_OK)
+        status = publish_ca(machine, &settings->secret, ret_error);
+    machine->started_at = time(NULL);
+    if (status == VARVE_OK)
+        status = start_unit(ret_error);
+    buf_deinit(&secret);
+    buf_deinit(&drop_in);
+    return status;
+}
+
+enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error)
+{
+    RETURN_UNLESS_OK(
+        install_and_stop(machine, &machine->old_secret, &machine->old_drop_in, ret_error));
+    RETURN_UNLESS_OK(put_file(machine->ca_path, &machine->old_ca, 0644, ret_error));
+    if (!machine->was_running)
+        return VARVE_OK;
+    return start_unit(ret_error);
+}
+
+enum varve_status machine_unconfigure(const struct machine *machine, struct varve_error *ret_error)
+{
+    /* The secret goes too, or a later init would make a twin of the cluster that was left. */
+    const struct buf no_file = {0};
+    RETURN_UNLESS_OK(keep_old_secret(machine, ret_error));
+    RETURN_UNLESS_OK(put_file(machine->ca_path, &no_file, 0, ret_error));
+    RETURN_UNLESS_OK(install_and_stop(machine, &no_file, &no_file, ret_error));
+    return RUN(ret_error, "systemctl", "start", UNIT);
+}
+
+/* Does the work of machine_check_unit. Reads each property of the unit into `text`. */
+static enum varve_status check_unit(struct buf *text, struct varve_error *ret_error)
+{
+    /* After most failures systemd restarts varved for ever, so the unit never counts as failed. */
+    RETURN_UNLESS_OK(unit_show(UNIT, "NRestarts", text, ret_error));
+    const bool keeps_failing = strtoul((const char *)text->data, NULL, 10) > RESTARTS_MAX;
+    RETURN_UNLESS_OK(unit_show(UNIT, "ActiveState", text, ret_error));
+    if (!keeps_failing && strcmp((const char *)text->data, "failed") != 0)
+        return VARVE_OK;
+
+    RETURN_UNLESS_OK(unit_show(UNIT, "StatusText", text, ret_error));
+    const bool has_reason = text->size > sizeof "\n"; /* more than an empty line */
+    return error_set(ret_error, VARVE_INVALID, "%s",
+                     has_reason ? (const char *)text->data : "varved does not start");
+}
+
+enum varve_status machine_check_unit(struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    const enum varve_status status = check_unit(&text, ret_error);
+    buf_deinit(&text);
+    return status;
+}
+
+void machine_print_log(const struct machine *machine)
+{
+    char since[32];
+    struct buf text = {0};
+    snprintf(since, sizeof since, "--since=@%lld", (long long)machine->started_at);
+    char *const arguments[] = {"journalctl", "--unit",       UNIT,      since, "--priority=warning",
+                               "--lines=6",  "--output=cat", "--quiet", NULL};
+
+    /* The log only adds to the caller's own error, so it is left out if it cannot be read. */
+    if (machine->started_at != 0 &&
+        subprocess_run(arguments, SUBPROCESS_NO_TIMEOUT, &text, NULL) == VARVE_OK) {
+        char *rest = NULL;
+        for (char *line = strtok_r((char *)text.data, "\n", &rest); line != NULL;
+             line = strtok_r(NULL, "\n", &rest))
+            print_line(stderr, "varve-tool: systemd's journal: %s", line);
+    }
+    buf_deinit(&text);
+}
+
+/* Folders */
+
+enum varve_status machine_check_etcd(const char *data_dir, struct varve_error *ret_error)
+{
+    struct folder folder;
+    folder_locate(&folder, data_dir);
+    folder.fd = env_posix_open_dir(folder.path);
+    if (folder.fd < 0 && errno == ELOOP)
+        return error_set_path(
+            ret_error, VARVE_IO, folder.path,
+            "a user's link leads to a folder that is not theirs, so root does not follow it");
+    folder_close(&folder);
+    return VARVE_OK;
+}
+
+enum varve_status machine_clear_etcd(const char *data_dir, struct varve_error *ret_error)
+{
+    struct folder folder;
+    folder_locate(&folder, data_dir);
+    if (access(folder.path, F_OK) != 0 && errno == ENOENT)
+        return VARVE_OK;
+
+    enum varve_status status = folder_open(&folder, ret_error);
+    if (status == VARVE_OK)
+        status = folder_clear(&folder, ret_error);
+    folder_close(&folder);
+    return status;
+}
+
+enum varve_status machine_request_cluster(const struct machine *machine,
+                                          struct varve_error *ret_error)
+{
+    assert(!machine->has_unit); /* under systemd, the running varved is asked instead */
+    return folder_write(&machine->folder, &(struct membership){.must_create = true}, ret_error);
+}
+
+/* Finds the real path of the store, because systemd makes `data_dir` a symbolic link. The path
+ * leaves room for a suffix. */
+static enum varve_status find_store(const char *data_dir, char ret_path[PATH_MAX],
+                                    struct varve_error *ret_error)
+{
+    if (realpath(data_dir, ret_path) == NULL)
+        return fail_errno(data_dir, "find the store; start varved once", ret_error);
+    if (strlen(ret_path) + SUFFIX_BYTES >= PATH_MAX)
+        return error_set_path(ret_error, VARVE_INVALID, ret_path, "the path is too long");
+    return VARVE_OK;
+}
+
+enum varve_status machine_make_store(const char *data_dir, const char *advice,
+                                     char ret_path[PATH_MAX], struct varve_error *ret_error)
+{
+    struct stat store;
+    RETURN_UNLESS_OK(find_store(data_dir, ret_path, ret_error));
+    if (stat(ret_path, &store) != 0)
+        return fail_errno(ret_path, "read it", ret_error);
+    if (system_is_mount_point(ret_path))
+        return error_set_path(ret_error, VARVE_INVALID, ret_path,
+                              "the store is a mount point, so it cannot be put aside; %s", advice);
+
+    snprintf(ret_path + strlen(ret_path), SUFFIX_BYTES, ".new-%ld", (long)getpid());
+    if (mkdir(ret_path, 0700) != 0 || lchown(ret_path, store.st_uid, store.st_gid) != 0)
+        return fail_errno(ret_path, "create it", ret_error);
+    return VARVE_OK;
+}
+
+enum varve_status machine_replace_store(const char *data_dir, const char *path,
+                                        struct varve_error *ret_error)
+{
+    char store[PATH_MAX], old[PATH_MAX];
+    RETURN_UNLESS_OK(find_store(data_dir, store, ret_error));
+
+    /* Find the first name STORE.old-N that is free. */
+    const size_t size = strlen(store);
+    memcpy(old, store, size);
+    unsigned number = 1;
+    do
+        snprintf(old + size, SUFFIX_BYTES, ".old-%u", number++);
+    while (access(old, F_OK) == 0);
+
+    if (rename(store, old) != 0)
+        return fail_errno(store, "put it aside", ret_error);
+    if (rename(path, store) != 0)
+        return error_set_path(ret_error, status_of_errno(errno), path,
+                              "cannot make it the store: %s; the earlier store is now %s",
+                              strerror(errno), old);
+    const enum varve_status status = env_sync_dir(env_posix(), dirname(store));
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, store, "cannot sync it: %s",
+                              status_reason(status));
+    print_line(stdout, "The earlier store is now %s. Delete it when you no longer need it.", old);
+    return VARVE_OK;
+}

@@ -1,0 +1,105 @@
+/*
+ * programs/tool/local_service.h: this machine's varved.service, as `varve-tool cluster` changes it:
+ * the secret, one drop-in, and systemctl. Without systemd, as in a container, the operator writes
+ * the settings, and stops and starts varved. Failures set `ret_error`. Not thread safe.
+ */
+#ifndef PROGRAMS_TOOL_LOCAL_SERVICE_H
+#define PROGRAMS_TOOL_LOCAL_SERVICE_H
+
+#include <time.h>
+
+#include "cluster/supervision/etcd_dir.h"
+#include "cluster/supervision/hosts.h"
+#include "secret/root_secret.h"
+#include "service/config/config.h"
+
+struct machine {
+    struct service_config config; /* as the unit would start with it now */
+    char secret_path[CONFIG_TEXT_BYTES + 16], tokens_path[CONFIG_TEXT_BYTES + 16];
+    char ca_path[CONFIG_TEXT_BYTES + 16];
+    struct folder folder;                       /* of its etcd; not open */
+    struct buf old_drop_in, old_secret, old_ca; /* as they were found; empty: there was none */
+    time_t started_at; /* when machine_configure has started varved; 0: it has not */
+    bool was_running;
+    bool uses_socket_unit; /* now, or after a reboot; its address replaces `listen` */
+    bool is_secured;       /* by `secure`, even if it has become a node since */
+    bool has_unit;         /* false: varved does not run under systemd */
+};
+
+/* Reads how varved is set up on this machine. Its settings are those of the systemd unit. But with
+ * `config_path`, or with VARVE_DATA_DIR as in the container image, systemd is not used, and they
+ * come from that file and the environment. VARVE_INVALID: the caller is not root, or there is no
+ * such unit. Call machine_deinit in any case. */
+MUST_CHECK enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
+                                          struct varve_error *ret_error);
+void machine_deinit(struct machine *machine);
+
+/* Returns the memory that varved and its etcd may use: that of the machine or the container, or the
+ * unit's limit if that is lower. UINT64_MAX: not known. */
+uint64_t machine_memory_bytes(const struct machine *machine);
+
+/* Writes the host name in lower case; the fully qualified one, if the machine knows that. */
+void machine_find_name(char ret_name[HOST_NAME_BYTES]);
+
+/* What makes the machine a node. With an empty `cluster` it is a secure single server, which needs
+ * only `secret` and `own`. */
+struct node_settings {
+    struct secret secret;
+    char cluster[CLUSTER_NAME_BYTES], name[CLUSTER_NAME_BYTES];
+    struct host own;
+    struct hosts hosts;
+};
+
+/* Returns whether machine_configure leaves the setting `listen` alone, because the operator has
+ * chosen it. Otherwise it makes varved listen on all networks. `is_node` says whether varved
+ * is to be a node or a single server. */
+bool machine_keeps_listen(const struct machine *machine, bool is_node);
+
+/* Writes the secret, its CA and the drop-in, and restarts varved. Does not wait until it serves. If
+ * they are as before, it only starts varved. A secret that is replaced stays as cluster.secret.old.
+ * Beside a store that is not in the usual place, it creates the folders for tokens and etcd. */
+MUST_CHECK enum varve_status machine_configure(struct machine *machine,
+                                               const struct node_settings *settings,
+                                               struct varve_error *ret_error);
+/* Undoes machine_configure and machine_stop. varved then runs only if it did at machine_read. */
+MUST_CHECK enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error);
+/* Removes the drop-in, puts the secret aside, and starts varved as a single server. */
+MUST_CHECK enum varve_status machine_unconfigure(const struct machine *machine,
+                                                 struct varve_error *ret_error);
+
+/* Stops varved. Without a unit it cannot, and returns VARVE_LOCKED if varved is running. */
+MUST_CHECK enum varve_status machine_stop(const struct machine *machine,
+                                          struct varve_error *ret_error);
+
+/* Asks systemd whether varved has failed. VARVE_INVALID: it has exited permanently, or exits after
+ * each restart. The error has varved's own reason, if systemd knows one. */
+MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
+/* Prints the unit's last warnings and errors since `started_at`, from the journal to stderr. */
+void machine_print_log(const struct machine *machine);
+
+/* These need a stopped varved. */
+
+/* Checks the path of etcd's folder beside this store. VARVE_IO: it has a symbolic link that root
+ * must not follow. */
+MUST_CHECK enum varve_status machine_check_etcd(const char *data_dir,
+                                                struct varve_error *ret_error);
+
+/* Puts the data of the etcd beside this store aside, if there is any. */
+MUST_CHECK enum varve_status machine_clear_etcd(const char *data_dir,
+                                                struct varve_error *ret_error);
+
+/* Makes the next start of varved create a cluster. etcd's data has been put aside. */
+MUST_CHECK enum varve_status machine_request_cluster(const struct machine *machine,
+                                                     struct varve_error *ret_error);
+
+/* Creates an empty folder beside the store, with the same owner. VARVE_INVALID: the store is a
+ * mount point, so machine_replace_store would fail. The message then ends with `advice`. */
+MUST_CHECK enum varve_status machine_make_store(const char *data_dir, const char *advice,
+                                                char ret_path[PATH_MAX],
+                                                struct varve_error *ret_error);
+/* Renames the store to STORE.old-N, and the folder `path` to the store's name. Tells the user where
+ * the earlier store is. */
+MUST_CHECK enum varve_status machine_replace_store(const char *data_dir, const char *path,
+                                                   struct varve_error *ret_error);
+
+#endif

@@ -1,0 +1,373 @@
+/*
+ * The daemon has no thread, no listener and no timeouts of its own. It runs in external epoll mode,
+ * because libmicrohttpd's own epoll threads block forever when epoll_wait returns exactly as many
+ * events as their array holds.
+ *
+ * Lingering: suspending and resuming a connection costs three system calls, but a request and its
+ * response need only two. To resume one, libmicrohttpd also walks all that are suspended. Most
+ * waits end soon, so their connections are not suspended at first. libmicrohttpd then calls the
+ * handler of such a lingering connection again in every iteration, and reports a timeout of 0. The
+ * loop sleeps nevertheless once a run of the daemon has called only handlers of lingering
+ * connections. But libmicrohttpd may have work that calls no handler, such as sending a large
+ * response. So the loop sleeps only briefly, and not at all while a request is received or sent.
+ * If a wait lasts, its connection is suspended after all, so that many long waits do not make every
+ * iteration expensive. libmicrohttpd may close a lingering connection; its request then exists
+ * without one until it is delivered.
+ */
+#include "service/http/mhd.h"
+
+#include <assert.h>
+#include <errno.h>
+#include <gnutls/gnutls.h>
+#include <netinet/tcp.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+
+#include "service/config/limits.h"
+#include "service/http/smuggling_check.h"
+
+/* libmicrohttpd's buffer for each connection. It holds the request line, the header fields, their
+ * parsed form and the response's header. It is cleared for every request, so it is kept small. It
+ * fits LIMIT_HEAD_BYTES (19 KiB, of which the API promises 18). The rest is for the response's
+ * header and the Cookie field that http.c inserts. */
+#define CONNECTION_MEMORY_BYTES ((20u << 10) + 256)
+/* What libmicrohttpd needs to parse cookies: a copy of their text, and 64 bytes for each. */
+#define COOKIES_MAX 1400u
+#define COOKIE_MEMORY_BYTES (LIMIT_HEADER_BYTES + COOKIES_MAX * 64)
+#define LINGER_ITERATIONS 32u
+/* Walking past this many suspended connections costs as much as one iteration of the loop. */
+#define CONNECTIONS_WALKED_PER_ITERATION 32u
+
+/* Up to version 1.0.1, skip_cookies in http.c keeps libmicrohttpd from parsing cookies. Later
+ * versions may parse every Cookie field, as 1.0.10 does, and have no option against that. */
+static intptr_t connection_memory_bytes(void)
+{
+    const bool parses_cookies = strverscmp(wire_library_version(), "1.0.1") > 0;
+    return CONNECTION_MEMORY_BYTES + (parses_cookies ? COOKIE_MEMORY_BYTES : 0);
+}
+
+/* Requests that wait. */
+
+void request_wait_offload(struct event_loop *loop, struct request_wait *wait)
+{
+    lifecycle_offload(&wait->life);
+    loop->offloaded++;
+}
+
+void request_wait_suspend(struct request_wait *wait)
+{
+    lifecycle_suspend(&wait->life);
+    MHD_suspend_connection(wait->connection);
+}
+
+void request_wait_linger(struct event_loop *loop, struct request_wait *wait)
+{
+    lifecycle_linger(&wait->life);
+    wait->iterations = 0;
+    http_loop_of(loop)->lingering++;
+}
+
+void request_wait_keep_lingering(struct event_loop *loop, struct request_wait *wait)
+{
+    struct http_loop *http = http_loop_of(loop);
+    assert(wait->life.peer == LIFECYCLE_LINGERS && http->lingering > 0);
+
+    /* To resume a connection, libmicrohttpd walks all that are suspended. So beside many
+     * connections, linger until that has cost about as much as this request's part of the walk. */
+    const size_t extra =
+        loop->connections.count / CONNECTIONS_WALKED_PER_ITERATION / http->lingering;
+    wait->iterations++;
+    if (wait->iterations < LINGER_ITERATIONS + extra)
+        return;
+    http->lingering--;
+    request_wait_suspend(wait);
+}
+
+enum lifecycle_action request_wait_deliver(struct event_loop *loop, struct request_wait *wait,
+                                           bool has_iterator)
+{
+    const enum lifecycle_action action = lifecycle_deliver(&wait->life, has_iterator);
+    loop->offloaded--;
+    if (action == LIFECYCLE_ASK)
+        http_loop_of(loop)->lingering--;
+    if (action == LIFECYCLE_RESUME)
+        MHD_resume_connection(wait->connection);
+    return action;
+}
+
+enum lifecycle_action request_wait_close(struct event_loop *loop, struct request_wait *wait,
+                                         bool has_iterator)
+{
+    if (wait->life.peer == LIFECYCLE_LINGERS)
+        http_loop_of(loop)->lingering--;
+    wait->connection = NULL;
+    return lifecycle_close(&wait->life, has_iterator);
+}
+
+/*
+ * TLS handshakes. In epoll mode libmicrohttpd treats a socket as ready until its handshake is
+ * complete, and retries the handshake without a pause. So such a connection is suspended, and the
+ * event loop watches its socket, level-triggered.
+ *
+ * libmicrohttpd documents suspending a connection only from a request handler, but it calls no
+ * handler during a handshake. Suspending between two runs is also safe: the library has no thread
+ * of its own, and has reported every connection that it released.
+ */
+
+static void handshake_add(struct http_loop *http, struct http_connection *connection)
+{
+    connection->next_handshake = http->handshakes;
+    http->handshakes = connection;
+}
+
+static void handshake_remove(struct http_loop *http, const struct http_connection *connection)
+{
+    struct http_connection **link = &http->handshakes;
+    while (*link != NULL && *link != connection)
+        link = &(*link)->next_handshake;
+    if (*link != NULL)
+        *link = connection->next_handshake;
+}
+
+/* Returns whether the TLS handshake is complete; only then does GnuTLS describe the session. If
+ * allocating the description fails, the handshake counts as complete, because a connection that has
+ * a request must not be suspended here. */
+static bool handshake_is_complete(gnutls_session_t session)
+{
+    errno = 0;
+    char *description = gnutls_session_get_desc(session);
+    const bool exists = description != NULL || errno == ENOMEM;
+    gnutls_free(description);
+    return exists;
+}
+
+/* Suspends a connection whose TLS handshake waits for the socket, and has the loop watch that
+ * socket. Otherwise, and if the socket cannot be watched, libmicrohttpd retries the handshake
+ * without a pause. */
+static void handshake_suspend(struct event_loop *loop, struct http_connection *connection)
+{
+    gnutls_session_t session =
+        MHD_get_connection_info(connection->handle, MHD_CONNECTION_INFO_GNUTLS_SESSION)
+            ->tls_session;
+    if (handshake_is_complete(session))
+        return;
+    connection_limit_input(&connection->peer);
+    if (connection->peer.shut)
+        return;
+    const bool wants_to_read = gnutls_record_get_direction(session) == 0;
+    if (event_loop_watch(loop, &connection->peer, wants_to_read ? EPOLLIN : EPOLLOUT))
+        MHD_suspend_connection(connection->handle);
+}
+
+void daemon_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events)
+{
+    struct http_connection *connection = http_connection_of(peer);
+    event_loop_unwatch(loop, peer);
+    MHD_resume_connection(connection->handle);
+    handshake_add(http_loop_of(loop), connection);
+}
+
+/* Connections. */
+
+/* MHD_add_connection closes the socket if it fails. Otherwise on_connection is called, at once or
+ * in the next run. */
+void daemon_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size)
+{
+    (void)MHD_add_connection(http_loop_of(loop)->daemon, fd, address, size);
+}
+
+/* Gives the connection the current certificate, which it keeps until it closes. */
+static void begin_tls(struct http_loop *http, struct http_connection *connection)
+{
+    const union MHD_ConnectionInfo *info =
+        MHD_get_connection_info(connection->handle, MHD_CONNECTION_INFO_GNUTLS_SESSION);
+    connection->settings = settings_ref(http->loop.settings);
+    if (info != NULL && tls_use(connection->settings->tls, info->tls_session,
+                                &connection->peer.tls_input) == VARVE_OK)
+        handshake_add(http, connection);
+    else
+        connection_shut(&connection->peer);
+}
+
+/* Creates the state of a connection that libmicrohttpd has taken, and adds it to the loop. Without
+ * memory, shuts the socket down and returns NULL. */
+static struct http_connection *begin_connection(struct http_loop *http,
+                                                struct MHD_Connection *handle)
+{
+    const int fd = MHD_get_connection_info(handle, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
+    struct http_connection *connection = calloc(1, sizeof *connection);
+    if (connection == NULL) {
+        shutdown(fd, SHUT_RDWR);
+        return NULL;
+    }
+    connection->handle = handle;
+
+    /* A connection beyond the limit is refused later, with a response to its first request. */
+    (void)event_loop_add(
+        &http->loop, &connection->peer, fd,
+        MHD_get_connection_info(handle, MHD_CONNECTION_INFO_CLIENT_ADDRESS)->client_addr);
+    if (http->loop.settings->tls != NULL && !connection->peer.shut)
+        begin_tls(http, connection);
+    return connection;
+}
+
+/* Frees a connection's state, just before libmicrohttpd closes the socket. If the connection still
+ * has a request, ends that first: libmicrohttpd 0.9.75 does not report the end of a request that it
+ * refuses twice, which happens if the query parameters fill the connection's memory. */
+static void end_connection(struct http_loop *http, struct http_connection *connection)
+{
+    if (connection->request != NULL)
+        http->calls->on_completed(&http->loop, connection->handle, &connection->request,
+                                  MHD_REQUEST_TERMINATED_WITH_ERROR);
+    handshake_remove(http, connection);
+    const bool may_send = !connection->request_read || connection_has_unread(&connection->peer);
+    event_loop_remove(&http->loop, &connection->peer, may_send);
+    settings_unref(connection->settings);
+    free(connection);
+}
+
+static void on_connection(void *context, struct MHD_Connection *handle, void **socket_context,
+                          enum MHD_ConnectionNotificationCode code)
+{
+    struct http_loop *http = context;
+    http->has_progressed = true;
+    if (code == MHD_CONNECTION_NOTIFY_STARTED)
+        *socket_context = begin_connection(http, handle);
+    else if (*socket_context != NULL)
+        end_connection(http, *socket_context);
+}
+
+struct http_connection *daemon_begin_request(struct event_loop *loop, struct MHD_Connection *handle)
+{
+    struct http_connection *connection =
+        MHD_get_connection_info(handle, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
+    /* The handshake is over. From now on only a request handler may suspend the connection. */
+    if (connection != NULL && connection->peer.phase == CONNECTION_NEW)
+        handshake_remove(http_loop_of(loop), connection);
+    return connection;
+}
+
+/* With TLS, libmicrohttpd sets TCP_CORK once, and then sets TCP_NODELAY whenever data has to go
+ * out. Linux's TCP then sends what is corked, and a header shares a packet with its body. Other
+ * implementations, such as gVisor's, may hold the data forever. So only a socket that has Linux's
+ * TCP counters keeps its cork. The call fails for a Unix socket, which has no cork. */
+void daemon_flush(struct connection *peer)
+{
+    const int off = 0;
+    if (!peer->has_tcp_counters && http_connection_of(peer)->settings != NULL) /* it uses TLS */
+        (void)setsockopt(peer->fd, IPPROTO_TCP, TCP_CORK, &off, sizeof off);
+}
+
+/* The daemon. */
+
+bool daemon_run(struct event_loop *loop)
+{
+    struct http_loop *http = http_loop_of(loop);
+    MHD_UNSIGNED_LONG_LONG timeout_ms = 0;
+    const uint64_t serial = http->serial;
+    http->has_progressed = http->handshakes != NULL; /* their progress calls no handler */
+    MHD_run(http->daemon);
+    for (; http->handshakes != NULL; http->handshakes = http->handshakes->next_handshake)
+        handshake_suspend(loop, http->handshakes);
+    mailbox_submit(&loop->mailbox, loop->service);
+
+    /* Beside a lingering request, the library may have other work that no event announces. */
+    loop->sleeps_briefly = http->lingering > 0;
+
+    /* This run has begun several requests. More have probably arrived, so a poll would be
+     * wasted. */
+    if (http->serial - serial > 1)
+        return true;
+
+    /* libmicrohttpd asks for another run with a timeout of 0. It always does while a request
+     * lingers, so then believe it only if this run has done something, or a request is being
+     * received or sent. */
+    const bool has_transfers = http->exchanges > loop->offloaded;
+    const bool heeds_timeout = http->lingering == 0 || http->has_progressed || has_transfers;
+    return heeds_timeout && MHD_get_timeout(http->daemon, &timeout_ms) == MHD_YES &&
+           timeout_ms == 0;
+}
+
+/* Keeps the path as it was sent: libmicrohttpd would decode it in place and truncate it at %00. */
+static size_t leave_escaped(void *context, struct MHD_Connection *connection, char *text)
+{
+    return strlen(text);
+}
+
+/* Counts a request that libmicrohttpd refuses by itself. Only its log message has the HTTP status.
+ * If the text changes, such requests are missing from the metrics; nothing else depends on it. */
+static void count_refusal(struct event_loop *loop, const char *format, va_list args)
+{
+    static const char start[] = "Error processing request (HTTP response code is %u";
+    if (strncmp(format, start, sizeof start - 1) != 0)
+        return;
+    va_list copy;
+    va_copy(copy, args);
+    const struct meter_event event = {
+        .route = METER_OTHER, .method = METHOD_OTHER, .status = va_arg(copy, unsigned)};
+    va_end(copy);
+    meter_record(&loop->meter, &event);
+}
+
+static void on_log(void *context, const char *format, va_list args) PRINTF_LIKE(2, 0);
+static void on_log(void *context, const char *format, va_list args)
+{
+    struct event_loop *loop = context;
+    count_refusal(loop, format, args);
+    if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
+        return;
+    char text[512];
+    vsnprintf(text, sizeof text, format, args);
+    text[strcspn(text, "\n")] = '\0';
+    logger_print(loop->service->logger, VARVE_LOG_DEBUG, "http: %s", text);
+}
+
+enum varve_status daemon_start(struct event_loop *loop, const struct daemon_calls *calls)
+{
+    struct http_loop *http = http_loop_of(loop);
+
+    /* Only a recent library is made strict. With an older one, service/http/smuggling_check.h
+     * refuses the malformed requests that it accepts. */
+    struct MHD_OptionItem options[] = {
+        {MHD_OPTION_CONNECTION_LIMIT,
+         CONFIG_CONNECTIONS_MAX + (intptr_t)loop->service->extra_connections, NULL},
+        {MHD_OPTION_CONNECTION_MEMORY_LIMIT, connection_memory_bytes(), NULL},
+        {MHD_OPTION_STRICT_FOR_CLIENT, wire_library_is_strict(), NULL},
+        {MHD_OPTION_UNESCAPE_CALLBACK, (intptr_t)leave_escaped, NULL},
+        {MHD_OPTION_URI_LOG_CALLBACK, (intptr_t)calls->on_target, loop},
+        {MHD_OPTION_NOTIFY_COMPLETED, (intptr_t)calls->on_completed, loop},
+        {MHD_OPTION_NOTIFY_CONNECTION, (intptr_t)on_connection, http},
+        {MHD_OPTION_END, 0, NULL},
+    };
+
+    /* This certificate is only a fallback: each connection gets the current one in begin_tls. */
+    const struct tls *tls = loop->settings->tls;
+    struct MHD_OptionItem tls_options[] = {
+        {MHD_OPTION_HTTPS_MEM_CERT, 0, tls ? (void *)(uintptr_t)tls_certificate_text(tls) : NULL},
+        {MHD_OPTION_HTTPS_MEM_KEY, 0, tls ? (void *)(uintptr_t)tls_key_text(tls) : NULL},
+        {MHD_OPTION_HTTPS_PRIORITIES, 0, (void *)(uintptr_t)TLS_PRIORITIES},
+        {MHD_OPTION_END, 0, NULL},
+    };
+    struct MHD_OptionItem *no_options = &tls_options[ARRAY_COUNT(tls_options) - 1];
+    unsigned flags = MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET | MHD_ALLOW_SUSPEND_RESUME |
+                     MHD_USE_ERROR_LOG | (tls != NULL ? MHD_USE_TLS : 0);
+    errno = 0;
+    http->calls = calls;
+    http->daemon =
+        MHD_start_daemon(flags, 0, NULL, NULL, calls->on_request, loop, MHD_OPTION_EXTERNAL_LOGGER,
+                         on_log, loop, MHD_OPTION_ARRAY, options, MHD_OPTION_ARRAY,
+                         tls != NULL ? tls_options : no_options, MHD_OPTION_END);
+    if (http->daemon == NULL)
+        return status_of_errno(errno);
+    loop->library_fd = MHD_get_daemon_info(http->daemon, MHD_DAEMON_INFO_EPOLL_FD)->epoll_fd;
+    return VARVE_OK;
+}
+
+void daemon_stop(struct event_loop *loop)
+{
+    struct http_loop *http = http_loop_of(loop);
+    if (http->daemon != NULL)
+        MHD_stop_daemon(http->daemon);
+}

@@ -1,0 +1,100 @@
+/*
+ * Finished writes arrive as lists. A committing thread pushes its list onto a lock-free stack
+ * (`reserved[0]` links the lists) and writes to the eventfd only if the stack was empty; the loop
+ * takes the whole stack at once. So a commit group costs at most one wake-up, however many clients
+ * wait for it.
+ */
+#include "service/scheduler/mailbox.h"
+
+#include <errno.h>
+#include <stddef.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+#include "service/state/service.h"
+
+void mailbox_signal(struct mailbox *mailbox)
+{
+    uint64_t one = 1;
+    ssize_t written = write(mailbox->wake_fd, &one, sizeof one);
+    (void)written; /* fails only if the counter is full, and then the loop wakes up anyway */
+}
+
+/* Pushes a list of finished requests onto the stack. Called by a committing thread or a worker. */
+static void receive(struct varve_write_receiver *receiver, struct varve_write_request *list)
+{
+    struct mailbox *mailbox = container_of(receiver, struct mailbox, receiver);
+    struct varve_write_request *head =
+        atomic_load_explicit(&mailbox->delivered, memory_order_relaxed);
+    do {
+        list->reserved[0] = head;
+    } while (!atomic_compare_exchange_weak_explicit(&mailbox->delivered, &head, list,
+                                                    memory_order_release, memory_order_relaxed));
+    if (head == NULL)
+        mailbox_signal(mailbox);
+}
+
+enum varve_status mailbox_init(struct mailbox *mailbox)
+{
+    *mailbox = (struct mailbox){.receiver.deliver = receive};
+    mailbox->gathered_end = &mailbox->gathered;
+    mailbox->wake_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
+    if (mailbox->wake_fd < 0)
+        return status_of_errno(errno);
+    return VARVE_OK;
+}
+
+void mailbox_deinit(struct mailbox *mailbox)
+{
+    if (mailbox->wake_fd >= 0)
+        close(mailbox->wake_fd);
+    mailbox->wake_fd = -1;
+}
+
+void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request,
+                    uint64_t token_generation)
+{
+    if (mailbox->gathered == NULL || token_generation < mailbox->token_generation)
+        mailbox->token_generation = token_generation;
+    request->next = NULL;
+    *mailbox->gathered_end = request;
+    mailbox->gathered_end = &request->next;
+}
+
+void mailbox_submit(struct mailbox *mailbox, struct service *service)
+{
+    struct varve_write_request *list = mailbox->gathered;
+    if (list == NULL)
+        return;
+    mailbox->gathered = NULL;
+    mailbox->gathered_end = &mailbox->gathered;
+    service_submit(service, list, WORK_ON_LOOP, mailbox->token_generation);
+}
+
+bool mailbox_clear_signal(struct mailbox *mailbox)
+{
+    eventfd_t count = 0;
+    (void)eventfd_read(mailbox->wake_fd, &count); /* fails if there is no earlier signal */
+    return atomic_load(&mailbox->delivered) == NULL;
+}
+
+void mailbox_take(struct mailbox *mailbox,
+                  void (*each)(void *context, struct varve_write_request *request), void *context)
+{
+    if (atomic_load_explicit(&mailbox->delivered, memory_order_relaxed) == NULL)
+        return;
+
+    /* Take the whole stack. It holds lists: `reserved[0]` links the lists, and `next` the requests
+     * of one. Both are read before `each`, which may free the request. */
+    struct varve_write_request *list =
+        atomic_exchange_explicit(&mailbox->delivered, NULL, memory_order_acquire);
+    while (list != NULL) {
+        struct varve_write_request *next_list = list->reserved[0];
+        while (list != NULL) {
+            struct varve_write_request *next = list->next;
+            each(context, list);
+            list = next;
+        }
+        list = next_list;
+    }
+}

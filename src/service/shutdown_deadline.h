@@ -1,0 +1,23 @@
+/*
+ * service/shutdown_deadline.h: ends the process if it does not stop in time because a disk does not
+ * respond. That is as safe as a crash, because all acknowledged writes are in the write-ahead log.
+ * This module depends only on the service's logger.
+ */
+#ifndef SERVICE_SHUTDOWN_DEADLINE_H
+#define SERVICE_SHUTDOWN_DEADLINE_H
+
+#include <stdint.h>
+
+#include "service/log/logger.h"
+
+struct stop_limit;
+
+/* Starts a watchdog thread. Unless stop_limit_end is called within `limit_ms`, the thread logs "the
+ * store has not <what>" and ends the process with `exit_code`. `what` is "closed" or "opened".
+ * `logger` and `what` are borrowed until stop_limit_end. If the thread cannot be created, logs a
+ * warning and returns NULL. */
+struct stop_limit *stop_limit_begin(const struct logger *logger, const char *what,
+                                    uint64_t limit_ms, int exit_code);
+void stop_limit_end(struct stop_limit *limit); /* accepts NULL */
+
+#endif

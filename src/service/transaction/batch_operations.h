@@ -1,0 +1,46 @@
+/*
+ * service/transaction/batch_operations.h: executes the operations of a batch
+ * (json/batch_operation.h) in a transaction. The HTTP port uses it, and so does varve when it opens
+ * a directory. For one thread at a time.
+ */
+#ifndef SERVICE_TRANSACTION_BATCH_OPERATIONS_H
+#define SERVICE_TRANSACTION_BATCH_OPERATIONS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+
+#include "service/transaction/transaction.h"
+#include "json/batch_operation.h"
+
+/* Begins an attempt in an empty transaction: takes the snapshot if the batch reads, and makes its
+ * checks the first conditions. Fails like transaction_snapshot and transaction_require. */
+MUST_CHECK enum varve_status operations_begin(struct transaction *transaction,
+                                              struct varve_client_op *ops, size_t count,
+                                              struct batch_traits traits);
+
+struct operation_result {
+    /* If the operation's type has a result. Its revision is 0 if the key is absent, and
+     * TRANSACTION_OWN_REVISION if the batch has written it. The caller releases it in any case. */
+    struct varve_value value;
+    /* Static: why the stored value does not allow the operation; or NULL. The status is then
+     * VARVE_INVALID if the value is not a number, or VARVE_TOO_LARGE. */
+    const char *refusal;
+};
+
+/* The `refusal` of an add with this outcome. */
+const char *operation_refusal_of_sum(enum varve_sum_outcome outcome);
+
+/* Executes one operation of a batch in the transaction. `expires_at_ms` is the expiry that results
+ * from the operation's time to live or expiry time. VARVE_INVALID: the operation is malformed, or
+ * see `refusal`. Otherwise fails like the functions of the transaction. */
+MUST_CHECK enum varve_status operation_execute(struct transaction *transaction,
+                                               struct varve_client_op *op, uint64_t expires_at_ms,
+                                               struct operation_result *ret_result);
+
+/* Finds the cause of a VARVE_CONFLICT: sets `failed` and the key's current revision in each
+ * operation whose condition does not hold. Returns false if there is none. Then another commit has
+ * changed a key that the batch has read, and the batch can be executed again. */
+bool operations_mark_failed(const struct transaction *transaction, struct varve_client_op *ops,
+                            size_t count);
+
+#endif

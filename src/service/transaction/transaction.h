@@ -1,0 +1,273 @@
+/*
+ * service/transaction/transaction.h: the executor. Every protocol reads and writes the store
+ * through it; README.md has the argument. Writes are kept in memory until the commit, and reads see
+ * them. In a transaction that writes, every read becomes a condition of the commit (optimistic
+ * concurrency control): after VARVE_CONFLICT it can be cleared and executed again. For one thread
+ * at a time.
+ *
+ * Functions that take a key or a range begin with transaction_admit, and fail like it. They also
+ * return VARVE_READS_TOO_LARGE beyond WORK_READ_BYTES, and in a sharded store VARVE_MOVED. After
+ * that status and after VARVE_PAUSED, the scheduler (scheduler/scheduler.h) says how the request
+ * continues.
+ */
+#ifndef SERVICE_TRANSACTION_TRANSACTION_H
+#define SERVICE_TRANSACTION_TRANSACTION_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/async.h>
+#include <varve/changes.h>
+#include <varve/iterator.h>
+
+#include "base/buf.h"
+#include "base/status.h"
+#include "engine/replica/api.h"
+#include "service/transaction/read_barrier.h"
+#include "service/transaction/work_context.h"
+
+/* A hash table over the keys of a transaction's writes or conditions. */
+struct transaction_index {
+    uint32_t *entries;  /* owned: 1-based positions; 0: empty */
+    size_t size, count; /* number of entries; number of indexed keys */
+};
+
+/* What the audit log shows of range deletions: a prefix that all deleted keys have, or its first
+ * bytes. The bounds themselves stay out of the log, because a key may be a secret, such as the id
+ * of a session, and the end of a range is often a key that remains. */
+struct deleted_prefix {
+    size_t size;
+    uint8_t data[64];
+};
+
+/* To initialize, zero the struct and set the first four members. */
+struct transaction {
+    struct varve_db *db;
+    struct work *work; /* borrowed: the request that is being executed */
+    size_t max_value_bytes;
+    bool will_write; /* reads become conditions */
+
+    const struct varve_snapshot *snapshot; /* owned; NULL: reads see the latest state */
+    uint64_t revision;                     /* of the last snapshot */
+    uint64_t map_revision; /* of the slot map that admitted its first key; 0: none */
+    uint64_t read_since;   /* the store's revision before the first read of a writer; or 0 */
+    struct buf writes;     /* owned: an array of struct transaction_write */
+    struct buf ranges;     /* owned: the index in `writes` of each range deletion, as size_t */
+    struct buf conditions; /* owned: an array of struct transaction_condition */
+    struct deleted_prefix deleted_prefix; /* of all `ranges`; outlives the borrowed bounds */
+    struct transaction_index write_index, condition_index;
+    size_t validated;                /* conditions that transaction_seal has evaluated so far */
+    size_t bytes;                    /* size of all written keys and values */
+    struct transaction_copy *copies; /* owned */
+    size_t copied_bytes;             /* total size of `copies` */
+    size_t depends_on; /* lowest index in `writes` that a read has used; the caller resets it */
+    struct varve_batch *batch; /* owned: filled by transaction_seal */
+};
+
+/* A put, a delete, or the deletion of the range from `key` to `value`. */
+struct transaction_write {
+    struct varve_slice key, value;
+    struct varve_attributes attributes; /* of a put, as for varve_batch_put_with */
+    bool is_delete, is_range;           /* a range deletion has both */
+};
+
+static inline size_t transaction_write_count(const struct transaction *transaction)
+{
+    return transaction->writes.size / sizeof(struct transaction_write);
+}
+
+static inline size_t transaction_range_count(const struct transaction *transaction)
+{
+    return transaction->ranges.size / sizeof(size_t);
+}
+
+/* Undoes everything, and releases the snapshot. The memory is kept for reuse if it is at most about
+ * `kept_bytes`. */
+void transaction_clear(struct transaction *transaction, size_t kept_bytes);
+void transaction_deinit(struct transaction *transaction);
+
+/* Decides whether the request may touch the keys from `start` to `*end`, or only the key `start` if
+ * `end` is NULL, and charges its work. Empty bounds are open. Call it yourself to refuse early, and
+ * before you follow keys. VARVE_DENIED: some are outside the token's prefix. VARVE_CANCELLED: the
+ * work has been cancelled. */
+MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_slice start,
+                                               const struct varve_slice *end);
+
+/* Reading */
+
+/* Makes all further reads see the present state, unless there is a snapshot already.
+ * VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status transaction_snapshot(struct transaction *transaction);
+
+/* The revision of a value that the transaction itself has written. */
+#define TRANSACTION_OWN_REVISION UINT64_MAX
+
+/* Reads `key` like varve_get, but also sees the transaction's own writes. Borrows `key` until the
+ * transaction is sealed. VARVE_PAUSED: a barrier is needed; on an event loop also the disk, or a
+ * new budget. Caller frees with varve_value_release. */
+MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
+                                              struct varve_slice key,
+                                              struct varve_value *ret_value);
+
+/* The same with VARVE_GET_NO_VALUE: for a caller that needs only the revision, the attributes or
+ * the size. The result needs no release. */
+MUST_CHECK enum varve_status transaction_read_metadata(struct transaction *transaction,
+                                                       struct varve_slice key,
+                                                       struct varve_value *ret_value);
+
+/* Like transaction_read, but does not see the transaction's own writes. */
+MUST_CHECK enum varve_status transaction_read_committed(struct transaction *transaction,
+                                                        struct varve_slice key,
+                                                        struct varve_value *ret_value);
+
+/* Checks that the request may read the range, and creates an iterator over it. Fails like
+ * varve_iterator_new, but with VARVE_NO_MEMORY in place of VARVE_BUSY. The iterator does not see
+ * the transaction's writes, and may outlive it. Not for an event loop. */
+MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction,
+                                                 const struct varve_iterator_options *options,
+                                                 struct varve_iterator **ret_iterator);
+
+/* Completes a seek, next or prev of such an iterator, which has returned `status`: in a sharded
+ * store, skips the keys of slots that the request does not cover. Returns the iterator's new
+ * status. VARVE_BUSY: skipping has used up the budget, and the iterator is paused. VARVE_PAUSED:
+ * the key is due to expire, so the request has to begin again after a barrier. */
+MUST_CHECK enum varve_status transaction_finish_move(struct varve_db *db, struct work *work,
+                                                     struct varve_iterator *iterator, bool reverse,
+                                                     enum varve_status status);
+
+/* Following. The subscriber or watch may outlive the transaction. */
+
+/* Checks that the request may read the keys of `options.interest`, and subscribes to their changes
+ * like varve_changes_open. VARVE_PAUSED: the request needs a barrier first, or a worker. */
+MUST_CHECK enum varve_status transaction_follow(struct transaction *transaction,
+                                                struct varve_changes_options options,
+                                                struct varve_changes **ret_changes);
+/* Like transaction_snapshot, for a transaction without one. Moves `changes` to its revision. */
+MUST_CHECK enum varve_status transaction_follow_snapshot(struct transaction *transaction,
+                                                         struct varve_changes *changes);
+/* Reads the next change like varve_changes_next, and charges the request for it. VARVE_PAUSED: that
+ * would make the event loop wait for the disk. VARVE_CANCELLED: the request has been cancelled. */
+MUST_CHECK enum varve_status transaction_next_change(struct transaction *transaction,
+                                                     struct varve_changes *changes,
+                                                     struct varve_change *ret_change);
+/* Arms `*watch`, or opens it with varve_watch_open if it is NULL. */
+MUST_CHECK enum varve_status transaction_watch(struct transaction *transaction,
+                                               const struct varve_interest *interest,
+                                               struct varve_watch **watch);
+
+/* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY.
+ * VARVE_DENIED also if the token lacks the scope write. */
+
+/* Adds a put. `attributes` are as for varve_batch_put_with. VARVE_TOO_LARGE. VARVE_PAUSED: the
+ * key's cache is overfull. VARVE_NO_SPACE: it still is after the wait. */
+MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
+                                             struct varve_slice key, struct varve_slice value,
+                                             struct varve_attributes attributes);
+MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
+                                                struct varve_slice key);
+
+struct transaction_sum {
+    enum varve_sum_outcome outcome;
+    int64_t number;
+    struct varve_slice text; /* the new value; valid until the transaction is cleared */
+    uint64_t expires_at_ms;  /* as a read shows it */
+};
+/* Adds `amount` to the decimal value of `key`, which keeps its expiry. An absent key counts as 0,
+ * and gets the expiry `if_absent_ms`. Fails like transaction_read. VARVE_INVALID: the value is not
+ * a number, or the sum would overflow; `ret_sum->outcome` says which. */
+MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
+                                             struct varve_slice key, int64_t amount,
+                                             uint64_t if_absent_ms,
+                                             struct transaction_sum *ret_sum);
+
+/* Like transaction_add, but leaves the addition to each replica, when it applies the batch. So this
+ * reads nothing, and the commit cannot conflict. It seals the transaction, which must be empty.
+ * varve_batch_sum has the result after the commit. Fails like transaction_put. */
+MUST_CHECK enum varve_status transaction_seal_sum(struct transaction *transaction,
+                                                  struct varve_slice key, int64_t amount,
+                                                  uint64_t if_absent_ms);
+
+/* Adds the deletion of the keys from `start` to `end` (exclusive). An empty bound is open;
+ * otherwise `start` must be less than `end`. VARVE_TOO_LARGE: the transaction has
+ * VARVE_BATCH_RANGES_MAX ranges already. */
+MUST_CHECK enum varve_status transaction_delete_range(struct transaction *transaction,
+                                                      struct varve_slice start,
+                                                      struct varve_slice end);
+MUST_CHECK enum varve_status transaction_delete_prefix(struct transaction *transaction,
+                                                       struct varve_slice prefix);
+
+/* Adds a condition on the state before the transaction, as varve_batch_check does. */
+MUST_CHECK enum varve_status transaction_require(struct transaction *transaction,
+                                                 const struct varve_check *check);
+/* Requires that `key` has `revision`; 0 stands for an absent key. */
+MUST_CHECK enum varve_status transaction_require_revision(struct transaction *transaction,
+                                                          struct varve_slice key,
+                                                          uint64_t revision);
+/* Returns whether one of the conditions stands for a read. */
+bool transaction_has_read(const struct transaction *transaction);
+/* Returns whether the condition `index` held, and the revision that its key had. Call it after
+ * VARVE_CONFLICT. Conditions are numbered in the order in which they were added, including those of
+ * reads. */
+bool transaction_condition_held(const struct transaction *transaction, size_t index,
+                                uint64_t *ret_revision);
+
+/* Allocates memory that lives until the transaction is cleared. Returns NULL if allocation fails,
+ * or if the transaction's total would exceed max_value_bytes plus 32 MiB. */
+uint8_t *transaction_allocate(struct transaction *transaction, size_t size);
+/* Copies `bytes` into memory from transaction_allocate. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status transaction_copy(struct transaction *transaction,
+                                              struct varve_slice bytes,
+                                              struct varve_slice *ret_copy);
+
+/* A savepoint. */
+struct transaction_mark {
+    size_t writes, conditions; /* counts */
+    size_t bytes, copied_bytes;
+};
+struct transaction_mark transaction_mark(const struct transaction *transaction);
+/* Rolls back to a savepoint: undoes the reads, writes and allocations that came after `mark`. */
+void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);
+
+/* Committing */
+
+/* Reserves the shared resources that the commit will take: memory, and range tombstones. Fails like
+ * work_reserve. transaction_seal does this too; it is public for a caller that can no longer pause
+ * by then. */
+MUST_CHECK enum varve_status transaction_reserve(struct transaction *transaction);
+
+/*
+ * Ends the execution, and releases the snapshot. If there are writes, fills `batch` for
+ * transaction_submit, and fails like transaction_reserve or varve_batch_put. Otherwise there is
+ * nothing to commit, so it evaluates the conditions on one snapshot: VARVE_CONFLICT, or a failure
+ * of transaction_read. After VARVE_PAUSED, call it again in a new step.
+ */
+MUST_CHECK enum varve_status transaction_seal(struct transaction *transaction);
+
+/* Checks that all reads of a transaction without writes saw one state of the store. It is for a
+ * transaction that several requests have shared on an event loop. VARVE_CONFLICT: they did not, or
+ * only a read from the disk could tell. */
+MUST_CHECK enum varve_status transaction_validate_reads(struct transaction *transaction);
+
+/* Puts the conditions and writes between two savepoints into `*batch`, which is emptied first, or
+ * created if it is NULL. With it, a transaction can be committed in parts. */
+MUST_CHECK enum varve_status transaction_fill(const struct transaction *transaction,
+                                              struct transaction_mark begin,
+                                              struct transaction_mark end,
+                                              struct varve_batch **batch);
+
+/*
+ * Submits writes to a store that is no replica: a list on an event loop, one write elsewhere. Each
+ * is delivered to its receiver exactly once; a write without a receiver is finished when the call
+ * returns. On an event loop a write may come back with VARVE_WOULD_BLOCK, because its conditions
+ * need the disk. The scheduler then has a worker submit it again.
+ */
+void transaction_submit(struct varve_db *db, struct varve_write_request *list,
+                        enum work_place place);
+
+/* Seals the transaction, submits it and waits for the result. Not for an event loop. `ret_revision`
+ * may be NULL. */
+MUST_CHECK enum varve_status transaction_commit(struct transaction *transaction,
+                                                enum varve_sync sync, uint64_t *ret_revision);
+
+#endif

@@ -1,0 +1,205 @@
+/*
+ * service/transaction/work_context.h: the work of one request: for whom it is done, how much of it
+ * may be done at once, what it holds of the shared resources, and whether it has been cancelled.
+ * The unit of work is a byte that is read, unpacked or copied; other work is converted to bytes
+ * that take about as long. For the thread that currently executes the request; any thread may set
+ * `cancel`.
+ */
+#ifndef SERVICE_TRANSACTION_WORK_CONTEXT_H
+#define SERVICE_TRANSACTION_WORK_CONTEXT_H
+
+#include <stdbool.h>
+#include <stddef.h>
+
+#include <varve/iterator.h>
+
+#include "base/status.h"
+#include "service/counters/request_meter.h"
+#include "service/quota/cache_state.h"
+#include "service/quota/resource_quota.h"
+#include "service/quota/tombstone_quota.h"
+#include "shards/placement.h"
+
+#define WORK_TIME_SLICE_BYTES (1u << 20) /* a connection's budget in one time slice of a loop */
+#define WORK_STEP_BYTES (4u << 20)       /* the budget of one job on a worker or scanner */
+#define WORK_ENTRY_BYTES 256u            /* the cost of a key that is read, written or visited */
+#define WORK_READ_BYTES (256u << 20) /* the values that a request may look up in all its steps */
+
+enum work_place {
+    WORK_ON_LOOP, /* must not wait for the disk */
+    WORK_ON_WORKER,
+    WORK_UNBOUNDED, /* in a program that serves nobody else */
+};
+
+/* Why a request has to run again. `decide` in scheduler/scheduler.c says what follows from each. */
+enum retry_reason {
+    RETRY_NONE,
+
+    /* A handler has returned VARVE_PAUSED. */
+    RETRY_DISK,         /* a read on an event loop would wait for the disk */
+    RETRY_SYNC,         /* the store has to write and sync a record first */
+    RETRY_LONG_WORK,    /* something that cannot be divided takes too long for an event loop */
+    RETRY_SCAN,         /* it visits many keys */
+    RETRY_CACHE_FULL,   /* it puts a key into a cache that is overfull */
+    RETRY_BUDGET,       /* its time slice or step is over */
+    RETRY_BARRIER,      /* it reads on a node, and needs a barrier first */
+    RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
+    RETRY_WAIT_IS_OVER, /* its wait for a barrier, a quota, a cache or a slot has ended */
+
+    /* A read or a write has failed with VARVE_MOVED. */
+    RETRY_MAP_CHANGED, /* the slot map, or the list of tokens, has changed */
+    RETRY_SLOT_FROZEN, /* its slot takes no writes during the end of a move */
+    RETRY_NOT_HERE,    /* this node's slot map, which may be behind, refuses the request */
+
+    /* Its commit has failed. */
+    RETRY_CONDITIONS_ON_DISK, /* checking its conditions would make an event loop wait */
+    RETRY_CONFLICT,           /* a key that it has read has changed */
+    RETRY_SHARED_FAILURE,     /* perhaps because of another client's writes in the same batch */
+};
+
+/* A zeroed struct is a request that begins on an event loop. */
+struct work {
+    const struct access *access; /* borrowed: the client's rights; NULL: all */
+    enum work_place place;
+    size_t spent;             /* in this time slice or step */
+    size_t read_bytes;        /* counted against WORK_READ_BYTES */
+    bool shares_time_slice;   /* earlier requests of its connection have used part of the slice */
+    enum retry_reason reason; /* of the last VARVE_PAUSED */
+    struct caches *caches;    /* borrowed; NULL: no prefix has a size */
+    struct cache_waiter cache_waiter;
+    /* In a cluster; see barrier_check. */
+    bool reads_stale;                 /* the client has asked for this node's own state */
+    bool has_barrier;                 /* a barrier sent after the request arrived is back */
+    enum varve_status barrier_status; /* the result of that barrier */
+    bool needs_time;                  /* its barrier has to advance the replicated log's time */
+    /* After a barrier that has not advanced the log's time: the node's clock when it came back, as
+     * an expiry and in Unix time. Otherwise 0. */
+    uint64_t barrier_expiry, barrier_unix_ms;
+    struct routing routing; /* its owner releases `routing.placement` */
+    _Atomic int cancel;     /* for cancel_set */
+
+    /* Shared resources; see work_reserve. The owner ends with work_release_from. */
+    struct quotas *quotas;         /* borrowed; NULL: nothing is charged */
+    struct tombstones *tombstones; /* borrowed; set if `quotas` is */
+    struct reservation held[RESOURCE_COUNT];
+    struct quota_waiter waiter; /* what it has last been denied */
+    bool has_given_up;          /* its wait in a queue has ended without success */
+    bool must_enqueue;          /* work_check pauses for `waiter` instead of for the budget */
+    bool is_refused_by_stall;   /* its VARVE_BUSY is due to a write stall */
+};
+
+/* Begins a time slice or a step, with a new budget. */
+static inline void work_begin(struct work *work, enum work_place place)
+{
+    work->place = place;
+    work->spent = 0;
+}
+
+/* Returns the status with which a handler asks the scheduler to run it again. */
+MUST_CHECK static inline enum varve_status work_pause(struct work *work, enum retry_reason reason)
+{
+    work->reason = reason;
+    return VARVE_PAUSED;
+}
+
+/* Returns whether `status` only ends a step on a worker or scanner. The next call of the handler
+ * then continues where this one has stopped. */
+static inline bool work_has_next_step(const struct work *work, enum varve_status status)
+{
+    return status == VARVE_PAUSED && work->reason == RETRY_BUDGET && work->place != WORK_ON_LOOP;
+}
+
+static inline void work_charge(struct work *work, size_t bytes)
+{
+    work->spent += bytes;
+}
+
+static inline bool work_is_spent(const struct work *work)
+{
+    return work->place != WORK_UNBOUNDED &&
+           work->spent >= (work->place == WORK_ON_LOOP ? WORK_TIME_SLICE_BYTES : WORK_STEP_BYTES);
+}
+
+static inline bool work_is_cancelled(const struct work *work)
+{
+    return cancel_get(&work->cancel) != CANCEL_NONE;
+}
+
+/* Charges an entry that an iterator is on. Its value counts even if only the key is wanted, because
+ * it may have been read and unpacked with the key's block. */
+static inline void work_charge_entry(struct work *work, const struct varve_iterator *iterator)
+{
+    work_charge(work, WORK_ENTRY_BYTES + varve_iterator_key(iterator).size +
+                          varve_iterator_value_bytes(iterator));
+}
+
+/* Checks whether the request may continue; call it between two items. VARVE_CANCELLED: the request
+ * has been cancelled. VARVE_PAUSED: the budget is spent. */
+MUST_CHECK static inline enum varve_status work_check(struct work *work)
+{
+    if (work_is_cancelled(work))
+        return VARVE_CANCELLED;
+    if (!work_is_spent(work))
+        return VARVE_OK;
+    return work_pause(work, work->must_enqueue ? RETRY_QUOTA : RETRY_BUDGET);
+}
+
+/* Replaces `text`, which describes the request's failure with `status`, if the request has a more
+ * exact reason: its token's prefix, a cache that is too full, or a write stall. */
+void work_explain(const struct work *work, enum varve_status status, char *text, size_t size);
+
+/* Shared resources */
+
+/* Returns whether the request's VARVE_BUSY is due to the limit of the resource in `waiter`. */
+static inline bool work_lacks_resource(const struct work *work)
+{
+    return work->has_given_up && !work->is_refused_by_stall;
+}
+
+/* Makes the request hold at least `amount` of the resource, charged to its token. VARVE_PAUSED: it
+ * has to wait in a queue for that. It keeps what it holds when it is restarted. */
+MUST_CHECK enum varve_status work_reserve(struct work *work, enum resource resource, size_t amount);
+
+/* The same for memory, of which a small amount needs no reservation. */
+MUST_CHECK static inline enum varve_status work_reserve_bytes(struct work *work,
+                                                              enum resource resource, size_t bytes)
+{
+    if (bytes <= LIMIT_UNCHARGED_BYTES)
+        return VARVE_OK;
+    return work_reserve(work, resource, bytes);
+}
+
+/* Gives back the memory that the request holds above `bytes`. */
+static inline void work_reduce_bytes(struct work *work, enum resource resource, size_t bytes)
+{
+    quota_reduce(work->quotas, resource, &work->held[resource],
+                 bytes > LIMIT_UNCHARGED_BYTES ? bytes : 0);
+}
+
+static inline void work_release(struct work *work, enum resource resource)
+{
+    quota_reduce(work->quotas, resource, &work->held[resource], 0);
+}
+
+/* Makes the request hold `bytes` of the memory for responses, and fails like work_reserve. A small
+ * response that finds RESOURCE_RESPONSES used up takes RESOURCE_SMALL_RESPONSES, or waits for that.
+ */
+MUST_CHECK enum varve_status work_reserve_response(struct work *work, size_t bytes);
+
+/* Charges the request for a response of exactly `bytes` that exists already, even if that exceeds
+ * the limit. With 0, it gives all memory for responses back. */
+void work_set_response_bytes(struct work *work, size_t bytes);
+
+static inline size_t work_response_bytes(const struct work *work)
+{
+    return work->held[RESOURCE_SMALL_RESPONSES].amount + work->held[RESOURCE_RESPONSES].amount;
+}
+
+/* Gives back `first` and all resources that follow it in the order of RESOURCE_MAP. */
+void work_release_from(struct work *work, enum resource first);
+
+/* Releases what the request has reserved for its commit, which has ended with this status and
+ * revision. */
+void work_end_commit(struct work *work, enum varve_status status, uint64_t revision);
+
+#endif

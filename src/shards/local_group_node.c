@@ -1,0 +1,38 @@
+/* A node reaches its peers as a client, and changes its own group's map through the log. */
+#include "shards/local_group_node.h"
+
+#include "base/minmax.h"
+#include "client/request.h"
+
+enum varve_status group_node_connect(const struct group_node *node, const char *url,
+                                     uint64_t timeout_ms, struct varve_client **ret_client,
+                                     struct varve_error *ret_error)
+{
+    const struct cluster_options *own = node->options;
+    const struct varve_client_options options = {
+        .url = url,
+        .ca_file = own->peer_ca_file[0] != '\0' ? own->peer_ca_file : NULL,
+        .token_file = own->peer_token_file[0] != '\0' ? own->peer_token_file : NULL,
+        .timeout_ms = (uint32_t)min_u64(timeout_ms, UINT32_MAX),
+        .insecure = own->insecure,
+    };
+    RETURN_UNLESS_OK(varve_client_open(&options, ret_client, ret_error));
+    (*ret_client)->is_direct = true;
+    (*ret_client)->stop_requested = node->stop_requested;
+    return VARVE_OK;
+}
+
+enum varve_status group_node_commit(const struct group_node *node, const struct placement *current,
+                                    struct slot_map *map, uint64_t *ret_revision)
+{
+    struct varve_write_request write = {0};
+    enum varve_status status = varve_batch_new(&write.batch);
+    if (status == VARVE_OK)
+        status = placement_propose(current, node->options->name, node->db, map, write.batch, NULL);
+    if (status == VARVE_OK)
+        status = cluster_submit_and_wait(node->cluster, &write);
+    varve_batch_free(write.batch);
+    if (ret_revision != NULL)
+        *ret_revision = write.revision;
+    return status;
+}

@@ -1,0 +1,37 @@
+/*
+ * shards/local_group_node.h: what the threads of this layer know of their node, and how they reach
+ * other nodes and change their group's map. Thread safe.
+ */
+#ifndef SHARDS_LOCAL_GROUP_NODE_H
+#define SHARDS_LOCAL_GROUP_NODE_H
+
+#include <varve/client.h>
+
+#include "cluster/cluster.h"
+#include "shards/placement.h"
+
+/* All members are borrowed. */
+struct group_node {
+    struct cluster *cluster;
+    const struct cluster_options *options;
+    struct placements *placements;
+    struct varve_db *db;
+    const atomic_bool *stop_requested;
+    const atomic_bool *sees_two_owners; /* by the claims that the monitors have read */
+};
+
+/* Opens a client for the node at `url`. It authenticates with this node's peer token, which is read
+ * from its file now. Fails like varve_client_open. */
+MUST_CHECK enum varve_status group_node_connect(const struct group_node *node, const char *url,
+                                                uint64_t timeout_ms,
+                                                struct varve_client **ret_client,
+                                                struct varve_error *ret_error);
+
+/* Replaces the group's map `current` by `map`, and waits for the commit. `ret_revision` may be
+ * NULL. VARVE_MOVED: the group has another map by now. Also fails like placement_propose and
+ * cluster_submit. */
+MUST_CHECK enum varve_status group_node_commit(const struct group_node *node,
+                                               const struct placement *current,
+                                               struct slot_map *map, uint64_t *ret_revision);
+
+#endif
