@@ -541,10 +541,10 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
         return request_no_memory(client);
     }
 
-    struct pipe_guard guard; /* a broken connection must not raise SIGPIPE in the host program */
-    pipe_guard_begin(&guard);
+    struct sigpipe_guard guard; /* a broken connection must not raise SIGPIPE in the host program */
+    sigpipe_guard_begin(&guard);
     const CURLcode result = curl_easy_perform(client->curl);
-    pipe_guard_end(&guard);
+    sigpipe_guard_end(&guard);
 
     enum varve_status status;
     if (result == CURLE_OK)

@@ -67,12 +67,12 @@ enum varve_status cluster_check(const struct cluster_options *options,
 {
     struct node_member members[CLUSTER_MEMBERS_MAX];
     size_t count = 0;
-    if (!log_name_is_valid(varve_slice_str(options->name)))
+    if (!replicated_log_name_is_valid(varve_slice_str(options->name)))
         return error_set(ret_error, VARVE_INVALID, "cluster must be 1 to 32 of a-z, 0-9 and -");
-    if (!log_name_is_valid(varve_slice_str(options->node_name)))
+    if (!replicated_log_name_is_valid(varve_slice_str(options->node_name)))
         return error_set(ret_error, VARVE_INVALID,
                          "a cluster needs a node_name: 1 to 32 of a-z, 0-9 and -");
-    if (!log_url_is_valid(options->peer_url))
+    if (!replicated_log_url_is_valid(options->peer_url))
         return error_set(ret_error, VARVE_INVALID,
                          "a cluster needs a peer_url like https://HOST:PORT, at which "
                          "other nodes reach this one");
@@ -124,7 +124,7 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     cluster->wait_ms = QUEUE_WAIT_MS_MIN;
     mutex_init(&cluster->tokens_lock);
     mutex_init(&cluster->mu.lock);
-    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+    for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         cond_init(&cluster->mu.channels[i].wake);
     cond_init(&cluster->mu.changed);
     cond_init(&cluster->mu.reader_wake);
@@ -242,7 +242,7 @@ void cluster_free(struct cluster *cluster)
         return;
     checkpoints_deinit(&cluster->checkpoints);
     queue_deinit(&cluster->mu.queue);
-    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+    for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         cond_deinit(&cluster->mu.channels[i].wake);
     cond_deinit(&cluster->mu.changed);
     cond_deinit(&cluster->mu.reader_wake);
@@ -611,16 +611,16 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
 static enum varve_status remove_record(struct grpc_channel *channel, const char *name,
                                        uint64_t until_ms)
 {
-    struct log_nodes nodes;
+    struct replicated_log_nodes nodes;
     enum varve_status status = VARVE_CONFLICT;
 
     /* VARVE_CONFLICT: the node is running, and has renewed its record since it was read. */
     while (status == VARVE_CONFLICT) {
-        RETURN_UNLESS_OK(log_read_nodes(channel, until_ms, &nodes));
+        RETURN_UNLESS_OK(replicated_log_read_nodes(channel, until_ms, &nodes));
         status = VARVE_NOT_FOUND;
         for (size_t i = 0; i < nodes.count; i++) {
             if (strcmp(nodes.at[i].listed.name, name) == 0)
-                status = log_forget(channel, name, nodes.at[i].revision, until_ms);
+                status = replicated_log_forget(channel, name, nodes.at[i].revision, until_ms);
         }
     }
     return status;
@@ -647,7 +647,7 @@ enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slic
     char text[CLUSTER_NAME_BYTES] = "";
     if (cluster_state(cluster) != CLUSTER_READY)
         return error_set(ret_error, VARVE_NO_QUORUM, "this node is not ready; see /health");
-    if (log_name_is_valid(name))
+    if (replicated_log_name_is_valid(name))
         slice_copy((uint8_t *)text, name);
 
     /* Because this node is ready and stays, a removal never takes the last ready store. */
@@ -684,18 +684,18 @@ enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slic
 static enum varve_status check_formats(struct cluster *cluster, uint32_t format,
                                        struct varve_error *ret_error)
 {
-    struct log_nodes nodes;
+    struct replicated_log_nodes nodes;
     struct link link;
     link_init(&link, cluster);
     enum varve_status status = link_connect(&link, NODE_CALL_MS);
     if (status == VARVE_OK)
-        status = log_read_nodes(&link.channel, monotonic_ms() + NODE_CALL_MS, &nodes);
+        status = replicated_log_read_nodes(&link.channel, monotonic_ms() + NODE_CALL_MS, &nodes);
     grpc_close(&link.channel);
     if (status != VARVE_OK)
         return error_set(ret_error, VARVE_NO_QUORUM, "cannot read the nodes: %s",
                          link.channel.error);
 
-    for (const struct log_node *node = nodes.at; node < nodes.at + nodes.count; node++) {
+    for (const struct replicated_log_node *node = nodes.at; node < nodes.at + nodes.count; node++) {
         if (node->listed.newest_format < format)
             return error_set(ret_error, VARVE_CONFLICT,
                              "the node %s does not read the format %" PRIu32

@@ -57,7 +57,7 @@ static enum varve_status request_commit(struct varve_db *db, struct varve_write_
         if (!ranges_may_not_fit || attempts == RANGE_ATTEMPTS_MAX)
             return status;
 
-        RETURN_UNLESS_OK(write_room_await_ranges(&db->room, request->batch->ranges));
+        RETURN_UNLESS_OK(write_controller_await_ranges(&db->controller, request->batch->ranges));
         /* Clear what the last attempt has left in the request. */
         *request = (struct varve_write_request){.batch = request->batch, .sync = request->sync};
     }
@@ -289,7 +289,7 @@ uint64_t varve_replica_headroom_bytes(struct varve_db *db)
 {
     if (replica_check(db) != VARVE_OK)
         return 0;
-    return write_space_room_bytes(&db->space);
+    return disk_admission_room_bytes(&db->space);
 }
 
 enum varve_status varve_replica_reclaim(struct varve_db *db)

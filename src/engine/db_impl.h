@@ -41,12 +41,12 @@ struct varve_db {
     struct version_set versions;
     struct iterators iterators;
     struct wal_set wal;
-    struct write_space space;
-    struct write_room room;
+    struct disk_admission space;
+    struct write_controller controller;
     struct commit_write commit_write;
     struct commit commit;
     struct background background;
-    struct removal removal;
+    struct table_removal removal;
     struct reserve reserve;
     struct sweep sweep;
     struct stall stall;
@@ -60,7 +60,7 @@ struct varve_db {
     struct garbage garbage;
     struct housekeeping housekeeping;
 
-    struct compactions compactions;
+    struct running_compactions compactions;
     struct flush flush;
     struct feed feed;
     struct manual manual;

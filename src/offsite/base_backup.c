@@ -21,7 +21,7 @@
 #define REUSE_MS (PRUNE_GRACE_MS / 7) /* an object this young is far from being pruned */
 
 struct upload {
-    struct base_request *request;
+    struct base_backup_request *request;
     struct bucket bucket; /* a handle that waits out outages */
     struct download download;
     struct download_list served;
@@ -93,8 +93,8 @@ static const char *backup_path_write(const struct bucket *bucket, char ret_path[
     return ret_path + strlen(ROUTE "/");
 }
 
-enum varve_status base_clear(struct varve_client *client, const struct bucket *bucket,
-                             struct varve_error *ret_error)
+enum varve_status base_backup_clear(struct varve_client *client, const struct bucket *bucket,
+                                    struct varve_error *ret_error)
 {
     char path[PATH_BYTES];
     enum varve_status result = VARVE_OK;
@@ -128,7 +128,7 @@ static enum varve_status file_fetch(struct upload *upload, const char *name)
 
 /* Returns the object in which the previous base has the same table, or NULL. That object can be
  * used again, because tables never change, and that base keeps it from being pruned. */
-static const struct object *known_table_find(const struct base_request *request,
+static const struct object *known_table_find(const struct base_backup_request *request,
                                              const struct backup_file *file)
 {
     const struct base *previous = request->previous;
@@ -228,7 +228,7 @@ static enum varve_status base_put(struct upload *upload)
 {
     const struct backup_list *list = &upload->base.list;
     struct object object = {.kind = OBJECT_BASE,
-                            .history = upload->request->span.line,
+                            .history = upload->request->window.timeline,
                             .last = list->revision,
                             .time_ms = list->store_time_ms};
     object_name_write(&object);
@@ -250,8 +250,8 @@ static enum varve_status base_put(struct upload *upload)
  * store of which the server has made it. */
 static enum varve_status backup_upload(struct upload *upload, const char *path, uint64_t history)
 {
-    const struct base_request *request = upload->request;
-    if (history != request->span.history)
+    const struct base_backup_request *request = upload->request;
+    if (history != request->window.history)
         return error_set(upload->error, VARVE_HISTORY_CHANGED,
                          "%s has another store than the one that is followed",
                          nodes_url(&request->client->named));
@@ -273,7 +273,8 @@ static enum varve_status backup_upload(struct upload *upload, const char *path, 
     return base_put(upload);
 }
 
-enum varve_status base_send(struct base_request *request, struct varve_error *ret_error)
+enum varve_status base_backup_send(struct base_backup_request *request,
+                                   struct varve_error *ret_error)
 {
     char path[PATH_BYTES];
     struct varve_client *client = request->client;
@@ -284,7 +285,7 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
 
     /* Remove the backup of an earlier attempt. If that fails, so does the next call, and says
      * why. */
-    (void)!base_clear(client, request->catalog->bucket, NULL);
+    (void)!base_backup_clear(client, request->catalog->bucket, NULL);
     enum varve_status status =
         server_fail(client, varve_client_backup(client, name, /* flags */ 0, &made), ret_error);
 
@@ -303,7 +304,7 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
      * next base or the next start does it. */
     const atomic_bool *stop_requested = client->stop_requested;
     client->stop_requested = NULL;
-    (void)!base_clear(client, request->catalog->bucket, NULL);
+    (void)!base_backup_clear(client, request->catalog->bucket, NULL);
     client->stop_requested = stop_requested;
 
     bucket_close(&upload.bucket);

@@ -10,11 +10,11 @@
 #include "offsite/job_state.h"
 #include "os/log.h"
 
-struct base_request {
+struct base_backup_request {
     struct varve_client *client;
     const struct catalog *catalog;
     const struct base *previous; /* the newest one in the bucket; may be empty */
-    struct span_id span;         /* whose history the server must still have */
+    struct window_id window;     /* whose history the server must still have */
     const struct log *log;
     struct job *job;
     uint64_t connection;  /* the subscriber's; it is open before the base is made */
@@ -26,13 +26,15 @@ struct base_request {
  * varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another store.
  * VARVE_UNREACHABLE also if the thread that uploads the change feed loses its connection before it
  * has sent the changes up to the base. */
-MUST_CHECK enum varve_status base_send(struct base_request *request, struct varve_error *ret_error);
+MUST_CHECK enum varve_status base_backup_send(struct base_backup_request *request,
+                                              struct varve_error *ret_error);
 
 /* Removes from each node the temporary backup that an earlier upload of a base (a full backup) to
  * this bucket has left there. Fails only if a node refuses for a reason that will not pass: a wrong
  * token, or no folder for backups. */
-MUST_CHECK enum varve_status base_clear(struct varve_client *client, const struct bucket *bucket,
-                                        struct varve_error *ret_error);
+MUST_CHECK enum varve_status base_backup_clear(struct varve_client *client,
+                                               const struct bucket *bucket,
+                                               struct varve_error *ret_error);
 
 struct server_position {
     char group[SLOT_NAME_BYTES]; /* empty: the store is not sharded */

@@ -21,18 +21,18 @@ void catalog_deinit(struct catalog *catalog)
 
 /* A listing while it is read. */
 struct listing {
-    struct changes_window window;
+    struct changes_filter filter;
     struct buf objects; /* an array of struct object */
     bool has_foreign;
 };
 
-/* Whether the object has changes that the window leaves out. */
-static bool is_outside(const struct changes_window *window, const struct object *object)
+/* Whether the object has changes that the filter leaves out. */
+static bool is_outside(const struct changes_filter *filter, const struct object *object)
 {
-    if (object->kind != OBJECT_CHANGES || window->history == 0)
+    if (object->kind != OBJECT_CHANGES || filter->history == 0)
         return false;
-    return object->history != window->history || object->since < window->low ||
-           object->since >= window->high;
+    return object->history != filter->history || object->since < filter->low ||
+           object->since >= filter->high;
 }
 
 /* The callback of a listing: collects the entry, if its name is varve's, and it is wanted. */
@@ -42,7 +42,7 @@ static enum varve_status object_add(void *context, const struct s3_entry *entry)
     struct object object;
     const bool is_ours = object_name_parse(entry->name, &object);
     listing->has_foreign |= !is_ours && entry->name[0] != '.';
-    if (!is_ours || is_outside(&listing->window, &object))
+    if (!is_ours || is_outside(&listing->filter, &object))
         return VARVE_OK;
     object.bytes = entry->bytes;
     object.modified_ms = entry->modified_ms;
@@ -51,16 +51,16 @@ static enum varve_status object_add(void *context, const struct s3_entry *entry)
 }
 
 /* The callback at the end of a page. If that ends in changes that are not wanted, lets the listing
- * continue at the window, or else after all changes of that history. */
+ * continue at the first change that the filter takes, or else after all changes of that history. */
 static void changes_skip(void *context, char name[OBJECT_NAME_BYTES])
 {
-    const struct changes_window *window = &((const struct listing *)context)->window;
+    const struct changes_filter *filter = &((const struct listing *)context)->filter;
     struct object last;
-    if (!object_name_parse(name, &last) || !is_outside(window, &last))
+    if (!object_name_parse(name, &last) || !is_outside(filter, &last))
         return;
-    const bool is_before = last.history == window->history && last.since < window->low;
+    const bool is_before = last.history == filter->history && last.since < filter->low;
     snprintf(name, OBJECT_NAME_BYTES, HISTORY_FORMAT "/changes/%016" PRIu64, last.history,
-             is_before ? window->low : LINEAGE_REVISION_LIMIT);
+             is_before ? filter->low : REVISION_BUMP_LIMIT);
 }
 
 static int name_compare(const void *a, const void *b)
@@ -193,13 +193,13 @@ static enum varve_status histories_find(struct catalog *catalog, struct varve_er
 enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
                                struct varve_error *ret_error)
 {
-    return catalog_read_window(catalog, bucket, (struct changes_window){0}, ret_error);
+    return catalog_read_filtered(catalog, bucket, (struct changes_filter){0}, ret_error);
 }
 
-enum varve_status catalog_read_window(struct catalog *catalog, struct bucket *bucket,
-                                      struct changes_window window, struct varve_error *ret_error)
+enum varve_status catalog_read_filtered(struct catalog *catalog, struct bucket *bucket,
+                                        struct changes_filter filter, struct varve_error *ret_error)
 {
-    struct listing listing = {.window = window};
+    struct listing listing = {.filter = filter};
     catalog_deinit(catalog);
     enum varve_status status = bucket_list(bucket, object_add, changes_skip, &listing, ret_error);
     *catalog = (struct catalog){.bucket = bucket,

@@ -39,15 +39,15 @@ MUST_CHECK enum varve_status catalog_read(struct catalog *catalog, struct bucket
                                           struct varve_error *ret_error);
 
 /* Selects the changes of one history whose `since` is at least `low`, and below `high`. */
-struct changes_window {
+struct changes_filter {
     uint64_t history; /* 0: all changes of all histories */
     uint64_t low, high;
 };
-/* Like catalog_read, but of all changes in the bucket, the catalog has only those in `window`. The
+/* Like catalog_read, but of all changes in the bucket, the catalog has only those in `filter`. The
  * others, which are most of a bucket's objects, cost at most a page or two for each history. */
-MUST_CHECK enum varve_status catalog_read_window(struct catalog *catalog, struct bucket *bucket,
-                                                 struct changes_window window,
-                                                 struct varve_error *ret_error);
+MUST_CHECK enum varve_status catalog_read_filtered(struct catalog *catalog, struct bucket *bucket,
+                                                   struct changes_filter filter,
+                                                   struct varve_error *ret_error);
 
 /* Both return NULL if there is none. */
 struct object *catalog_find(const struct catalog *catalog, const char *name);

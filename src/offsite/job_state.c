@@ -21,11 +21,11 @@ bool job_is_failing(struct job *job)
            (begun_ms != 0 && monotonic_ms() - begun_ms > BASE_HANGS_MS);
 }
 
-void job_set_span(struct job *job, struct span_id span)
+void job_set_window(struct job *job, struct window_id window)
 {
     mutex_lock(&job->mu.lock);
-    if (!span_id_equals(job->mu.state.span, span))
-        job->mu.state = (struct job_state){.span = span};
+    if (!window_id_equals(job->mu.state.window, window))
+        job->mu.state = (struct job_state){.window = window};
     mutex_unlock(&job->mu.lock);
 }
 
@@ -53,10 +53,10 @@ void job_set_upload_failing(struct job *job)
     mutex_unlock(&job->mu.lock);
 }
 
-void job_set_restorable(struct job *job, struct span_id span, bool is_restorable)
+void job_set_restorable(struct job *job, struct window_id window, bool is_restorable)
 {
     mutex_lock(&job->mu.lock);
-    if (span_id_equals(job->mu.state.span, span))
+    if (window_id_equals(job->mu.state.window, window))
         job->mu.state.is_restorable = is_restorable;
     mutex_unlock(&job->mu.lock);
 }

@@ -21,9 +21,9 @@ struct job_options {
 };
 
 /* Names the span that the subscriber is extending. */
-struct span_id {
-    uint64_t history; /* of the server; 0: nothing is being followed */
-    uint64_t line;    /* the id of its folder in the bucket */
+struct window_id {
+    uint64_t history;  /* of the server; 0: nothing is being followed */
+    uint64_t timeline; /* the id of its folder in the bucket */
     /* Where it began after a gap; only a base at or above this revision leads into it. 0: it
      * continues what the bucket had. */
     uint64_t begin;
@@ -31,7 +31,7 @@ struct span_id {
 };
 
 struct job_state {
-    struct span_id span; /* from the subscriber */
+    struct window_id window; /* from the subscriber */
     /* From the subscriber: the time of the newest state that it has sent, by monotonic_ms; 0: none.
      * It wraps around for a state from before the machine's start, so use only differences. */
     uint64_t sent_ms;
@@ -61,16 +61,17 @@ struct job_state job_read(struct job *job);
 bool job_is_failing(struct job *job);
 
 /* For the subscriber. A span that differs from the current one is not restorable yet. */
-void job_set_span(struct job *job, struct span_id span);
+void job_set_window(struct job *job, struct window_id window);
 void job_set_connection(struct job *job, uint64_t connection);
 void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms);
 void job_set_upload_failing(struct job *job); /* until the next job_set_sent */
-/* For the maintainer. Does nothing if the subscriber has left `span` meanwhile. */
-void job_set_restorable(struct job *job, struct span_id span, bool is_restorable);
+/* For the maintainer. Does nothing if the subscriber has left `window` meanwhile. */
+void job_set_restorable(struct job *job, struct window_id window, bool is_restorable);
 
-static inline bool span_id_equals(struct span_id a, struct span_id b)
+static inline bool window_id_equals(struct window_id a, struct window_id b)
 {
-    return a.history == b.history && a.line == b.line && a.begin == b.begin && a.disk == b.disk;
+    return a.history == b.history && a.timeline == b.timeline && a.begin == b.begin &&
+           a.disk == b.disk;
 }
 
 #define JOB_TICK_MS 50u /* how often a waiting thread looks at the shared state */

@@ -22,8 +22,8 @@ struct maintainer {
     struct job *job;
     struct varve_client *client;
     struct bucket *bucket;
-    struct span_id span; /* of this round */
-    uint64_t connection; /* the subscriber's, when this round began */
+    struct window_id window; /* of this round */
+    uint64_t connection;     /* the subscriber's, when this round began */
 
     /* What the last inspection has found. */
     struct catalog catalog;
@@ -31,7 +31,7 @@ struct maintainer {
     struct base newest;            /* empty if there is none, or it cannot be read */
     bool is_restorable;
     struct varve_error flaw;      /* why it is not, although it has a base */
-    struct changes_window needed; /* has all changes from that base on; zeroed: not known */
+    struct changes_filter needed; /* has all changes from that base on; zeroed: not known */
 
     /* The schedule is by monotonic_ms, so no wall clock can stop the bases, or multiply them. */
     struct object sent;                    /* the last base that this process has sent */
@@ -42,14 +42,14 @@ struct maintainer {
     uint64_t failure_pause_ms;             /* see round_pause_ms */
 };
 
-/* Returns the window that has all changes which end at `base` or after it. */
-static struct changes_window window_after(const struct history *history, const struct object *base)
+/* Returns the filter that has all changes which end at `base` or after it. */
+static struct changes_filter window_after(const struct history *history, const struct object *base)
 {
-    struct changes_window window = {history->id, .low = base->last, .high = UINT64_MAX};
+    struct changes_filter filter = {history->id, .low = base->last, .high = UINT64_MAX};
     for (size_t i = 0; i < history->changes_count; i++)
         if (history->changes[i].last >= base->last)
-            window.low = min_u64(window.low, history->changes[i].since);
-    return window;
+            filter.low = min_u64(filter.low, history->changes[i].since);
+    return filter;
 }
 
 /* Checks that the bucket can be restored: its newest base (full backup) is complete, and changes
@@ -77,7 +77,7 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
      * lead to the present state either. */
     const struct chain chain = chain_end(history, base);
     if (chain.revision < max_u64(history->highest, sent_revision) ||
-        base->last < maintainer->span.begin)
+        base->last < maintainer->window.begin)
         return bucket_fail(maintainer->bucket, NULL, VARVE_CORRUPT, ret_error,
                            "the changes after its newest base have a gap, or are archived");
 
@@ -104,7 +104,8 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
      * the server for its revision. */
     struct server_position server = {0};
     RETURN_UNLESS_OK(server_ask(maintainer->client, &server, ret_error));
-    if (server.history != maintainer->span.history) /* its revision says nothing about this store */
+    if (server.history !=
+        maintainer->window.history) /* its revision says nothing about this store */
         return VARVE_OK;
     if (history->highest <= server.revision)
         return VARVE_OK;
@@ -113,7 +114,7 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
      * that was rolled back is behind the bucket too, and is no fork. So first wait until the thread
      * that uploads changes confirms the server's revision on its present connection, which it does
      * not do after a rollback. */
-    job_set_restorable(maintainer->job, maintainer->span, false);
+    job_set_restorable(maintainer->job, maintainer->window, false);
     if (job_wait_sent(maintainer->job, maintainer->connection, server.revision)) {
         struct object fork = {.kind = OBJECT_FORK,
                               .history = history->id,
@@ -132,13 +133,13 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
  * found not to be needed. But once a week it lists all, since a clone may have written there. */
 static enum varve_status catalog_renew(struct maintainer *maintainer, struct varve_error *ret_error)
 {
-    struct changes_window window = maintainer->needed;
-    maintainer->needed = (struct changes_window){0}; /* until this inspection has passed too */
-    if (window.history == 0 || monotonic_ms() >= maintainer->whole_listing_due_ms) {
-        window = (struct changes_window){0};
+    struct changes_filter filter = maintainer->needed;
+    maintainer->needed = (struct changes_filter){0}; /* until this inspection has passed too */
+    if (filter.history == 0 || monotonic_ms() >= maintainer->whole_listing_due_ms) {
+        filter = (struct changes_filter){0};
         maintainer->whole_listing_due_ms = monotonic_ms() + WHOLE_LISTING_MS;
     }
-    return catalog_read_window(&maintainer->catalog, maintainer->bucket, window, ret_error);
+    return catalog_read_filtered(&maintainer->catalog, maintainer->bucket, filter, ret_error);
 }
 
 /* Lists the bucket, checks whether it can be restored, and publishes that to the other threads.
@@ -152,12 +153,12 @@ static enum varve_status bucket_inspect(struct maintainer *maintainer,
     struct catalog *catalog = &maintainer->catalog;
     base_deinit(&maintainer->newest);
     enum varve_status status = catalog_renew(maintainer, ret_error);
-    maintainer->history = catalog_find_history(catalog, maintainer->span.line);
+    maintainer->history = catalog_find_history(catalog, maintainer->window.timeline);
 
     /* Check that no clone of the server writes to the same folder. */
     if (status == VARVE_OK && maintainer->history != NULL) {
         status =
-            lines_check(catalog, maintainer->history, &maintainer->job->options->log, ret_error);
+            timeline_check(catalog, maintainer->history, &maintainer->job->options->log, ret_error);
         if (status == VARVE_OK)
             status = bucket_ahead_check(maintainer, ret_error);
     }
@@ -171,7 +172,7 @@ static enum varve_status bucket_inspect(struct maintainer *maintainer,
 
     /* A bucket that cannot be listed or read cannot be restored either. */
     maintainer->is_restorable = status == VARVE_OK;
-    job_set_restorable(maintainer->job, maintainer->span, maintainer->is_restorable);
+    job_set_restorable(maintainer->job, maintainer->window, maintainer->is_restorable);
     return needs_base ? VARVE_OK : status;
 }
 
@@ -201,13 +202,13 @@ static void base_pause_update(struct maintainer *maintainer)
 static enum varve_status base_renew(struct maintainer *maintainer, struct varve_error *ret_error)
 {
     const struct log *log = &maintainer->job->options->log;
-    struct base_request request = {.client = maintainer->client,
-                                   .catalog = &maintainer->catalog,
-                                   .previous = &maintainer->newest,
-                                   .span = maintainer->span,
-                                   .job = maintainer->job,
-                                   .connection = maintainer->connection,
-                                   .log = log};
+    struct base_backup_request request = {.client = maintainer->client,
+                                          .catalog = &maintainer->catalog,
+                                          .previous = &maintainer->newest,
+                                          .window = maintainer->window,
+                                          .job = maintainer->job,
+                                          .connection = maintainer->connection,
+                                          .log = log};
     if (maintainer->is_restorable)
         log_write(log, VARVE_LOG_INFO, "making a base, because it is due");
     else if (maintainer->history == NULL || maintainer->history->base_count == 0)
@@ -218,7 +219,7 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
     struct job *job = maintainer->job;
     const uint64_t begun_ms = monotonic_ms();
     atomic_store(&job->base_begun_ms, begun_ms);
-    const enum varve_status status = base_send(&request, ret_error);
+    const enum varve_status status = base_backup_send(&request, ret_error);
     atomic_store(&job->base_begun_ms, 0);
     atomic_store(&job->base_failures,
                  status == VARVE_OK ? 0 : atomic_load(&job->base_failures) + 1);
@@ -339,9 +340,10 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
          * (0). */
         if (state.connection == 0 || monotonic_ms() < next_round_ms)
             continue;
-        if (!span_id_equals(maintainer.span, state.span)) /* it may be another folder or disk */
-            maintainer.needed = (struct changes_window){0};
-        maintainer.span = state.span;
+        if (!window_id_equals(maintainer.window,
+                              state.window)) /* it may be another folder or disk */
+            maintainer.needed = (struct changes_filter){0};
+        maintainer.window = state.window;
         maintainer.connection = state.connection;
 
         struct varve_error error = {0};

@@ -141,9 +141,9 @@ static enum varve_status changes_remove(struct pruner *pruner)
         return VARVE_OK;
     struct bucket *bucket = pruner->catalog->bucket;
     struct catalog old = {0};
-    const struct changes_window window = {pruner->history->id, .high = pruner->anchor->last};
+    const struct changes_filter filter = {pruner->history->id, .high = pruner->anchor->last};
     const uint64_t disk = bucket->disk;
-    enum varve_status status = catalog_read_window(&old, bucket, window, pruner->error);
+    enum varve_status status = catalog_read_filtered(&old, bucket, filter, pruner->error);
 
     /* A listing accepts a swapped disk. But all was decided for the first one, so removals from any
      * other must fail. */

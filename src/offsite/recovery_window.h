@@ -9,30 +9,34 @@
 #include "os/log.h"
 
 /* A base, and all that continues it without a gap. Times are in Unix milliseconds. */
-struct span {
+struct recovery_window {
     uint64_t history;
     uint64_t first_revision, first_ms, last_revision, last_ms;
     uint64_t bytes; /* of its newest base, and of the changes after that */
 };
 
 /* A zeroed struct is empty. */
-struct spans {
-    struct span *at; /* the earliest first; the caller frees it, also after a failure */
+struct recovery_windows {
+    struct recovery_window *at; /* the earliest first; the caller frees it, also after a failure */
     size_t count;
     size_t damaged_bases;
 };
 
-/* Fills `spans` with the periods that the bucket can restore. It downloads every base's list of
+/* Fills `windows` with the periods that the bucket can restore. It downloads every base's list of
  * files, but of files and changes it sees only names and sizes. Logs each damaged base, and
  * continues. Fails like catalog_get_base. */
-MUST_CHECK enum varve_status spans_find(const struct catalog *catalog, const struct log *log,
-                                        struct spans *spans, struct varve_error *ret_error);
+MUST_CHECK enum varve_status recovery_windows_find(const struct catalog *catalog,
+                                                   const struct log *log,
+                                                   struct recovery_windows *windows,
+                                                   struct varve_error *ret_error);
 
-#define SPAN_TEXT_BYTES 200u
-#define SPAN_HEADER                                                                                \
+#define RECOVERY_WINDOW_TEXT_BYTES 200u
+#define RECOVERY_WINDOW_HEADER                                                                     \
     "HISTORY           FROM                      TO                                 BYTES  "       \
     "REVISIONS"
-/* Writes a line for a table under SPAN_HEADER, without a line feed. Returns `ret_text`. */
-const char *span_format(const struct span *span, char ret_text[SPAN_TEXT_BYTES]);
+/* Writes a line for a table under RECOVERY_WINDOW_HEADER, without a line feed. Returns `ret_text`.
+ */
+const char *recovery_window_format(const struct recovery_window *window,
+                                   char ret_text[RECOVERY_WINDOW_TEXT_BYTES]);
 
 #endif

@@ -33,7 +33,7 @@
 
 struct restore {
     const struct restore_request *request;
-    const struct until *until;
+    const struct recovery_target *target;
     const struct object *base_object;
     struct base base;
     bool salvage;     /* this attempt accepts loss */
@@ -118,7 +118,7 @@ static enum varve_status store_close(const char *path, struct varve_db *db,
 static bool is_past_limit(const struct restore *restore, uint64_t revision, uint64_t time_ms)
 {
     return revision > restore->request->until_revision ||
-           (revision > restore->until->corrected_revision && time_ms > restore->until->time_ms);
+           (revision > restore->target->corrected_revision && time_ms > restore->target->time_ms);
 }
 
 /* Appends to the error's text up to which revision a restore is possible. Returns its status. */
@@ -361,8 +361,8 @@ static enum varve_status files_fetch_narrowly(struct restore *restore, struct en
     RETURN_UNLESS_OK(file_fetch(restore, env, manifest, ret_error));
 
     struct backup_list needed = {0};
-    enum varve_status status =
-        backup_narrow(env, restore->path, all, request->start, request->end, &needed, ret_error);
+    enum varve_status status = partial_restore_prepare(env, restore->path, all, request->start,
+                                                       request->end, &needed, ret_error);
     if (status == VARVE_OK)
         status = files_fetch(restore, env, &needed, ret_error);
     backup_list_deinit(&needed);
@@ -586,7 +586,7 @@ static enum varve_status foreign_keys_delete(struct restore *restore, const char
 
     /* Ignore a map from an earlier history. The store may have been a single server since then,
      * which owns all its keys. */
-    if (status == VARVE_OK && lines_share_store(map->history, restore->request->history->id) &&
+    if (status == VARVE_OK && timeline_share_store(map->history, restore->request->history->id) &&
         (map->move.phase == SLOT_GIVEN || map->move.phase == SLOT_IMPORTING))
         status = slots_delete(restore, &map->move);
     free(map);
@@ -660,15 +660,16 @@ static enum varve_status base_try(struct restore *restore, const char *store_pat
 
 /* Restores from the newest of the history's first `count` bases that is not damaged. An older base
  * leads to the same state, with more changes. VARVE_CORRUPT also if all are damaged. */
-static enum varve_status bases_try(const struct restore_request *request, const struct until *until,
-                                   size_t count, bool salvage, const char *store_path,
-                                   struct restore_result *ret_result, struct varve_error *ret_error)
+static enum varve_status bases_try(const struct restore_request *request,
+                                   const struct recovery_target *target, size_t count, bool salvage,
+                                   const char *store_path, struct restore_result *ret_result,
+                                   struct varve_error *ret_error)
 {
     assert(count <= request->history->base_count);
     for (size_t damaged = 0; damaged < count; damaged++) {
         const struct object *base = &request->history->bases[count - 1 - damaged];
         struct restore restore = {.request = request,
-                                  .until = until,
+                                  .target = target,
                                   .base_object = base,
                                   .salvage = salvage,
                                   .env = request->env != NULL ? request->env : env_posix(),
@@ -705,11 +706,11 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
     for (size_t i = 0; i < request->catalog->count; i++)
         request->catalog->objects[i].is_archived = false;
 
-    struct until until = {.time_ms = request->until_ms};
-    RETURN_UNLESS_OK(until_find(request->catalog, history, &until, ret_error));
+    struct recovery_target target = {.time_ms = request->until_ms};
+    RETURN_UNLESS_OK(recovery_target_find(request->catalog, history, &target, ret_error));
 
     /* Only a base that is not past the limit can be used. */
-    const size_t count = until_count_bases(&until, history, request->until_revision);
+    const size_t count = recovery_target_count_bases(&target, history, request->until_revision);
     if (history->base_count == 0)
         return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
                            "has no base of the history " HISTORY_FORMAT, history->id);
@@ -720,12 +721,12 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
 
     /* Even a salvage tries the exact restore first, because an older base may be intact. */
     enum varve_status status =
-        bases_try(request, &until, count, /* salvage */ false, store_path, ret_result, ret_error);
+        bases_try(request, &target, count, /* salvage */ false, store_path, ret_result, ret_error);
     if (status == VARVE_CORRUPT && request->salvage)
-        status = bases_try(request, &until, count, /* salvage */ true, store_path, ret_result,
+        status = bases_try(request, &target, count, /* salvage */ true, store_path, ret_result,
                            ret_error);
-    ret_result->is_ambiguous = until_is_ambiguous(&until, history);
-    ret_result->passed_future = until.corrected_revision != 0;
+    ret_result->is_ambiguous = recovery_target_is_ambiguous(&target, history);
+    ret_result->passed_future = target.corrected_revision != 0;
     return status;
 }
 

@@ -131,15 +131,15 @@ static enum varve_status on_probe_change(void *context, const struct varve_clien
     return overlap->state == OVERLAP_COMPARING ? VARVE_OK : VARVE_END;
 }
 
-enum varve_status overlap_probe(const struct catalog *catalog, const struct history *line,
+enum varve_status overlap_probe(const struct catalog *catalog, const struct history *timeline,
                                 struct varve_client *client, const struct server_position *server,
                                 enum overlap_match *ret_match, struct varve_error *ret_error)
 {
     struct overlap overlap;
     *ret_match = MATCH_NONE;
-    if (server->revision < line->highest) /* the server lacks commits of the line */
+    if (server->revision < timeline->highest) /* the server lacks commits of the line */
         return VARVE_OK;
-    RETURN_UNLESS_OK(overlap_read(catalog, line, line->highest, &overlap, ret_error));
+    RETURN_UNLESS_OK(overlap_read(catalog, timeline, timeline->highest, &overlap, ret_error));
 
     /* Have the server repeat the line's last commit. If there is none to compare, or the server no
      * longer has it (VARVE_HISTORY_GONE), only see whether it can continue from the line's end. */
@@ -148,7 +148,7 @@ enum varve_status overlap_probe(const struct catalog *catalog, const struct hist
         status = server_follow(client, server, overlap.since, on_probe_change, &overlap);
     if (status == VARVE_HISTORY_GONE) {
         overlap.state = OVERLAP_NONE;
-        status = server_follow(client, server, line->highest, on_probe_change, &overlap);
+        status = server_follow(client, server, timeline->highest, on_probe_change, &overlap);
     }
 
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)

@@ -48,16 +48,15 @@ enum overlap_match {
     MATCH_POSITION, /* it has the changes after the line's end, but no commit to compare */
     MATCH_COMMIT,   /* it has the line's last commit */
 };
-/* Finds out whether the server's commits continue those in `line`, a folder of the bucket.
+/* Finds out whether the server's commits continue those in `timeline`, a folder of the bucket.
  * MATCH_COMMIT: it has the same last commit. MATCH_POSITION: no commit could be compared, but it
  * has the changes from the folder's end on. MATCH_NONE otherwise. Follows the server's change feed
  * on a connection of its own, which may take a second. Fails like bucket_get and
  * varve_client_follow. */
-MUST_CHECK enum varve_status overlap_probe(const struct catalog *catalog,
-                                           const struct history *line, struct varve_client *client,
-                                           const struct server_position *server,
-                                           enum overlap_match *ret_match,
-                                           struct varve_error *ret_error);
+MUST_CHECK enum varve_status
+overlap_probe(const struct catalog *catalog, const struct history *timeline,
+              struct varve_client *client, const struct server_position *server,
+              enum overlap_match *ret_match, struct varve_error *ret_error);
 
 /* Extends the hash of a sequence of changes, which begins as 0. */
 uint64_t change_hash_add(uint64_t hash, const struct varve_client_change *change);

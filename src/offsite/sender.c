@@ -25,7 +25,7 @@
 
 /* A position that the server could not continue. */
 struct refusal {
-    uint64_t line, revision;
+    uint64_t timeline, revision;
     enum varve_status status; /* of the feed: VARVE_HISTORY_GONE or VARVE_HISTORY_CHANGED */
     bool has_other_commits;   /* the overlap check has failed */
 };
@@ -152,7 +152,8 @@ static enum varve_status change_buffer(struct subscriber *subscriber,
     }
 
     /* End the object if the clock was set back, so that the names in the bucket show that. */
-    if (subscriber->whole_bytes > 0 && change->time_ms + UNTIL_SKEW_MS < subscriber->next.time_ms)
+    if (subscriber->whole_bytes > 0 &&
+        change->time_ms + RECOVERY_TARGET_SKEW_MS < subscriber->next.time_ms)
         RETURN_UNLESS_OK(changes_flush(subscriber, ret_error));
     RETURN_UNLESS_OK(buf_append_slice(&subscriber->lines, change->json));
     return buf_append_byte(&subscriber->lines, '\n');
@@ -203,21 +204,22 @@ static enum varve_status on_change(void *context, const struct varve_client_chan
     return VARVE_OK;
 }
 
-/* True if it is certain that the server lacks commits that `line`, a folder of the bucket, has.
+/* True if it is certain that the server lacks commits that `timeline`, a folder of the bucket, has.
  * That happens after a rollback, and after a power outage has undone unsynced writes. */
-static bool server_lacks_commits(const struct subscriber *subscriber, const struct history *line)
+static bool server_lacks_commits(const struct subscriber *subscriber,
+                                 const struct history *timeline)
 {
     /* The server is behind the bucket. It was asked after the listing, and a node of a cluster
      * catches up before it responds. So neither a second backup command nor a lagging node explains
      * this. */
     const struct server_position *server = &subscriber->server;
-    if (server->revision < line->highest)
+    if (server->revision < timeline->highest)
         return true;
 
     /* Otherwise there is proof only if the last connection to the feed could not continue from this
      * folder's end. `refusal` records at which revision, and why. */
     const struct refusal *refusal = &subscriber->refusal;
-    if (refusal->line != line->id)
+    if (refusal->timeline != timeline->id)
         return false;
 
     /* It is proof if the server has sent the bucket's last commit with other content. It is also
@@ -233,25 +235,27 @@ static bool server_lacks_commits(const struct subscriber *subscriber, const stru
     return refusal->status == VARVE_HISTORY_CHANGED && !is_sharded;
 }
 
-/* Prepares the subscriber to continue the folder `line` from its end. Reads its last commit, which
- * the server must repeat before anything is sent. */
-static enum varve_status line_continue(struct subscriber *subscriber, const struct catalog *catalog,
-                                       const struct history *line, struct varve_error *ret_error)
+/* Prepares the subscriber to continue the folder `timeline` from its end. Reads its last commit,
+ * which the server must repeat before anything is sent. */
+static enum varve_status timeline_continue(struct subscriber *subscriber,
+                                           const struct catalog *catalog,
+                                           const struct history *timeline,
+                                           struct varve_error *ret_error)
 {
     struct object *next = &subscriber->next;
-    next->history = line->id;
-    next->since = next->last = line->highest;
-    job_set_span(subscriber->job, (struct span_id){.history = subscriber->server.history,
-                                                   .line = line->id,
-                                                   .disk = subscriber->bucket.disk});
-    return overlap_read(catalog, line, line->highest, &subscriber->overlap, ret_error);
+    next->history = timeline->id;
+    next->since = next->last = timeline->highest;
+    job_set_window(subscriber->job, (struct window_id){.history = subscriber->server.history,
+                                                       .timeline = timeline->id,
+                                                       .disk = subscriber->bucket.disk});
+    return overlap_read(catalog, timeline, timeline->highest, &subscriber->overlap, ret_error);
 }
 
 /* Begins a span (an unbroken run of changes) in the bucket's folder `id`, at the server's present
  * revision. It uploads an object at once, so that the bucket shows where the span begins. */
-static enum varve_status line_begin_span(struct subscriber *subscriber,
-                                         const struct catalog *catalog, uint64_t id,
-                                         struct varve_error *ret_error)
+static enum varve_status timeline_begin_window(struct subscriber *subscriber,
+                                               const struct catalog *catalog, uint64_t id,
+                                               struct varve_error *ret_error)
 {
     struct object *next = &subscriber->next;
     next->history = id;
@@ -262,29 +266,29 @@ static enum varve_status line_begin_span(struct subscriber *subscriber,
     const uint64_t commit_ms = overlap_fetch(subscriber->client, &subscriber->server,
                                              &subscriber->lines, &subscriber->overlap);
     subscriber->whole_bytes = subscriber->lines.size;
-    next->time_ms = lines_begin_time(catalog_find_history(catalog, id),
-                                     max_u64(env_wall_ms(env_posix()), commit_ms));
+    next->time_ms = timeline_begin_time(catalog_find_history(catalog, id),
+                                        max_u64(env_wall_ms(env_posix()), commit_ms));
     RETURN_UNLESS_OK(changes_put(subscriber, ret_error));
 
     subscriber->refusal = (struct refusal){0};
-    job_set_span(subscriber->job, (struct span_id){.history = subscriber->server.history,
-                                                   .line = id,
-                                                   .begin = next->last,
-                                                   .disk = subscriber->bucket.disk});
+    job_set_window(subscriber->job, (struct window_id){.history = subscriber->server.history,
+                                                       .timeline = id,
+                                                       .begin = next->last,
+                                                       .disk = subscriber->bucket.disk});
     return VARVE_OK;
 }
 
 /* Continues the backup in a new folder (a "line"), because the server lacks commits of `old`. That
  * folder stays as it is, and can still be restored. */
-static enum varve_status line_fork(struct subscriber *subscriber, const struct catalog *catalog,
-                                   const struct history *old, struct varve_error *ret_error)
+static enum varve_status timeline_fork(struct subscriber *subscriber, const struct catalog *catalog,
+                                       const struct history *old, struct varve_error *ret_error)
 {
     const uint64_t store = subscriber->server.history;
-    const uint64_t id = lines_next_id(lines_find_newest(catalog, store)->id, store);
+    const uint64_t id = timeline_next_id(timeline_find_newest(catalog, store)->id, store);
     if (id == 0) /* the serial numbers are used up */
         return bucket_fail(&subscriber->bucket, NULL, VARVE_TOO_LARGE, ret_error,
                            "has too many timelines of this store; back it up to another place");
-    RETURN_UNLESS_OK(line_begin_span(subscriber, catalog, id, ret_error));
+    RETURN_UNLESS_OK(timeline_begin_window(subscriber, catalog, id, ret_error));
 
     log_write(
         &subscriber->job->options->log, VARVE_LOG_WARNING,
@@ -295,52 +299,56 @@ static enum varve_status line_fork(struct subscriber *subscriber, const struct c
     return VARVE_OK;
 }
 
-/* Compares the server with each of its store's folders ("lines") in the bucket, and sets `*line` to
- * the one that it most certainly continues. If none matches, `*line` is unchanged. */
-static enum varve_status line_match(struct subscriber *subscriber, const struct catalog *catalog,
-                                    const struct history *newest, const struct history **line,
-                                    struct varve_error *ret_error)
+/* Compares the server with each of its store's folders ("lines") in the bucket, and sets
+ * `*timeline` to the one that it most certainly continues. If none matches, `*timeline` is
+ * unchanged. */
+static enum varve_status timeline_match(struct subscriber *subscriber,
+                                        const struct catalog *catalog, const struct history *newest,
+                                        const struct history **timeline,
+                                        struct varve_error *ret_error)
 {
     enum overlap_match best = MATCH_NONE;
     for (size_t i = 0; i < catalog->history_count; i++) {
         const struct history *each = &catalog->histories[i];
         enum overlap_match match = MATCH_NONE;
-        if (lines_share_store(each->id, newest->id))
+        if (timeline_share_store(each->id, newest->id))
             RETURN_UNLESS_OK(overlap_probe(catalog, each, subscriber->client, &subscriber->server,
                                            &match, ret_error));
 
         /* Of equal matches, take the newest. But a server also has the commit at which a snapshot
          * of it has begun a line, so of two commits that it has, the later one counts. */
         bool wins_tie = match != MATCH_NONE && each == newest;
-        if (match == MATCH_COMMIT && each->highest != (*line)->highest)
-            wins_tie = each->highest > (*line)->highest;
+        if (match == MATCH_COMMIT && each->highest != (*timeline)->highest)
+            wins_tie = each->highest > (*timeline)->highest;
         if (match > best || (match == best && wins_tie)) {
             best = match;
-            *line = each;
+            *timeline = each;
         }
     }
     return VARVE_OK;
 }
 
 /* Finds the folder (a "line") of the bucket that the server's commits belong to, or else the one
- * that it has left by a rollback. `*ret_line` is NULL if the bucket has no folder of this store. */
-static enum varve_status line_find(struct subscriber *subscriber, const struct catalog *catalog,
-                                   const struct history **ret_line, struct varve_error *ret_error)
+ * that it has left by a rollback. `*ret_timeline` is NULL if the bucket has no folder of this
+ * store. */
+static enum varve_status timeline_find(struct subscriber *subscriber, const struct catalog *catalog,
+                                       const struct history **ret_timeline,
+                                       struct varve_error *ret_error)
 {
     /* By default, take the folder of the previous connection, or else the newest. */
     const uint64_t store = subscriber->server.history;
-    const struct history *newest = lines_find_newest(catalog, store);
+    const struct history *newest = timeline_find_newest(catalog, store);
     const struct history *previous = catalog_find_history(catalog, subscriber->next.history);
-    const bool has_previous = previous != NULL && lines_share_store(previous->id, store);
-    *ret_line = has_previous ? previous : newest;
-    if (newest == NULL || !lines_has_sibling(catalog, newest)) /* there is no choice */
+    const bool has_previous = previous != NULL && timeline_share_store(previous->id, store);
+    *ret_timeline = has_previous ? previous : newest;
+    if (newest == NULL || !timeline_has_sibling(catalog, newest)) /* there is no choice */
         return VARVE_OK;
     if (has_previous && !server_lacks_commits(subscriber, previous))
         return VARVE_OK;
 
     /* Compare with all folders. The newest may be that of a snapshot which was booted for a
      * test. */
-    return line_match(subscriber, catalog, newest, ret_line, ret_error);
+    return timeline_match(subscriber, catalog, newest, ret_timeline, ret_error);
 }
 
 /* Chooses the folder (a "line") of the bucket to write to, and the revision from which the next
@@ -352,23 +360,24 @@ static enum varve_status position_choose(struct subscriber *subscriber,
                                          struct varve_error *ret_error)
 {
     const uint64_t store = subscriber->server.history;
-    const struct history *line = NULL;
-    RETURN_UNLESS_OK(line_find(subscriber, catalog, &line, ret_error));
-    if (line == NULL && catalog->history_count > 0)
+    const struct history *timeline = NULL;
+    RETURN_UNLESS_OK(timeline_find(subscriber, catalog, &timeline, ret_error));
+    if (timeline == NULL && catalog->history_count > 0)
         log_write(&subscriber->job->options->log, VARVE_LOG_WARNING,
                   "the server has another store than the bucket, with the history " HISTORY_FORMAT
                   ". Unless you have restored or replaced it, it has lost its data",
                   store);
-    if (line == NULL)
-        return line_begin_span(subscriber, catalog, store, ret_error);
-    if (server_lacks_commits(subscriber, line))
-        return line_fork(subscriber, catalog, line, ret_error);
+    if (timeline == NULL)
+        return timeline_begin_window(subscriber, catalog, store, ret_error);
+    if (server_lacks_commits(subscriber, timeline))
+        return timeline_fork(subscriber, catalog, timeline, ret_error);
 
     /* If the last connection could not continue from the folder's end, there is a gap, unless a
      * second backup command has sent the missing changes since. */
-    if (subscriber->refusal.line == line->id && line->highest <= subscriber->refusal.revision)
-        return line_begin_span(subscriber, catalog, line->id, ret_error);
-    return line_continue(subscriber, catalog, line, ret_error);
+    if (subscriber->refusal.timeline == timeline->id &&
+        timeline->highest <= subscriber->refusal.revision)
+        return timeline_begin_window(subscriber, catalog, timeline->id, ret_error);
+    return timeline_continue(subscriber, catalog, timeline, ret_error);
 }
 
 /* Lists the bucket into `catalog`, and asks the server for its present revision. With `is_first`,
@@ -412,8 +421,8 @@ static enum varve_status bucket_and_server_read(struct subscriber *subscriber, b
 
 /* Prepares a new connection to the feed: drops the buffer, and chooses where the backup
  * continues. */
-static enum varve_status span_begin(struct subscriber *subscriber, bool is_first,
-                                    struct varve_error *ret_error)
+static enum varve_status window_begin(struct subscriber *subscriber, bool is_first,
+                                      struct varve_error *ret_error)
 {
     struct catalog catalog = {0};
     subscriber->whole_bytes = subscriber->lines.size = 0;
@@ -443,7 +452,7 @@ static bool is_gap(enum varve_status status)
 /* Follows the server's change feed from the end of the bucket, and returns the status with which
  * the connection has ended. If the bucket has a last commit to compare (OVERLAP_COMPARING), it
  * first checks that the server has not been rolled back. */
-static enum varve_status span_resume(struct subscriber *subscriber)
+static enum varve_status window_resume(struct subscriber *subscriber)
 {
     struct overlap *overlap = &subscriber->overlap;
     if (overlap->state != OVERLAP_COMPARING)
@@ -481,8 +490,8 @@ static enum varve_status idle_record(struct subscriber *subscriber, struct varve
 /* Ends the span (the unbroken run of changes in the bucket), because the server's feed cannot
  * continue it, as `status` says. Warns, and records the position that was refused, so that the next
  * connection begins after the gap. That needs a new full backup. */
-static void span_end_at_gap(struct subscriber *subscriber, enum varve_status status,
-                            struct varve_error *ret_error)
+static void window_end_at_gap(struct subscriber *subscriber, enum varve_status status,
+                              struct varve_error *ret_error)
 {
     /* First record until when the store was idle, so that a restore can reach that time. If this
      * fails, the next connection meets the same gap, and tries again. */
@@ -504,12 +513,12 @@ static void span_end_at_gap(struct subscriber *subscriber, enum varve_status sta
     job_warn(subscriber->job, "changes were missed, so a new base is needed", ret_error);
 
     subscriber->refusal = (struct refusal){next->history, next->last, status, has_other_commits};
-    job_set_span(subscriber->job, (struct span_id){0});
+    job_set_window(subscriber->job, (struct window_id){0});
 }
 
 /* Sends the server's changes to the bucket until the connection or the job ends. Logs why the feed
  * has ended. Fails only if buffered commits stay unsent. */
-static enum varve_status span_follow(struct subscriber *subscriber, struct varve_error *ret_error)
+static enum varve_status window_follow(struct subscriber *subscriber, struct varve_error *ret_error)
 {
     log_write(&subscriber->job->options->log, VARVE_LOG_INFO,
               "sending the changes after " HISTORY_FORMAT ".%" PRIu64 " to %s",
@@ -517,9 +526,9 @@ static enum varve_status span_follow(struct subscriber *subscriber, struct varve
 
     /* VARVE_END is an interruption, which has been logged. VARVE_CONFLICT means that the bucket is
      * on another disk, which is handled below. */
-    enum varve_status status = span_resume(subscriber);
+    enum varve_status status = window_resume(subscriber);
     if (is_gap(status)) {
-        span_end_at_gap(subscriber, status, ret_error);
+        window_end_at_gap(subscriber, status, ret_error);
     } else if (status != VARVE_END && status != VARVE_CONFLICT) {
         (void)server_fail(subscriber->client, status, ret_error);
         job_warn(subscriber->job, "the feed has failed", ret_error);
@@ -541,13 +550,13 @@ static enum varve_status span_follow(struct subscriber *subscriber, struct varve
 static enum varve_status subscriber_run(struct subscriber *subscriber,
                                         struct varve_error *ret_error)
 {
-    RETURN_UNLESS_OK(span_begin(subscriber, /* is_first */ true, ret_error));
+    RETURN_UNLESS_OK(window_begin(subscriber, /* is_first */ true, ret_error));
 
     bool has_begun = true;
     for (uint64_t pause_ms = 0;;) {
         const uint64_t begun_ms = monotonic_ms();
         if (has_begun)
-            RETURN_UNLESS_OK(span_follow(subscriber, ret_error));
+            RETURN_UNLESS_OK(window_follow(subscriber, ret_error));
         else
             job_warn(subscriber->job, "no changes are sent; trying again", ret_error);
 
@@ -559,7 +568,7 @@ static enum varve_status subscriber_run(struct subscriber *subscriber,
                                                                          : JOB_PAUSE_MS_MAX);
         if (!job_wait(subscriber->job, pause_ms))
             return VARVE_OK;
-        has_begun = span_begin(subscriber, /* is_first */ false, ret_error) == VARVE_OK;
+        has_begun = window_begin(subscriber, /* is_first */ false, ret_error) == VARVE_OK;
     }
 }
 
@@ -586,7 +595,7 @@ static bool age_report(struct varve_client *client, const struct job_state *stat
         char target[96];
         const char *url = nodes_url(&client->named);
         snprintf(target, sizeof target, "/offsite?history=" HISTORY_FORMAT "&age_ms=%" PRIu64 "%s",
-                 state->span.history, monotonic_ms() - state->sent_ms,
+                 state->window.history, monotonic_ms() - state->sent_ms,
                  is_failing ? "&failing=true" : "");
         enum varve_status status = target_begin(client, target);
         if (status == VARVE_OK)
@@ -697,7 +706,7 @@ static enum varve_status sender_start(struct varve_client *client, struct subscr
     RETURN_UNLESS_OK(client_clone(client, options, &reporter->client, ret_error));
 
     /* Remove what an earlier run has left on the server. This also fails early on a wrong token. */
-    RETURN_UNLESS_OK(base_clear(maintainer->client, &maintainer->bucket, ret_error));
+    RETURN_UNLESS_OK(base_backup_clear(maintainer->client, &maintainer->bucket, ret_error));
     RETURN_UNLESS_OK(bucket_create(&subscriber->bucket, ret_error));
     RETURN_UNLESS_OK(helper_start(maintainer, maintainer_main, ret_error));
     return helper_start(reporter, reporter_main, ret_error);

@@ -9,15 +9,16 @@
 
 #define SERIAL_MASK UINT64_C(0xffff)
 
-bool lines_share_store(uint64_t a, uint64_t b)
+bool timeline_share_store(uint64_t a, uint64_t b)
 {
     return (a & ~SERIAL_MASK) == (b & ~SERIAL_MASK);
 }
 
-bool lines_has_sibling(const struct catalog *catalog, const struct history *line)
+bool timeline_has_sibling(const struct catalog *catalog, const struct history *timeline)
 {
     for (size_t i = 0; i < catalog->history_count; i++)
-        if (&catalog->histories[i] != line && lines_share_store(catalog->histories[i].id, line->id))
+        if (&catalog->histories[i] != timeline &&
+            timeline_share_store(catalog->histories[i].id, timeline->id))
             return true;
     return false;
 }
@@ -28,19 +29,19 @@ static uint64_t serial_of(uint64_t id, uint64_t store)
     return id == store ? 0 : id & SERIAL_MASK;
 }
 
-const struct history *lines_find_newest(const struct catalog *catalog, uint64_t store)
+const struct history *timeline_find_newest(const struct catalog *catalog, uint64_t store)
 {
     const struct history *newest = NULL;
     for (size_t i = 0; i < catalog->history_count; i++) {
         const struct history *each = &catalog->histories[i];
-        if (lines_share_store(each->id, store) &&
+        if (timeline_share_store(each->id, store) &&
             (newest == NULL || serial_of(each->id, store) > serial_of(newest->id, store)))
             newest = each;
     }
     return newest;
 }
 
-uint64_t lines_next_id(uint64_t newest, uint64_t store)
+uint64_t timeline_next_id(uint64_t newest, uint64_t store)
 {
     uint64_t serial = serial_of(newest, store) + 1;
     if (serial == (store & SERIAL_MASK)) /* that would be the id of the first folder */
@@ -98,7 +99,7 @@ static bool is_continued(const struct history *history, const struct object *cha
     return false;
 }
 
-static void line_end_log(const struct log *log, const struct object *end)
+static void timeline_end_log(const struct log *log, const struct object *end)
 {
     char time[UTC_TEXT_BYTES];
     log_write(log, VARVE_LOG_WARNING, "the timeline " HISTORY_FORMAT ".%" PRIu64 " ends at %s",
@@ -126,8 +127,8 @@ static enum varve_status fork_check(const struct catalog *catalog, const struct 
     return changes_compare(catalog, furthest, next, ret_error);
 }
 
-enum varve_status lines_check(const struct catalog *catalog, const struct history *history,
-                              const struct log *log, struct varve_error *ret_error)
+enum varve_status timeline_check(const struct catalog *catalog, const struct history *history,
+                                 const struct log *log, struct varve_error *ret_error)
 {
     /* Compare each object with the one before it that reaches the highest revision. Where they
      * conflict, a line ends with the one that ends first. */
@@ -139,7 +140,7 @@ enum varve_status lines_check(const struct catalog *catalog, const struct histor
         const enum varve_status status =
             fork_check(catalog, history, furthest, next, shorter, ret_error);
         if (status == VARVE_CONFLICT) {
-            line_end_log(log, shorter);
+            timeline_end_log(log, shorter);
             has_conflict = true;
         } else if (status != VARVE_OK) {
             return status;
@@ -153,8 +154,8 @@ enum varve_status lines_check(const struct catalog *catalog, const struct histor
     if (!has_conflict && (history->fork == NULL || history->changes_count == 0))
         return VARVE_OK;
     if (!has_conflict)
-        line_end_log(log, history->fork);
-    line_end_log(log, furthest);
+        timeline_end_log(log, history->fork);
+    timeline_end_log(log, furthest);
     return bucket_fail(
         catalog->bucket, NULL, VARVE_CONFLICT, ret_error,
         "has several timelines of one history: a clone of the server has written here "
@@ -169,37 +170,40 @@ static int revision_locate(const void *revision, const void *object)
            (*(const uint64_t *)revision <= changes->since);
 }
 
-/* Runs changes_compare on `other` and the object of `line` that has `revision`, if there is one.
- * With `at_end`, only if that object ends at `revision`. */
-static enum varve_status line_compare(const struct catalog *catalog, const struct history *line,
-                                      const struct object *other, uint64_t revision, bool at_end,
-                                      struct varve_error *ret_error)
+/* Runs changes_compare on `other` and the object of `timeline` that has `revision`, if there is
+ * one. With `at_end`, only if that object ends at `revision`. */
+static enum varve_status timeline_compare(const struct catalog *catalog,
+                                          const struct history *timeline,
+                                          const struct object *other, uint64_t revision,
+                                          bool at_end, struct varve_error *ret_error)
 {
-    const struct object *own =
-        bsearch(&revision, line->changes, line->changes_count, sizeof *own, revision_locate);
+    const struct object *own = bsearch(&revision, timeline->changes, timeline->changes_count,
+                                       sizeof *own, revision_locate);
     if (own == NULL || (at_end && own->last != revision))
         return VARVE_OK;
     return changes_compare(catalog, own, other, ret_error);
 }
 
-/* Checks that all changes of `history` that span the revision of `base` agree with `line`.
+/* Checks that all changes of `history` that span the revision of `base` agree with `timeline`.
  * VARVE_CONFLICT: another line has that revision too, and so may have made the base. */
-static enum varve_status base_line_check(const struct catalog *catalog,
-                                         const struct history *history, const struct history *line,
-                                         const struct object *base, struct varve_error *ret_error)
+static enum varve_status base_timeline_check(const struct catalog *catalog,
+                                             const struct history *history,
+                                             const struct history *timeline,
+                                             const struct object *base,
+                                             struct varve_error *ret_error)
 {
     for (size_t i = 0; i < history->changes_count; i++) {
         const struct object *changes = &history->changes[i];
         if (revision_locate(&base->last, changes) == 0)
-            RETURN_UNLESS_OK(
-                line_compare(catalog, line, changes, base->last, /* at_end */ false, ret_error));
+            RETURN_UNLESS_OK(timeline_compare(catalog, timeline, changes, base->last,
+                                              /* at_end */ false, ret_error));
     }
     return VARVE_OK;
 }
 
-enum varve_status lines_select(const struct catalog *catalog, const struct history *history,
-                               uint64_t end, struct buf *memory, struct history *ret_line,
-                               struct varve_error *ret_error)
+enum varve_status timeline_select(const struct catalog *catalog, const struct history *history,
+                                  uint64_t end, struct buf *memory, struct history *ret_timeline,
+                                  struct varve_error *ret_error)
 {
     const size_t room = history->base_count + history->changes_count + 1;
     if (buf_reserve(memory, room * sizeof(struct object)) != VARVE_OK)
@@ -209,20 +213,20 @@ enum varve_status lines_select(const struct catalog *catalog, const struct histo
      * array is filled from its end, so that it is sorted, with the bases before the changes. */
     struct object *first = (struct object *)(void *)memory->data + room;
     uint64_t begin = end;
-    *ret_line = (struct history){.id = history->id, .highest = end};
+    *ret_timeline = (struct history){.id = history->id, .highest = end};
     for (size_t i = history->changes_count; i-- > 0;) {
         if (history->changes[i].last == begin && history->changes[i].since < begin) {
             *--first = history->changes[i];
             begin = first->since;
-            ret_line->changes_count++;
+            ret_timeline->changes_count++;
         }
     }
-    ret_line->changes = first;
+    ret_timeline->changes = first;
 
     /* If several objects end at the same revision, the walk took any. They must agree. */
     for (size_t i = 0; i < history->changes_count; i++)
-        RETURN_UNLESS_OK(line_compare(catalog, ret_line, &history->changes[i],
-                                      history->changes[i].last, /* at_end */ true, ret_error));
+        RETURN_UNLESS_OK(timeline_compare(catalog, ret_timeline, &history->changes[i],
+                                          history->changes[i].last, /* at_end */ true, ret_error));
 
     /* Add the bases (full backups) within these changes, unless the other server has had the same
      * revision, and so may have made them. */
@@ -231,19 +235,19 @@ enum varve_status lines_select(const struct catalog *catalog, const struct histo
         if (base->last < begin || base->last > end)
             continue;
         const enum varve_status status =
-            base_line_check(catalog, history, ret_line, base, ret_error);
+            base_timeline_check(catalog, history, ret_timeline, base, ret_error);
         if (status == VARVE_CONFLICT) /* another line may have made it */
             continue;
         if (status != VARVE_OK)
             return status;
         *--first = *base;
-        ret_line->base_count++;
+        ret_timeline->base_count++;
     }
-    ret_line->bases = first;
+    ret_timeline->bases = first;
     return VARVE_OK;
 }
 
-uint64_t lines_begin_time(const struct history *history, uint64_t now_ms)
+uint64_t timeline_begin_time(const struct history *history, uint64_t now_ms)
 {
     return history != NULL ? max_u64(now_ms, history_end_ms(history)) : now_ms;
 }

@@ -20,14 +20,14 @@ static int is_pending(void)
     return sigismember(&pending, SIGPIPE);
 }
 
-void pipe_guard_begin(struct pipe_guard *ret_guard)
+void sigpipe_guard_begin(struct sigpipe_guard *ret_guard)
 {
     sigset_t set = pipe_set();
     ret_guard->was_pending = is_pending();
     pthread_sigmask(SIG_BLOCK, &set, &ret_guard->mask);
 }
 
-void pipe_guard_end(const struct pipe_guard *guard)
+void sigpipe_guard_end(const struct sigpipe_guard *guard)
 {
     static const struct timespec at_once;
     sigset_t set = pipe_set();

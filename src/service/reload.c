@@ -87,7 +87,7 @@ static enum varve_status load_new_settings(const struct settings *running,
     RETURN_UNLESS_OK(config_load(ret_fresh, sources->count, sources->arguments,
                                  sources->environment, &action, ret_error));
     config_apply_reloadable(&merged, ret_fresh, NULL, NULL);
-    budgets_resolve_reloadable(&merged, &sources->machine, &(struct log){logger_log, logger});
+    auto_settings_resolve_reloadable(&merged, &sources->machine, &(struct log){logger_log, logger});
     return settings_load(&merged, running->credentials, ret_settings, ret_error);
 }
 

@@ -10,7 +10,7 @@
 #include "service/log/logger.h"
 #include "service/state/service.h"
 
-/* The parameters of config_load and budgets_resolve. Borrowed while varved runs. */
+/* The parameters of config_load and auto_settings_resolve. Borrowed while varved runs. */
 struct reload_sources {
     int count;
     char *const *arguments;

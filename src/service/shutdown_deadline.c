@@ -10,7 +10,7 @@
 
 #define LOG_TIMEOUT_MS 1000
 
-struct stop_limit {
+struct shutdown_deadline {
     const struct logger *logger;
     const char *what;
     uint64_t limit_ms;
@@ -23,11 +23,11 @@ struct stop_limit {
     } mu;
 };
 
-/* Waits for stop_limit_end, on a thread of its own. If the time is up first, logs that and exits
- * the process. */
+/* Waits for shutdown_deadline_end, on a thread of its own. If the time is up first, logs that and
+ * exits the process. */
 static void *run_watchdog(void *context)
 {
-    struct stop_limit *limit = context;
+    struct shutdown_deadline *limit = context;
     mutex_lock(&limit->mu.lock);
     bool in_time = true;
     while (!limit->mu.ended && in_time)
@@ -47,12 +47,12 @@ static void *run_watchdog(void *context)
     _exit(limit->exit_code);
 }
 
-struct stop_limit *stop_limit_begin(const struct logger *logger, const char *what,
-                                    uint64_t limit_ms, int exit_code)
+struct shutdown_deadline *shutdown_deadline_begin(const struct logger *logger, const char *what,
+                                                  uint64_t limit_ms, int exit_code)
 {
-    struct stop_limit *limit = calloc(1, sizeof *limit);
+    struct shutdown_deadline *limit = calloc(1, sizeof *limit);
     if (limit != NULL) {
-        *limit = (struct stop_limit){
+        *limit = (struct shutdown_deadline){
             .logger = logger, .what = what, .limit_ms = limit_ms, .exit_code = exit_code};
         mutex_init(&limit->mu.lock);
         cond_init(&limit->mu.wake);
@@ -67,7 +67,7 @@ struct stop_limit *stop_limit_begin(const struct logger *logger, const char *wha
     return NULL;
 }
 
-void stop_limit_end(struct stop_limit *limit)
+void shutdown_deadline_end(struct shutdown_deadline *limit)
 {
     if (limit == NULL)
         return;

@@ -10,14 +10,14 @@
 
 #include "service/log/logger.h"
 
-struct stop_limit;
+struct shutdown_deadline;
 
-/* Starts a watchdog thread. Unless stop_limit_end is called within `limit_ms`, the thread logs "the
- * store has not <what>" and ends the process with `exit_code`. `what` is "closed" or "opened".
- * `logger` and `what` are borrowed until stop_limit_end. If the thread cannot be created, logs a
- * warning and returns NULL. */
-struct stop_limit *stop_limit_begin(const struct logger *logger, const char *what,
-                                    uint64_t limit_ms, int exit_code);
-void stop_limit_end(struct stop_limit *limit); /* accepts NULL */
+/* Starts a watchdog thread. Unless shutdown_deadline_end is called within `limit_ms`, the thread
+ * logs "the store has not <what>" and ends the process with `exit_code`. `what` is "closed" or
+ * "opened". `logger` and `what` are borrowed until shutdown_deadline_end. If the thread cannot be
+ * created, logs a warning and returns NULL. */
+struct shutdown_deadline *shutdown_deadline_begin(const struct logger *logger, const char *what,
+                                                  uint64_t limit_ms, int exit_code);
+void shutdown_deadline_end(struct shutdown_deadline *limit); /* accepts NULL */
 
 #endif

@@ -49,7 +49,7 @@ static void node_deinit(struct node *node)
     crash_env_free(node->disk);
 }
 
-enum seed { WITH_DELETE, COMPRESSED_WITH_RANGE, METADATA, SUM, SEED_COUNT };
+enum seed { WITH_DELETE, COMPRESSED_WITH_RANGE, METADATA, INCREMENT, SEED_COUNT };
 
 static void fill_seed_batch(enum seed seed, struct varve_db *db, struct varve_batch *batch)
 {
@@ -60,9 +60,9 @@ static void fill_seed_batch(enum seed seed, struct varve_db *db, struct varve_ba
         must_ok(varve_batch_set_metadata(batch, &change));
         return;
     }
-    if (seed == SUM) {
+    if (seed == INCREMENT) {
         must_ok(varve_batch_put(batch, a, varve_slice_str("")));
-        varve_batch_make_sum(batch, 7);
+        varve_batch_make_increment(batch, 7);
         return;
     }
 
@@ -100,7 +100,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     entry.time_ms = varve_replica_clock_ms(node.db, &entry.clock_offset_ms);
     entry.clock_offset_ms -= 1000; /* as from a node whose wall clock is a second ahead */
     entry.batches = batches;
-    entry.n_batches = which == WITH_DELETE || which == SUM ? 2 : 1;
+    entry.n_batches = which == WITH_DELETE || which == INCREMENT ? 2 : 1;
     must_ok(buf_reserve(out, record__entry__get_packed_size(&entry)));
     out->size += record__entry__pack(&entry, out->data + out->size);
     varve_batch_free(batch);

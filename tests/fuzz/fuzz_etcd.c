@@ -54,16 +54,16 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-static enum varve_status check_entry(void *context, const struct log_entry *entry)
+static enum varve_status check_entry(void *context, const struct replicated_log_entry *entry)
 {
     must(entry->version > 0 && entry->revision > 0 && entry->revision <= INT64_MAX);
-    (void)log_hash_part(0, entry->bytes);
+    (void)replicated_log_hash_part(0, entry->bytes);
     return VARVE_OK;
 }
 
 static enum varve_status perform(struct grpc_channel *channel, enum call call, struct buf *out)
 {
-    static struct log_nodes nodes;
+    static struct replicated_log_nodes nodes;
     const uint64_t never = UINT64_MAX / 2; /* the server has closed, so nothing waits */
     uint64_t number = 0;
     enum varve_status status = VARVE_OK;
@@ -71,24 +71,27 @@ static enum varve_status perform(struct grpc_channel *channel, enum call call, s
     struct grpc_call *watch = NULL;
     switch (call) {
     case ORIGIN:
-        status = log_origin(channel, NULL, (struct varve_slice){0}, never, &origin, &number);
+        status =
+            replicated_log_origin(channel, NULL, (struct varve_slice){0}, never, &origin, &number);
         grpc_message_free(origin);
         return status;
     case PROPOSE:
-        return log_propose(channel, &(struct log_proposal){"a"}, never, &(struct log_fence){0});
+        return replicated_log_propose(channel, &(struct replicated_log_proposal){"a"}, never,
+                                      &(struct replicated_log_fence){0});
     case READ:
-        return log_read(channel, PAIR_REVISION, PAIR_REVISION, never, check_entry, NULL);
+        return replicated_log_read(channel, PAIR_REVISION, PAIR_REVISION, never, check_entry, NULL);
     case PARTS:
-        return log_read_parts(channel, "a",
-                              &(Record__Parts){.part_bytes = PAIR_VALUE_BYTES, .count = 1},
-                              PAIR_REVISION, never, out);
+        return replicated_log_read_parts(
+            channel, "a", &(Record__Parts){.part_bytes = PAIR_VALUE_BYTES, .count = 1},
+            PAIR_REVISION, never, out);
     case FOLLOW:
-        status = log_follow(channel, never, &watch, &number);
-        return status == VARVE_OK ? log_next(channel, watch, never, check_entry, NULL) : status;
+        status = replicated_log_follow(channel, never, &watch, &number);
+        return status == VARVE_OK ? replicated_log_next(channel, watch, never, check_entry, NULL)
+                                  : status;
     case STATUS:
         return admin_status(channel, never, &(struct member_status){0});
     default:
-        return log_read_nodes(channel, never, &nodes);
+        return replicated_log_read_nodes(channel, never, &nodes);
     }
 }
 

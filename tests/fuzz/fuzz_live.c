@@ -31,19 +31,19 @@ bool fuzz_seed(unsigned which, struct buf *out)
 /* Each tombstone hides the older entries of its first key, and all can be retired. */
 static void ranges_check(struct varve_slice ranges)
 {
-    struct range_list *list = NULL, *rest = NULL;
+    struct tombstone_list *list = NULL, *rest = NULL;
     struct range_tombstone tombstone;
     struct buf all = {0};
-    must_ok(range_list_apply(NULL, ranges, varve_slice_of(NULL, 0), &list));
+    must_ok(tombstone_list_apply(NULL, ranges, varve_slice_of(NULL, 0), &list));
     while (range_tombstone_take(&ranges, &tombstone))
-        must(range_view_hides(range_view_of(&list, tombstone.sequence), tombstone.start,
-                              tombstone.sequence - 1));
+        must(tombstone_view_hides(tombstone_view_of(&list, tombstone.sequence), tombstone.start,
+                                  tombstone.sequence - 1));
     must(ranges.size == 0);
 
-    must_ok(range_list_encode(list, &all));
-    must_ok(range_list_apply(list, varve_slice_of(NULL, 0), buf_slice(&all), &rest));
+    must_ok(tombstone_list_encode(list, &all));
+    must_ok(tombstone_list_apply(list, varve_slice_of(NULL, 0), buf_slice(&all), &rest));
     must(rest == NULL);
-    range_list_unref(list);
+    tombstone_list_unref(list);
     buf_deinit(&all);
 }
 

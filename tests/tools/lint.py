@@ -109,7 +109,12 @@ ORDERED_LAYERS = ["engine", "cluster", "shards", "service", "programs"]
 # files that may access it: those that create it, and the public functions, whose callers pass it.
 WHOLE_STRUCTS = [
     ("src/engine/db_impl.h", "engine", r"\bdb->", {"api", "api_read", "db", "stats"}),
-    ("src/engine/write/write_controller.h", "engine", r"\broom->", {"write/write_controller"}),
+    (
+        "src/engine/write/write_controller.h",
+        "engine",
+        r"\bcontroller->",
+        {"write/write_controller"},
+    ),
 ]
 
 # Which layers or folders may include a system header. The first matching pattern applies; a header

@@ -283,7 +283,9 @@ class Calls(LintCase):
                 self.assert_lint_fails_only("calls")
 
     def test_of_the_service_only_transaction_c_may_read_and_write_the_store(self):
-        self.write("src/service/meson.build", "files('transaction/transaction.c', 'transaction/row.c')\n")
+        self.write(
+            "src/service/meson.build", "files('transaction/transaction.c', 'transaction/row.c')\n"
+        )
 
         for name in (
             "write",
@@ -297,7 +299,9 @@ class Calls(LintCase):
         ):
             call = f"varve_{name}(row)"
             with self.subTest(call):
-                self.write("src/service/transaction/transaction.c", c_file_with(call, function="submit"))
+                self.write(
+                    "src/service/transaction/transaction.c", c_file_with(call, function="submit")
+                )
                 self.write("src/service/transaction/row.c", EMPTY_C)
                 self.assert_lint_passes()
 

@@ -44,7 +44,7 @@ static enum varve_status malformed(struct grpc_channel *channel, const char *wha
     return grpc_fail(channel, VARVE_IO, "%s is malformed", what);
 }
 
-bool log_name_is_valid(struct varve_slice name)
+bool replicated_log_name_is_valid(struct varve_slice name)
 {
     for (size_t i = 0; i < name.size; i++) {
         uint8_t c = name.data[i];
@@ -54,7 +54,7 @@ bool log_name_is_valid(struct varve_slice name)
     return name.size >= 1 && name.size < CLUSTER_NAME_BYTES;
 }
 
-bool log_url_is_valid(const char *url)
+bool replicated_log_url_is_valid(const char *url)
 {
     struct grpc_address address;
     return strlen(url) < CLUSTER_URL_BYTES && grpc_address_parse(varve_slice_str(url), &address);
@@ -122,7 +122,7 @@ static enum varve_status read_range(struct grpc_channel *channel, const Etcd__Ra
 /* Transactions */
 
 /* The records of the proposal channels, the entry, a part, and two deletions of parts. */
-#define WRITES_MAX (LOG_PROPOSAL_CHANNELS + 4)
+#define WRITES_MAX (REPLICATED_LOG_PROPOSAL_CHANNELS + 4)
 
 /* The puts and deletes of a transaction. Keys are copied, and values borrowed. */
 struct writes {
@@ -315,17 +315,18 @@ static enum varve_status read_origin(struct grpc_channel *channel, bool is_seria
     return status;
 }
 
-enum varve_status log_origin(struct grpc_channel *channel, const Record__Origin *if_absent,
-                             struct varve_slice tokens, uint64_t until_ms,
-                             Record__Origin **ret_origin, uint64_t *ret_revision)
+enum varve_status replicated_log_origin(struct grpc_channel *channel,
+                                        const Record__Origin *if_absent, struct varve_slice tokens,
+                                        uint64_t until_ms, Record__Origin **ret_origin,
+                                        uint64_t *ret_revision)
 {
     if (if_absent != NULL)
         RETURN_UNLESS_OK(put_origin(channel, if_absent, tokens, until_ms));
     return read_origin(channel, /* is_serializable */ false, until_ms, ret_origin, ret_revision);
 }
 
-enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t history,
-                                   uint64_t until_ms)
+enum varve_status replicated_log_check_origin(struct grpc_channel *channel, uint64_t history,
+                                              uint64_t until_ms)
 {
     Record__Origin *origin = NULL;
     uint64_t revision = 0;
@@ -348,8 +349,8 @@ static bool is_future_revision(const struct grpc_channel *channel, enum varve_st
     return status == VARVE_IO && strstr(channel->error, "future revision") != NULL;
 }
 
-enum varve_status log_check_position(struct grpc_channel *channel, uint64_t version,
-                                     uint64_t revision, uint64_t until_ms)
+enum varve_status replicated_log_check_position(struct grpc_channel *channel, uint64_t version,
+                                                uint64_t revision, uint64_t until_ms)
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
@@ -385,7 +386,7 @@ enum varve_status log_check_position(struct grpc_channel *channel, uint64_t vers
  * reached it. */
 static enum varve_status add_to_digest(struct grpc_channel *channel, Etcd__RangeRequest *request,
                                        const char *begin, const char *end, uint64_t until_ms,
-                                       struct log_state *state)
+                                       struct replicated_log_state *state)
 {
     Etcd__RangeResponse *range = NULL;
     request->key = key_of(begin);
@@ -409,8 +410,8 @@ static enum varve_status add_to_digest(struct grpc_channel *channel, Etcd__Range
     return VARVE_OK;
 }
 
-enum varve_status log_read_state(struct grpc_channel *channel, uint64_t until_ms,
-                                 struct log_state *state)
+enum varve_status replicated_log_read_state(struct grpc_channel *channel, uint64_t until_ms,
+                                            struct replicated_log_state *state)
 {
     /* Hash the keys in three ranges. The first includes the log, whose newest entry may be large,
      * so leave out its values. */
@@ -430,7 +431,7 @@ enum varve_status log_read_state(struct grpc_channel *channel, uint64_t until_ms
 /* Adds the writes of a proposal to a transaction: the log entry, the record of the proposal channel
  * that sends it, and the parts of large batches that it stores or deletes. Such parts hold a batch
  * that exceeds one entry. */
-static void add_proposal(struct writes *writes, const struct log_proposal *proposal)
+static void add_proposal(struct writes *writes, const struct replicated_log_proposal *proposal)
 {
     char key[KEY_BYTES];
     const char *node = proposal->node;
@@ -441,7 +442,8 @@ static void add_proposal(struct writes *writes, const struct log_proposal *propo
      * all channels, so that no late proposal of the previous process can succeed, and deletes that
      * process's unfinished large batches. */
     if (proposal->is_claim) {
-        for (size_t channel_index = 1; channel_index < LOG_PROPOSAL_CHANNELS; channel_index++)
+        for (size_t channel_index = 1; channel_index < REPLICATED_LOG_PROPOSAL_CHANNELS;
+             channel_index++)
             add_put(writes, channel_key(key, node, channel_index), proposal->record);
         add_delete_parts(writes, node, 0);
     }
@@ -456,10 +458,11 @@ static void add_proposal(struct writes *writes, const struct log_proposal *propo
 /* Finds out from the response to a proposal who has written the proposal channel's record last:
  * this proposal (`is_new`), or the process and the entry that the record names. Leaves `fence` as
  * it is if there is no record. Returns false if the record cannot be decoded. */
-static bool decode_fence(const Etcd__TxnResponse *response, struct log_fence *fence)
+static bool decode_fence(const Etcd__TxnResponse *response, struct replicated_log_fence *fence)
 {
     if (response->succeeded)
-        *fence = (struct log_fence){(uint64_t)response->header->revision, .is_new = true};
+        *fence =
+            (struct replicated_log_fence){(uint64_t)response->header->revision, .is_new = true};
     const Etcd__KeyValue *found = conflicting_key(response);
     if (found == NULL)
         return true;
@@ -467,8 +470,8 @@ static bool decode_fence(const Etcd__TxnResponse *response, struct log_fence *fe
     Record__Node *record = record__node__unpack(NULL, found->value.len, found->value.data);
     if (record == NULL)
         return false;
-    *fence = (struct log_fence){(uint64_t)found->mod_revision, .boot = record->boot,
-                                .number = record->number};
+    *fence = (struct replicated_log_fence){(uint64_t)found->mod_revision, .boot = record->boot,
+                                           .number = record->number};
     grpc_message_free(record);
     return true;
 }
@@ -476,14 +479,15 @@ static bool decode_fence(const Etcd__TxnResponse *response, struct log_fence *fe
 /* Makes the writes if the record of the proposal's channel is at the revision `proposal->fence`.
  * `ret_fence` says whether it has, or else who has written that record last. */
 static enum varve_status write_fenced(struct grpc_channel *channel,
-                                      const struct log_proposal *proposal, struct writes *writes,
-                                      uint64_t until_ms, struct log_fence *ret_fence)
+                                      const struct replicated_log_proposal *proposal,
+                                      struct writes *writes, uint64_t until_ms,
+                                      struct replicated_log_fence *ret_fence)
 {
     char key[KEY_BYTES];
     channel_key(key, proposal->node, proposal->channel_index);
 
     Etcd__TxnResponse *response = NULL;
-    *ret_fence = (struct log_fence){0};
+    *ret_fence = (struct replicated_log_fence){0};
     RETURN_UNLESS_OK(write_if(channel, key, proposal->fence, writes, until_ms, &response));
     const bool is_decoded = decode_fence(response, ret_fence);
     grpc_message_free(response);
@@ -492,9 +496,10 @@ static enum varve_status write_fenced(struct grpc_channel *channel,
     return VARVE_OK;
 }
 
-enum varve_status log_await_proposal(struct grpc_channel *channel,
-                                     const struct log_proposal *proposal, uint64_t until_ms,
-                                     struct log_fence *ret_fence)
+enum varve_status replicated_log_await_proposal(struct grpc_channel *channel,
+                                                const struct replicated_log_proposal *proposal,
+                                                uint64_t until_ms,
+                                                struct replicated_log_fence *ret_fence)
 {
     /* A read would overtake the proposal. This changes nothing either, but it goes through Raft's
      * log, and so waits behind all that the leader has received. */
@@ -504,8 +509,9 @@ enum varve_status log_await_proposal(struct grpc_channel *channel,
     return ret_fence->is_new ? VARVE_NOT_FOUND : VARVE_OK;
 }
 
-enum varve_status log_propose(struct grpc_channel *channel, const struct log_proposal *proposal,
-                              uint64_t until_ms, struct log_fence *ret_fence)
+enum varve_status replicated_log_propose(struct grpc_channel *channel,
+                                         const struct replicated_log_proposal *proposal,
+                                         uint64_t until_ms, struct replicated_log_fence *ret_fence)
 {
     struct writes writes = {.tokens_revision = &proposal->tokens_revision};
     add_proposal(&writes, proposal);
@@ -518,13 +524,13 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
     return VARVE_OK;
 }
 
-bool log_is_over_quota(const struct grpc_channel *channel)
+bool replicated_log_is_over_quota(const struct grpc_channel *channel)
 {
     return strstr(channel->error, "database space exceeded") != NULL;
 }
 
-enum varve_status log_forget(struct grpc_channel *channel, const char *node, uint64_t fence,
-                             uint64_t until_ms)
+enum varve_status replicated_log_forget(struct grpc_channel *channel, const char *node,
+                                        uint64_t fence, uint64_t until_ms)
 {
     char key[KEY_BYTES];
     struct writes writes = {0};
@@ -543,7 +549,8 @@ enum varve_status log_forget(struct grpc_channel *channel, const char *node, uin
 
 /* Reading */
 
-enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms, uint64_t *ret_revision)
+enum varve_status replicated_log_head(struct grpc_channel *channel, uint64_t until_ms,
+                                      uint64_t *ret_revision)
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
@@ -555,8 +562,8 @@ enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms, uint
     return VARVE_OK;
 }
 
-enum varve_status log_version(struct grpc_channel *channel, uint64_t until_ms,
-                              uint64_t *ret_version)
+enum varve_status replicated_log_version(struct grpc_channel *channel, uint64_t until_ms,
+                                         uint64_t *ret_version)
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
@@ -621,18 +628,19 @@ static enum varve_status read_series(struct grpc_channel *channel, struct series
     return status;
 }
 
-static enum varve_status pass_entry(const Etcd__KeyValue *kv, log_entry_fn each, void *context)
+static enum varve_status pass_entry(const Etcd__KeyValue *kv, replicated_log_entry_fn each,
+                                    void *context)
 {
-    const struct log_entry entry = {.version = (uint64_t)kv->version,
-                                    .revision = (uint64_t)kv->mod_revision,
-                                    .bytes = slice_of(kv->value)};
+    const struct replicated_log_entry entry = {.version = (uint64_t)kv->version,
+                                               .revision = (uint64_t)kv->mod_revision,
+                                               .bytes = slice_of(kv->value)};
     return each(context, &entry);
 }
 
 struct entries {
     struct series series;
     uint64_t first;
-    log_entry_fn each;
+    replicated_log_entry_fn each;
     void *context;
 };
 
@@ -650,8 +658,8 @@ static enum varve_status take_entry(struct series *series, const Etcd__KeyValue 
     return pass_entry(kv, entries->each, entries->context);
 }
 
-enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
-                           uint64_t wait_ms, log_entry_fn each, void *context)
+enum varve_status replicated_log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
+                                      uint64_t wait_ms, replicated_log_entry_fn each, void *context)
 {
     struct entries entries = {
         {left_of(last + 1, first), wait_ms, locate_entry, take_entry}, first, each, context};
@@ -684,9 +692,9 @@ static enum varve_status take_part(struct series *series, const Etcd__KeyValue *
     return VARVE_OK;
 }
 
-enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
-                                 const Record__Parts *parts, uint64_t revision, uint64_t wait_ms,
-                                 struct buf *out)
+enum varve_status replicated_log_read_parts(struct grpc_channel *channel, const char *node,
+                                            const Record__Parts *parts, uint64_t revision,
+                                            uint64_t wait_ms, struct buf *out)
 {
     /* Keep the whole parts that `out` has, and read the following ones. */
     const uint64_t first = min_u64(out->size / parts->part_bytes, parts->count);
@@ -701,7 +709,7 @@ enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
     return read_series(channel, &reading.series);
 }
 
-uint64_t log_hash_part(uint64_t hash, struct varve_slice part)
+uint64_t replicated_log_hash_part(uint64_t hash, struct varve_slice part)
 {
     return hash_mix(hash ^ hash_slice(part));
 }
@@ -718,8 +726,8 @@ static enum varve_status watch_receive(struct grpc_channel *channel, struct grpc
     return status;
 }
 
-enum varve_status log_follow(struct grpc_channel *channel, uint64_t until_ms,
-                             struct grpc_call **ret_watch, uint64_t *ret_head)
+enum varve_status replicated_log_follow(struct grpc_channel *channel, uint64_t until_ms,
+                                        struct grpc_call **ret_watch, uint64_t *ret_head)
 {
     Etcd__WatchCreateRequest create = ETCD__WATCH_CREATE_REQUEST__INIT;
     Etcd__WatchRequest request = ETCD__WATCH_REQUEST__INIT;
@@ -742,8 +750,9 @@ enum varve_status log_follow(struct grpc_channel *channel, uint64_t until_ms,
     return status;
 }
 
-enum varve_status log_next(struct grpc_channel *channel, struct grpc_call *watch, uint64_t until_ms,
-                           log_entry_fn each, void *context)
+enum varve_status replicated_log_next(struct grpc_channel *channel, struct grpc_call *watch,
+                                      uint64_t until_ms, replicated_log_entry_fn each,
+                                      void *context)
 {
     Etcd__WatchResponse *response = NULL;
     enum varve_status status = watch_receive(channel, watch, until_ms, &response);
@@ -762,7 +771,8 @@ enum varve_status log_next(struct grpc_channel *channel, struct grpc_call *watch
 
 /* Trimming */
 
-enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision, uint64_t until_ms)
+enum varve_status replicated_log_trim(struct grpc_channel *channel, uint64_t revision,
+                                      uint64_t until_ms)
 {
     Etcd__CompactionRequest request = ETCD__COMPACTION_REQUEST__INIT;
     Etcd__CompactionResponse *response = NULL;
@@ -776,8 +786,8 @@ enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision, uint
 
 /* The list of tokens */
 
-enum varve_status log_read_tokens(struct grpc_channel *channel, uint64_t until_ms,
-                                  struct log_tokens *tokens)
+enum varve_status replicated_log_read_tokens(struct grpc_channel *channel, uint64_t until_ms,
+                                             struct replicated_log_tokens *tokens)
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
@@ -795,8 +805,9 @@ enum varve_status log_read_tokens(struct grpc_channel *channel, uint64_t until_m
     return status;
 }
 
-enum varve_status log_replace_tokens(struct grpc_channel *channel, struct varve_slice list,
-                                     uint64_t until_ms, uint64_t *revision)
+enum varve_status replicated_log_replace_tokens(struct grpc_channel *channel,
+                                                struct varve_slice list, uint64_t until_ms,
+                                                uint64_t *revision)
 {
     struct writes writes = {0};
     add_put(&writes, TOKENS_KEY, list);
@@ -826,35 +837,37 @@ static void decode_settings(const Record__Node *record, struct cluster_settings 
 }
 
 /* Decodes a node's record, whose key has the node's name. Returns false if either is invalid. */
-static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
+static bool decode_node(const Etcd__KeyValue *kv, struct replicated_log_node *ret_node)
 {
     struct varve_slice name = slice_of(kv->key), prefix = varve_slice_str(NODES_PREFIX);
     if (name.size < prefix.size)
         return false;
     name = slice_skip(name, prefix.size);
-    if (!log_name_is_valid(name))
+    if (!replicated_log_name_is_valid(name))
         return false;
 
     Record__Node *record = record__node__unpack(NULL, kv->value.len, kv->value.data);
     bool is_valid = record != NULL && record->state < CLUSTER_STATES &&
-                    log_url_is_valid(record->url) && strlen(record->resp) < CLUSTER_URL_BYTES &&
+                    replicated_log_url_is_valid(record->url) &&
+                    strlen(record->resp) < CLUSTER_URL_BYTES &&
                     record->needed_revision <= INT64_MAX;
     if (is_valid) {
-        *ret_node = (struct log_node){.listed = {.state = (enum cluster_state)record->state,
-                                                 .version = record->version,
-                                                 .synced_version = record->synced_version,
-                                                 .newest_format = record->format,
-                                                 .member_id = record->member_id},
-                                      .revision = (uint64_t)kv->mod_revision,
-                                      .running_hash = record->running_hash,
-                                      .format_in_use = record->format_in_use,
-                                      .needed_revision = record->needed_revision,
-                                      .clock_offset_ms = record->clock_offset_ms,
-                                      .headroom_bytes = min_u64(record->headroom_bytes, INT64_MAX),
-                                      .headroom_version = record->headroom_version,
-                                      .refused_bytes = record->refused_bytes,
-                                      .entry_bytes = record->entry_bytes,
-                                      .makes_progress = record->makes_progress};
+        *ret_node = (struct replicated_log_node){
+            .listed = {.state = (enum cluster_state)record->state,
+                       .version = record->version,
+                       .synced_version = record->synced_version,
+                       .newest_format = record->format,
+                       .member_id = record->member_id},
+            .revision = (uint64_t)kv->mod_revision,
+            .running_hash = record->running_hash,
+            .format_in_use = record->format_in_use,
+            .needed_revision = record->needed_revision,
+            .clock_offset_ms = record->clock_offset_ms,
+            .headroom_bytes = min_u64(record->headroom_bytes, INT64_MAX),
+            .headroom_version = record->headroom_version,
+            .refused_bytes = record->refused_bytes,
+            .entry_bytes = record->entry_bytes,
+            .makes_progress = record->makes_progress};
         slice_copy((uint8_t *)ret_node->listed.name, name);
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));
         slice_copy((uint8_t *)ret_node->listed.resp, varve_slice_str(record->resp));
@@ -865,8 +878,8 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
     return is_valid;
 }
 
-enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
-                                 struct log_nodes *ret_nodes)
+enum varve_status replicated_log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
+                                            struct replicated_log_nodes *ret_nodes)
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
@@ -908,7 +921,7 @@ static enum varve_status read_holder(struct grpc_channel *channel, uint64_t unti
     if (status == VARVE_OK && range->n_kvs > 0) {
         const struct varve_slice name = slice_of(range->kvs[0]->value);
         ret_holder->revision = (uint64_t)range->kvs[0]->mod_revision;
-        if (log_name_is_valid(name))
+        if (replicated_log_name_is_valid(name))
             slice_copy((uint8_t *)ret_holder->name, name);
         else
             status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode " RESYNC_KEY);
@@ -919,7 +932,7 @@ static enum varve_status read_holder(struct grpc_channel *channel, uint64_t unti
 
 /* Returns whether the holder has been removed from the cluster, so that its lock may be taken
  * over. */
-static bool is_forgotten(const struct holder *holder, const struct log_nodes *listed)
+static bool is_forgotten(const struct holder *holder, const struct replicated_log_nodes *listed)
 {
     for (size_t i = 0; i < listed->count; i++) {
         if (strcmp(listed->at[i].listed.name, holder->name) == 0)
@@ -928,8 +941,9 @@ static bool is_forgotten(const struct holder *holder, const struct log_nodes *li
     return listed->revision >= holder->revision; /* an older list may not have it yet */
 }
 
-enum varve_status log_begin_resync(struct grpc_channel *channel, const char *node,
-                                   const struct log_nodes *listed, uint64_t until_ms)
+enum varve_status replicated_log_begin_resync(struct grpc_channel *channel, const char *node,
+                                              const struct replicated_log_nodes *listed,
+                                              uint64_t until_ms)
 {
     struct holder holder;
     struct writes writes = {0};
@@ -942,7 +956,8 @@ enum varve_status log_begin_resync(struct grpc_channel *channel, const char *nod
     return compare_and_write(channel, RESYNC_KEY, &holder.revision, &writes, until_ms);
 }
 
-enum varve_status log_end_resync(struct grpc_channel *channel, const char *node, uint64_t until_ms)
+enum varve_status replicated_log_end_resync(struct grpc_channel *channel, const char *node,
+                                            uint64_t until_ms)
 {
     struct holder holder;
     struct writes writes = {0};

@@ -74,7 +74,8 @@ static bool is_transient(enum varve_status status)
 
 /* Handles an entry that the node cannot read. Another member may have an intact copy, so this fails
  * like link_end_if_confirmed. */
-static enum varve_status reject_entry(struct applier *applier, const struct log_entry *entry,
+static enum varve_status reject_entry(struct applier *applier,
+                                      const struct replicated_log_entry *entry,
                                       enum varve_status status, const char *what)
 {
     return link_end_if_confirmed(
@@ -123,16 +124,16 @@ static struct arrival *find_or_add_arrival(struct applier *applier, uint64_t boo
 
 /* Reads the `parts` of a large batch of `node` from etcd into `out`, as of `revision`. Skips those
  * that `out` has already. `entry` names them, and is rejected if their size is absurd. */
-static enum varve_status read_parts(struct applier *applier, const struct log_entry *entry,
-                                    const char *node, const Record__Parts *parts, uint64_t revision,
-                                    struct buf *out)
+static enum varve_status read_parts(struct applier *applier,
+                                    const struct replicated_log_entry *entry, const char *node,
+                                    const Record__Parts *parts, uint64_t revision, struct buf *out)
 {
     if (parts->part_bytes == 0 ||
         (uint64_t)parts->part_bytes * parts->count > LARGE_BATCH_BYTES_MAX)
         return reject_entry(applier, entry, VARVE_CORRUPT, "decode");
     const size_t before = out->size;
     const enum varve_status status =
-        log_read_parts(&applier->link.channel, node, parts, revision, NODE_CALL_MS, out);
+        replicated_log_read_parts(&applier->link.channel, node, parts, revision, NODE_CALL_MS, out);
     applier->part_bytes += left_of(out->size, before);
     return status;
 }
@@ -140,7 +141,8 @@ static enum varve_status read_parts(struct applier *applier, const struct log_en
 /* Prefetches the parts of a large batch that the entry announces from etcd, into a cache. Such a
  * batch exceeds an entry, so it is uploaded in parts before a last entry commits it. Prefetching
  * leaves little to read when that entry comes. */
-static enum varve_status prefetch_parts(struct applier *applier, const struct log_entry *entry,
+static enum varve_status prefetch_parts(struct applier *applier,
+                                        const struct replicated_log_entry *entry,
                                         const Record__Entry *record)
 {
     /* etcd's watch announces a revision before that can be read. So read as of the one before, and
@@ -158,9 +160,9 @@ static enum varve_status prefetch_parts(struct applier *applier, const struct lo
 
 /* Puts a batch that exceeds an entry together in `out`: the parts that were uploaded to etcd
  * before, which must match their hash, and then the rest, which is in the entry. */
-static enum varve_status assemble_batch(struct applier *applier, const struct log_entry *entry,
-                                        const char *node, const Record__Batch *batch,
-                                        struct buf *out)
+static enum varve_status assemble_batch(struct applier *applier,
+                                        const struct replicated_log_entry *entry, const char *node,
+                                        const Record__Batch *batch, struct buf *out)
 {
     const Record__Parts *parts = batch->parts;
 
@@ -169,7 +171,7 @@ static enum varve_status assemble_batch(struct applier *applier, const struct lo
 
     uint64_t hash = 0;
     for (size_t at = 0; at < out->size; at += parts->part_bytes)
-        hash = log_hash_part(hash, varve_slice_of(out->data + at, parts->part_bytes));
+        hash = replicated_log_hash_part(hash, varve_slice_of(out->data + at, parts->part_bytes));
     if (hash != parts->hash)
         return reject_entry(applier, entry, VARVE_CORRUPT, "assemble");
     if (buf_append(out, batch->encoded.data, batch->encoded.len) != VARVE_OK)
@@ -191,8 +193,9 @@ static enum varve_status fill_slot(struct applier *applier, size_t index, struct
 }
 
 /* Like fill_slot, but rejects the entry if the bytes are invalid. */
-static enum varve_status decode_batch(struct applier *applier, const struct log_entry *entry,
-                                      size_t index, struct varve_slice bytes)
+static enum varve_status decode_batch(struct applier *applier,
+                                      const struct replicated_log_entry *entry, size_t index,
+                                      struct varve_slice bytes)
 {
     const enum varve_status status = fill_slot(applier, index, bytes);
     if (status == VARVE_NO_MEMORY)
@@ -202,7 +205,8 @@ static enum varve_status decode_batch(struct applier *applier, const struct log_
     return VARVE_OK;
 }
 
-static enum varve_status decode_large_batch(struct applier *applier, const struct log_entry *entry,
+static enum varve_status decode_large_batch(struct applier *applier,
+                                            const struct replicated_log_entry *entry,
                                             const Record__Entry *record, size_t index)
 {
     const Record__Batch *batch = record->batches[index];
@@ -215,12 +219,13 @@ static enum varve_status decode_large_batch(struct applier *applier, const struc
 
 /* Checks an entry, adopts its format, and decodes its batches into the applier's slots. `record` is
  * the unpacked entry, or NULL if that has failed. */
-static enum varve_status decode_batches(struct applier *applier, const struct log_entry *entry,
+static enum varve_status decode_batches(struct applier *applier,
+                                        const struct replicated_log_entry *entry,
                                         const Record__Entry *record)
 {
     /* An entry in an unknown format is not damaged; link_follow_format reports it. */
     if (record == NULL || (format_version_is_known(record->format) &&
-                           !log_name_is_valid(varve_slice_str(record->node))))
+                           !replicated_log_name_is_valid(varve_slice_str(record->node))))
         return reject_entry(applier, entry, VARVE_CORRUPT, "decode");
 
     enum varve_status status = link_follow_format(&applier->link, record->format);
@@ -290,7 +295,8 @@ static uint64_t sum_written_bytes(const struct varve_applied *results, size_t co
 }
 
 /* Records the hash and the statistics of an applied entry. */
-static void record_progress_locked(struct applier *applier, const struct log_entry *entry,
+static void record_progress_locked(struct applier *applier,
+                                   const struct replicated_log_entry *entry,
                                    const Record__Entry *record)
 {
     struct cluster *cluster = applier->cluster;
@@ -319,7 +325,7 @@ static void record_progress_locked(struct applier *applier, const struct log_ent
 
 /* Tells the other threads and the waiting requests that an entry has been applied. `time_before_ms`
  * is the cluster's time before that entry. */
-static void publish_applied(struct applier *applier, const struct log_entry *entry,
+static void publish_applied(struct applier *applier, const struct replicated_log_entry *entry,
                             const Record__Entry *record, uint64_t time_before_ms)
 {
     struct cluster *cluster = applier->cluster;
@@ -337,8 +343,8 @@ static void publish_applied(struct applier *applier, const struct log_entry *ent
 
     /* A node that has just started learns the cluster's time from the entries. */
     if (!knew_time)
-        clock_note_applied(&cluster->mu.clock, record, is_own, time_before_ms,
-                           applier->progress_ms);
+        node_clock_note_applied(&cluster->mu.clock, record, is_own, time_before_ms,
+                                applier->progress_ms);
 
     /* An entry of its own shows that the node keeps up. Any entry ends an earlier failure. */
     if (is_own)
@@ -371,7 +377,8 @@ static void publish_applied(struct applier *applier, const struct log_entry *ent
 
 /* Applies the decoded entry to the store, and publishes the results. Retries while the failure is
  * one that can be resolved, and stops the node after any other. VARVE_CANCELLED: the node stops. */
-static enum varve_status apply_entry(struct applier *applier, const struct log_entry *entry,
+static enum varve_status apply_entry(struct applier *applier,
+                                     const struct replicated_log_entry *entry,
                                      const Record__Entry *record)
 {
     const uint64_t time_before_ms = applier->position.time_ms;
@@ -379,13 +386,14 @@ static enum varve_status apply_entry(struct applier *applier, const struct log_e
     /* After an outage of all nodes, one entry resumes the cluster's time, and every node sets its
      * clock to that. This comes first, so that a proposer which sees the new position also sees the
      * new clock. */
-    if (clock_is_resumed_by(record, time_before_ms))
+    if (node_clock_is_resumed_by(record, time_before_ms))
         varve_replica_set_clock(applier->db, record->time_ms);
 
     for (;;) {
         struct varve_position position = {.version = entry->version,
                                           .log_revision = entry->revision,
-                                          .time_ms = clock_time_of_entry(record, time_before_ms),
+                                          .time_ms =
+                                              node_clock_time_of_entry(record, time_before_ms),
                                           .clock_offset_ms = record->clock_offset_ms,
                                           .entry_hash = hash_slice(entry->bytes)};
         enum varve_status status =
@@ -415,7 +423,8 @@ static enum varve_status apply_entry(struct applier *applier, const struct log_e
 
 /* Returns whether the entry can belong to the log that has brought the store to the position `at`:
  * it is an older entry, the last applied one, or the next one. */
-static bool is_consistent_with(const struct log_entry *entry, const struct varve_position *at)
+static bool is_consistent_with(const struct replicated_log_entry *entry,
+                               const struct varve_position *at)
 {
     if (entry->version < at->version)
         return entry->revision < at->log_revision;
@@ -426,7 +435,7 @@ static bool is_consistent_with(const struct log_entry *entry, const struct varve
 
 /* Handles an entry that was read from etcd: applies it if it is the next one, and skips it if it
  * has been applied. Fails if it contradicts the store's position. */
-static enum varve_status on_entry(void *context, const struct log_entry *entry)
+static enum varve_status on_entry(void *context, const struct replicated_log_entry *entry)
 {
     struct applier *applier = context;
     const struct varve_position *at = &applier->position;
@@ -512,7 +521,7 @@ static bool is_far_behind(const struct applier *applier)
 
 /* Applies an entry that the watch has brought. VARVE_END: the watch has skipped an entry, or is too
  * far behind, so the log has to be read instead. */
-static enum varve_status on_event(void *context, const struct log_entry *entry)
+static enum varve_status on_event(void *context, const struct replicated_log_entry *entry)
 {
     struct applier *applier = context;
     if (entry->version > applier->position.version + 1 || is_far_behind(applier))
@@ -548,7 +557,7 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
         const uint64_t before_bytes = channel->received_bytes;
         applier->event_status = VARVE_OK;
         const enum varve_status status =
-            log_next(channel, watch, monotonic_ms() + IDLE_MS, on_event, applier);
+            replicated_log_next(channel, watch, monotonic_ms() + IDLE_MS, on_event, applier);
 
         /* VARVE_BUSY is a timeout. If it is not from on_event, no entry has come. That is normal,
          * unless the node knows that one is due. */
@@ -565,8 +574,9 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
 static enum varve_status read_to_head(struct applier *applier)
 {
     applier->is_reading_past = true;
-    const enum varve_status status = log_read(&applier->link.channel, applied_revision(applier),
-                                              applier->head, NODE_CALL_MS, on_entry, applier);
+    const enum varve_status status =
+        replicated_log_read(&applier->link.channel, applied_revision(applier), applier->head,
+                            NODE_CALL_MS, on_entry, applier);
     applier->is_reading_past = false;
     return status;
 }
@@ -578,7 +588,7 @@ static enum varve_status follow_log(struct applier *applier)
     struct grpc_channel *channel = &applier->link.channel;
     RETURN_UNLESS_OK(turn_to_own_etcd(applier));
     RETURN_UNLESS_OK(link_connect(&applier->link, NODE_CALL_MS));
-    RETURN_UNLESS_OK(log_head(channel, monotonic_ms() + NODE_CALL_MS, &applier->head));
+    RETURN_UNLESS_OK(replicated_log_head(channel, monotonic_ms() + NODE_CALL_MS, &applier->head));
 
     /* A node that is far behind first catches up by reading, and starts no watch yet. */
     if (is_far_behind(applier)) {
@@ -590,7 +600,7 @@ static enum varve_status follow_log(struct applier *applier)
     /* The watch begins at the head. What lies before is read, so that no entry is missed. */
     struct grpc_call *watch = NULL;
     enum varve_status status =
-        log_follow(channel, monotonic_ms() + NODE_CALL_MS, &watch, &applier->head);
+        replicated_log_follow(channel, monotonic_ms() + NODE_CALL_MS, &watch, &applier->head);
     if (status == VARVE_OK)
         status = read_to_head(applier);
     if (status == VARVE_OK) {

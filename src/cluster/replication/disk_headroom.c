@@ -34,11 +34,12 @@ void headroom_set_own(struct headroom *headroom, uint64_t version, uint64_t byte
     headroom->own_limit = limit_of(headroom, version, bytes);
 }
 
-void headroom_set_nodes(struct headroom *headroom, const struct log_nodes *nodes)
+void headroom_set_nodes(struct headroom *headroom, const struct replicated_log_nodes *nodes)
 {
     uint64_t limits[CLUSTER_NODES_MAX]; /* the highest first */
     size_t count = 0;
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+    for (const struct replicated_log_node *node = nodes->at; node < nodes->at + nodes->count;
+         node++) {
         if (node->headroom_version == 0) /* it has no store */
             continue;
 

@@ -26,7 +26,7 @@ void headroom_set_own(struct headroom *headroom, uint64_t version, uint64_t byte
 /* Computes how much may be written until a majority of the nodes no longer has disk space, from the
  * free space that their records report. Stores that in `majority_limit`, as a value that the
  * counter `written_bytes` may reach. */
-void headroom_set_nodes(struct headroom *headroom, const struct log_nodes *nodes);
+void headroom_set_nodes(struct headroom *headroom, const struct replicated_log_nodes *nodes);
 
 /* The write quota as far as this node's disk is concerned, and as far as all disks are. Each is 0
  * or at least WRITE_QUOTA_BYTES_MIN. */

@@ -28,7 +28,7 @@
 struct maintenance {
     struct link link;
     struct cluster *cluster;
-    struct log_nodes nodes;
+    struct replicated_log_nodes nodes;
     uint64_t log_bytes;
     uint64_t trimmed_ms, trimmed_revision, synced_by_two;
     uint64_t returned_ms;
@@ -49,7 +49,7 @@ static void compare_hashes(struct cluster *cluster)
     uint64_t last = cluster->mu.last_applied;
     uint64_t first = max_u64(cluster->mu.first_applied, left_of(last + 1, NODE_HASHES));
     for (size_t i = 0; last > 0 && i < cluster->mu.nodes.count; i++) {
-        const struct log_node *node = &cluster->mu.nodes.at[i];
+        const struct replicated_log_node *node = &cluster->mu.nodes.at[i];
         uint64_t version = node->listed.version;
         if (version < first || version > last ||
             strcmp(node->listed.name, cluster->options.node_name) == 0)
@@ -78,15 +78,17 @@ static uint64_t log_bytes_limit(const struct cluster *cluster)
     return LOG_FULL_FACTOR * cluster->options.keep_bytes;
 }
 
-struct catch_up maintenance_plan_catch_up(const struct log_nodes *nodes, uint64_t trimmed_revision,
-                                          uint64_t log_bytes, uint64_t keep_bytes)
+struct catch_up maintenance_plan_catch_up(const struct replicated_log_nodes *nodes,
+                                          uint64_t trimmed_revision, uint64_t log_bytes,
+                                          uint64_t keep_bytes)
 {
     struct catch_up plan = {.revision = UINT64_MAX};
     /* Give such nodes up before the log grows so large that puts are refused. */
     if (log_bytes > LOG_CATCH_UP_FACTOR * keep_bytes)
         return plan;
 
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+    for (const struct replicated_log_node *node = nodes->at; node < nodes->at + nodes->count;
+         node++) {
         /* Skip a node whose position has already been trimmed: keeping the log cannot help it. */
         if (!node->makes_progress || node->is_silent || node->needed_revision < trimmed_revision)
             continue;
@@ -134,12 +136,13 @@ static void publish_nodes(struct maintenance *maintenance)
     mutex_unlock(&cluster->mu.lock);
 }
 
-uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
+uint64_t maintenance_trim_revision(const struct replicated_log_nodes *nodes, bool is_too_large,
                                    uint64_t *synced_by_two)
 {
     /* Find the lowest revision that any node needs, and the two highest that nodes have synced. */
     uint64_t lowest = UINT64_MAX, highest = 0, second = 0;
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+    for (const struct replicated_log_node *node = nodes->at; node < nodes->at + nodes->count;
+         node++) {
         lowest = min_u64(lowest, node->needed_revision);
         if (node->listed.synced_version == 0) /* it has no store yet */
             continue;
@@ -182,7 +185,8 @@ static enum varve_status trim_if_due(struct maintenance *maintenance)
     if (revision <= maintenance->trimmed_revision)
         return VARVE_OK;
 
-    RETURN_UNLESS_OK(log_trim(&maintenance->link.channel, revision, now_ms + NODE_CALL_MS));
+    RETURN_UNLESS_OK(
+        replicated_log_trim(&maintenance->link.channel, revision, now_ms + NODE_CALL_MS));
     maintenance->trimmed_revision = revision;
     mutex_lock(&cluster->mu.lock);
     cluster->mu.stats.trims++;
@@ -231,7 +235,7 @@ static size_t choose_entry_bytes_locked(const struct cluster *cluster)
         return cluster->options.entry_bytes;
 
     /* The smallest offer wins, because every member of etcd keeps all entries in memory. */
-    const struct log_nodes *nodes = &cluster->mu.nodes;
+    const struct replicated_log_nodes *nodes = &cluster->mu.nodes;
     size_t bytes = nodes->count > 0 ? CLUSTER_ENTRY_BYTES_MAX : 0;
     for (size_t i = 0; i < nodes->count; i++)
         bytes = min_u64(bytes, nodes->at[i].entry_bytes);
@@ -276,7 +280,7 @@ static void check_headroom(struct maintenance *maintenance)
      * refused. */
     bool is_short = write_quota_bytes == 0;
     for (size_t i = 0; i < maintenance->nodes.count; i++) {
-        const struct log_node *node = &maintenance->nodes.at[i];
+        const struct replicated_log_node *node = &maintenance->nodes.at[i];
         if (!node->is_silent && node->refused_bytes > write_quota_bytes)
             is_short = true;
     }
@@ -307,7 +311,7 @@ static void return_to_nearest_if_due(struct maintenance *maintenance)
     const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
     enum varve_status status = link_connect_to(&maintenance->link, 0, wait_ms);
     if (status == VARVE_OK)
-        status = log_read_nodes(channel, monotonic_ms() + wait_ms, &maintenance->nodes);
+        status = replicated_log_read_nodes(channel, monotonic_ms() + wait_ms, &maintenance->nodes);
     if (status == VARVE_OK)
         node_move_to_nearest(cluster, member_index);
     grpc_close(channel);
@@ -319,9 +323,10 @@ static void return_to_nearest_if_due(struct maintenance *maintenance)
 static enum varve_status forget_failed_joins(struct maintenance *maintenance)
 {
     const struct cluster_options *options = &maintenance->cluster->options;
-    const struct log_nodes *nodes = &maintenance->nodes;
+    const struct replicated_log_nodes *nodes = &maintenance->nodes;
     struct grpc_channel *channel = &maintenance->link.channel;
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+    for (const struct replicated_log_node *node = nodes->at; node < nodes->at + nodes->count;
+         node++) {
         if (!options->runs_etcd || !node->is_silent || node->listed.synced_version > 0)
             continue;
 
@@ -329,7 +334,7 @@ static enum varve_status forget_failed_joins(struct maintenance *maintenance)
         const uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
         enum varve_status status = admin_list(channel, until_ms, &list);
         if (status == VARVE_OK && member_list_find(&list, node->listed.member_id) == NULL)
-            status = log_forget(channel, node->listed.name, node->revision, until_ms);
+            status = replicated_log_forget(channel, node->listed.name, node->revision, until_ms);
 
         /* After a conflict the node has returned, or another node has been faster. */
         if (status != VARVE_OK && status != VARVE_CONFLICT)
@@ -345,7 +350,7 @@ static enum varve_status run_round(struct maintenance *maintenance)
     struct member_status member;
     RETURN_UNLESS_OK(link_connect(link, NODE_CALL_MS));
     const uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
-    RETURN_UNLESS_OK(log_read_nodes(&link->channel, until_ms, &maintenance->nodes));
+    RETURN_UNLESS_OK(replicated_log_read_nodes(&link->channel, until_ms, &maintenance->nodes));
     RETURN_UNLESS_OK(admin_status(&link->channel, until_ms, &member));
     RETURN_UNLESS_OK(link_follow_nodes_format(link, &maintenance->nodes));
     link_succeeded(link);

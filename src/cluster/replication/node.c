@@ -36,7 +36,7 @@ static void wake_all_locked(struct cluster *cluster)
 {
     cond_broadcast(&cluster->mu.changed);
     cond_signal(&cluster->mu.reader_wake);
-    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+    for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         cond_signal(&cluster->mu.channels[i].wake);
     if (cluster->options.changed != NULL)
         cluster->options.changed(cluster->options.context);
@@ -56,7 +56,7 @@ void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
 void node_wake_channel_locked(struct cluster *cluster)
 {
     const size_t channel = queue_next_channel(&cluster->mu.queue);
-    if (channel < LOG_PROPOSAL_CHANNELS &&
+    if (channel < REPLICATED_LOG_PROPOSAL_CHANNELS &&
         queue_due_ms(&cluster->mu.queue, monotonic_ms()) < cluster->mu.channels[channel].wakes_ms)
         cond_signal(&cluster->mu.channels[channel].wake);
 }
@@ -150,7 +150,8 @@ enum varve_status link_follow_format(struct link *link, uint32_t format)
                                  format);
 }
 
-enum varve_status link_follow_nodes_format(struct link *link, const struct log_nodes *nodes)
+enum varve_status link_follow_nodes_format(struct link *link,
+                                           const struct replicated_log_nodes *nodes)
 {
     uint32_t format = atomic_load(&link->cluster->format);
     for (size_t i = 0; i < nodes->count; i++)
@@ -277,7 +278,8 @@ void *resolver_main(void *context)
  * VARVE_NOT_FOUND: it has another log, or none, or it is damaged. */
 static enum varve_status check_member(struct link *link, uint64_t history, uint64_t wait_ms)
 {
-    RETURN_UNLESS_OK(log_check_origin(&link->channel, history, monotonic_ms() + wait_ms));
+    RETURN_UNLESS_OK(
+        replicated_log_check_origin(&link->channel, history, monotonic_ms() + wait_ms));
 
     struct varve_db *db = atomic_load(&link->cluster->db);
     struct varve_position position = {0};
@@ -285,8 +287,8 @@ static enum varve_status check_member(struct link *link, uint64_t history, uint6
         varve_replica_position(db, &position, NULL);
     if (position.version == 0)
         return VARVE_OK;
-    return log_check_position(&link->channel, position.version, position.log_revision,
-                              monotonic_ms() + wait_ms);
+    return replicated_log_check_position(&link->channel, position.version, position.log_revision,
+                                         monotonic_ms() + wait_ms);
 }
 
 enum varve_status link_check_verified(struct link *link)
@@ -468,8 +470,9 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
         enum varve_status status = link_connect(link, NODE_CALL_MS);
         uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
         if (status == VARVE_OK)
-            status = log_origin(&link->channel, history != 0 ? &own : NULL,
-                                cluster->options.tokens.first, until_ms, &origin, ret_revision);
+            status = replicated_log_origin(&link->channel, history != 0 ? &own : NULL,
+                                           cluster->options.tokens.first, until_ms, &origin,
+                                           ret_revision);
         if (status == VARVE_OK) {
             *ret_history = origin->history;
             status = accept_origin(link, origin);
@@ -510,7 +513,7 @@ static void note_checkpoint_asked(void *context)
     mutex_unlock(&cluster->mu.lock);
 }
 
-static enum varve_status ignore_entry(void *context, const struct log_entry *entry)
+static enum varve_status ignore_entry(void *context, const struct replicated_log_entry *entry)
 {
     return VARVE_OK;
 }
@@ -530,7 +533,8 @@ static bool is_checkpoint_too_old(void *context)
     link_init(&link, cluster);
     enum varve_status status = link_connect(&link, NODE_CALL_MS);
     if (status == VARVE_OK)
-        status = log_read(&link.channel, revision, revision, NODE_CALL_MS, ignore_entry, NULL);
+        status = replicated_log_read(&link.channel, revision, revision, NODE_CALL_MS, ignore_entry,
+                                     NULL);
     grpc_close(&link.channel);
     if (status != VARVE_HISTORY_GONE)
         return false;

@@ -30,7 +30,7 @@ enum node_thread {
     NODE_RESOLVER,
     NODE_TIMER,
     NODE_CHANNEL, /* and the following ones: the proposal channels from 1 on */
-    NODE_THREADS = NODE_CHANNEL + LOG_PROPOSAL_CHANNELS - 1
+    NODE_THREADS = NODE_CHANNEL + REPLICATED_LOG_PROPOSAL_CHANNELS - 1
 };
 
 /* Why a node refuses puts. */
@@ -63,7 +63,7 @@ struct cluster {
         struct {
             struct cond wake;  /* there may be something to send */
             uint64_t wakes_ms; /* when its thread wakes by itself; 0: it is not waiting */
-        } channels[LOG_PROPOSAL_CHANNELS];
+        } channels[REPLICATED_LOG_PROPOSAL_CHANNELS];
         struct cond changed;     /* the state has changed, or the node stops */
         struct cond reader_wake; /* reads have arrived, or an entry has been applied */
         struct queue queue;
@@ -113,7 +113,7 @@ struct cluster {
         uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
         uint64_t first_applied, last_applied; /* versions that this process has applied; or 0 */
 
-        struct log_nodes nodes;
+        struct replicated_log_nodes nodes;
         uint64_t seen_at_ms[CLUSTER_NODES_MAX]; /* when each record was first seen as it is */
         struct cluster_stats stats;
     } mu;
@@ -227,7 +227,7 @@ enum varve_status link_end_if_confirmed(struct link *link, enum varve_status sta
 MUST_CHECK enum varve_status link_follow_format(struct link *link, uint32_t format);
 /* The same with the newest format that any node uses. */
 MUST_CHECK enum varve_status link_follow_nodes_format(struct link *link,
-                                                      const struct log_nodes *nodes);
+                                                      const struct replicated_log_nodes *nodes);
 
 /* Reads the origin, the record in etcd that creates a cluster, and returns its history (the id of
  * the first store) and its revision. Retries until a member responds. Unless `history` is 0, first
@@ -238,12 +238,13 @@ MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t histor
 
 /* Reads the newest list of access tokens through a connected link. If that differs from the node's,
  * adopts it, and rejects the queued requests, which the old list has authorized. Returns the list's
- * revision. Fails like log_read_tokens. */
+ * revision. Fails like replicated_log_read_tokens. */
 MUST_CHECK enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision);
 /* Connects, reads the nodes' records, and then calls link_refresh_tokens. Closes the connection
  * after a failure. */
-MUST_CHECK enum varve_status
-link_read_nodes_and_tokens(struct link *link, struct log_nodes *ret_nodes, uint64_t *ret_revision);
+MUST_CHECK enum varve_status link_read_nodes_and_tokens(struct link *link,
+                                                        struct replicated_log_nodes *ret_nodes,
+                                                        uint64_t *ret_revision);
 
 /* Both ask the ready peers until one has made a checkpoint, and return false if none has. The first
  * only returns the checkpoint's size, and the second downloads it. `*wait_ms` is as in struct
@@ -260,7 +261,7 @@ void maintenance_measure_headroom(struct cluster *cluster);
  * the log from the position that it has synced to its disk. `is_too_large`: the log exceeds
  * etcd_keep_bytes, so nodes that lag lose their part. `*synced_by_two` is the revision that two
  * nodes had synced at the previous call, and is updated. */
-uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
+uint64_t maintenance_trim_revision(const struct replicated_log_nodes *nodes, bool is_too_large,
                                    uint64_t *synced_by_two);
 
 /* What the cluster does for the nodes that download a store or catch up, and make progress. */
@@ -268,10 +269,12 @@ struct catch_up {
     uint64_t revision; /* the oldest of etcd's log that is kept for them; UINT64_MAX: none is */
     bool slows_writes;
 };
-struct catch_up maintenance_plan_catch_up(const struct log_nodes *nodes, uint64_t trimmed_revision,
-                                          uint64_t log_bytes, uint64_t keep_bytes);
+struct catch_up maintenance_plan_catch_up(const struct replicated_log_nodes *nodes,
+                                          uint64_t trimmed_revision, uint64_t log_bytes,
+                                          uint64_t keep_bytes);
 
 /* True if two nodes other than `own_name` have synced the log up to `revision`. */
-bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision);
+bool resync_has_witnesses(const struct replicated_log_nodes *nodes, const char *own_name,
+                          uint64_t revision);
 
 #endif

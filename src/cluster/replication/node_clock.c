@@ -3,33 +3,33 @@
 
 #include "base/minmax.h"
 
-uint64_t clock_time_of_entry(const Record__Entry *entry, uint64_t log_time_ms)
+uint64_t node_clock_time_of_entry(const Record__Entry *entry, uint64_t log_time_ms)
 {
     const bool is_outdated = entry->resumes_from_ms != 0 && entry->resumes_from_ms != log_time_ms;
     return is_outdated ? 0 : entry->time_ms;
 }
 
-bool clock_is_resumed_by(const Record__Entry *entry, uint64_t log_time_ms)
+bool node_clock_is_resumed_by(const Record__Entry *entry, uint64_t log_time_ms)
 {
-    return entry->estimate_ms != 0 && clock_time_of_entry(entry, log_time_ms) != 0;
+    return entry->estimate_ms != 0 && node_clock_time_of_entry(entry, log_time_ms) != 0;
 }
 
-bool clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, uint64_t now_ms)
+bool node_clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, uint64_t now_ms)
 {
     /* The node takes requests for one timeout, and they wait for another. Until then their entries
      * must bring the time, or a time to live would count from the past. */
     return now_ms > applied_sent_ms + 2 * timeout_ms;
 }
 
-void clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms)
+void node_clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms)
 {
     if (clock->probe_number == 0 && clock->claim_applied_ms != 0 &&
-        now_ms >= clock->claim_applied_ms + CLOCK_PROBE_MS)
+        now_ms >= clock->claim_applied_ms + NODE_CLOCK_PROBE_MS)
         clock->probe_number = number;
 }
 
-void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bool is_own,
-                        uint64_t log_time_ms, uint64_t now_ms)
+void node_clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bool is_own,
+                             uint64_t log_time_ms, uint64_t now_ms)
 {
     /* Ignore all entries until the node's own first one (the claim of its name) has come back.
      * Earlier ones may be of any age, and so may their times. */
@@ -39,7 +39,7 @@ void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bo
         return;
     }
 
-    if (clock_time_of_entry(entry, log_time_ms) != 0)
+    if (node_clock_time_of_entry(entry, log_time_ms) != 0)
         clock->knows_time = true;
 
     /* The entry `probe_number` was sent so long after the claim that any node which knows the time
@@ -55,8 +55,8 @@ void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bo
     }
 }
 
-uint64_t clock_resume_ms(const struct node_clock *clock, struct varve_time_estimates own,
-                         bool is_alone, uint64_t now_ms)
+uint64_t node_clock_resume_ms(const struct node_clock *clock, struct varve_time_estimates own,
+                              bool is_alone, uint64_t now_ms)
 {
     if (clock->resumes_from_ms == 0) /* another node may still know the time */
         return 0;
@@ -70,18 +70,20 @@ uint64_t clock_resume_ms(const struct node_clock *clock, struct varve_time_estim
     } else if (!is_alone) {
         /* One wall clock is not trusted. Wait for a second estimate, and if none comes, resume as
          * if no time had passed during the outage. */
-        return now_ms >= clock->claim_applied_ms + CLOCK_ALONE_MS ? own.by_uptime_ms : 0;
+        return now_ms >= clock->claim_applied_ms + NODE_CLOCK_ALONE_MS ? own.by_uptime_ms : 0;
     }
     /* A wall clock that is behind must not set the time back. */
     return max_u64(estimate_ms, own.by_uptime_ms);
 }
 
-uint64_t clock_estimate_without_store(const struct log_nodes *nodes, uint64_t wall_ms)
+uint64_t node_clock_estimate_without_store(const struct replicated_log_nodes *nodes,
+                                           uint64_t wall_ms)
 {
     /* Take the smallest offset of the nodes that have a store. A single node's offset could be as
      * wrong as its wall clock, and this estimate would then confirm that node's. */
     int64_t offset_ms = INT64_MAX, estimate_ms = 0;
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+    for (const struct replicated_log_node *node = nodes->at; node < nodes->at + nodes->count;
+         node++) {
         if (node->listed.version > 0 && node->clock_offset_ms < offset_ms)
             offset_ms = node->clock_offset_ms;
     }

@@ -77,7 +77,7 @@ void queue_deinit(struct queue *queue)
 {
     assert(queue->writes.first == NULL);
     for (struct proposal_channel *channel = queue->channels;
-         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+         channel < queue->channels + REPLICATED_LOG_PROPOSAL_CHANNELS; channel++) {
         assert(!channel_is_awaited(channel));
         buf_deinit(&channel->writes);
     }
@@ -131,7 +131,7 @@ static void add_write(struct queue *queue, struct varve_write_request *request,
  * commit. */
 static bool is_in_doubt(const struct queue *queue)
 {
-    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++) {
+    for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++) {
         if (queue->channels[i].is_in_doubt)
             return true;
     }
@@ -237,7 +237,7 @@ static bool gives_way(const struct queue *queue, struct varve_write_request *req
 {
     if (now_ms >= queue->starved.until_ms)
         return false;
-    if (waiting_of(request)->proposal.is_sum) /* it never loses */
+    if (waiting_of(request)->proposal.is_increment) /* it never loses */
         return true;
     return request->tries > 0 && ranks_above(queue->starved.conflicts, queue->starved.node,
                                              request->tries - 1, queue->node);
@@ -247,7 +247,7 @@ static bool gives_way(const struct queue *queue, struct varve_write_request *req
 static uint64_t spare_quota_bytes(const struct queue *queue)
 {
     uint64_t in_flight_bytes = 0;
-    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+    for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         in_flight_bytes += queue->channels[i].unapplied_put_bytes;
     return left_of(queue->write_quota_bytes, in_flight_bytes);
 }
@@ -266,7 +266,7 @@ static size_t stored_parts(const struct queue *queue, const struct upload *uploa
 {
     size_t count = upload->taken_parts;
     for (const struct proposal_channel *channel = queue->channels;
-         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+         channel < queue->channels + REPLICATED_LOG_PROPOSAL_CHANNELS; channel++) {
         if (channel->is_unresolved && channel->part_id == upload->id)
             count = min_u64(count, channel->part_index);
     }
@@ -308,7 +308,7 @@ size_t queue_next_channel(const struct queue *queue)
         if (!channel_is_busy(&queue->channels[i]))
             return i;
     }
-    return LOG_PROPOSAL_CHANNELS;
+    return REPLICATED_LOG_PROPOSAL_CHANNELS;
 }
 
 /* Returns when one of the waiting writes, other than large batches, may go. UINT64_MAX: there is
@@ -330,7 +330,7 @@ uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
 {
     /* Nothing can go without a free channel, or past a write whose outcome is unknown. */
     const size_t channel = queue_next_channel(queue);
-    if (channel == LOG_PROPOSAL_CHANNELS || is_in_doubt(queue))
+    if (channel == REPLICATED_LOG_PROPOSAL_CHANNELS || is_in_doubt(queue))
         return UINT64_MAX;
 
     uint64_t due_ms = queue->barriers.first != NULL ? now_ms : small_writes_due_ms(queue, now_ms);
@@ -441,7 +441,7 @@ static void take_upload(struct filling *entry, struct upload *upload, uint64_t n
     payload->part = copy_bytes(entry, varve_slice_of(rest.data, part_bytes));
     payload->part_index = entry->channel->part_index = upload->taken_parts++;
     entry->channel->part_id = upload->id;
-    upload->hash = log_hash_part(upload->hash, payload->part);
+    upload->hash = replicated_log_hash_part(upload->hash, payload->part);
 }
 
 /* Returns whether the batch can be added to the entry. Only the first one may be of any unpacked
@@ -541,7 +541,7 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
                                          .is_alone = true,
                                          .writes = channel->writes};
     for (struct proposal_channel *other = queue->channels;
-         other < queue->channels + LOG_PROPOSAL_CHANNELS; other++) {
+         other < queue->channels + REPLICATED_LOG_PROPOSAL_CHANNELS; other++) {
         if (other->is_unresolved)
             channel->is_alone = other->is_alone = false;
     }
@@ -581,7 +581,8 @@ void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint
     const bool is_slow = took_ms > min_u64(2 * queue->fastest_ms + SLOW_RESPONSE_MS, wait_ms / 2);
     if (is_slow && queue->last_open_channel > 0)
         queue->last_open_channel--;
-    else if (!is_slow && channel == queue->last_open_channel && channel + 1 < LOG_PROPOSAL_CHANNELS)
+    else if (!is_slow && channel == queue->last_open_channel &&
+             channel + 1 < REPLICATED_LOG_PROPOSAL_CHANNELS)
         queue->last_open_channel++;
 }
 
@@ -676,7 +677,7 @@ static void finish_channel(struct proposal_channel *channel, size_t batch_count,
             continue;
 
         /* Tell the client which condition has failed, or what the sum has come to. */
-        if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.is_sum)
+        if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.is_increment)
             varve_batch_copy_results(writes[i]->batch, results[i].batch);
         requests_finish(finished, writes[i], results[i].status);
         writes[i]->revision = results[i].revision;
@@ -700,7 +701,7 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own
      * number. Free that channel, stop counting its puts against the write quota, and finish its
      * requests. */
     for (struct proposal_channel *channel = queue->channels;
-         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+         channel < queue->channels + REPLICATED_LOG_PROPOSAL_CHANNELS; channel++) {
         if (own_revision == 0 || entry->number != channel->number)
             continue;
         channel->applied_revision = own_revision;
@@ -779,7 +780,7 @@ size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status stat
 {
     struct requests expired = {0};
     expire_waiting(queue, now_ms, status, &expired);
-    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+    for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         expire_channel(&queue->channels[i], now_ms, status, &expired);
 
     size_t count = 0;

@@ -16,7 +16,7 @@
 #define QUEUE_CONFLICTS_MAX 3u /* after this many, other batches give way to one */
 #define QUEUE_GIVE_WAY_MS 100u
 #define QUEUE_UNPACKED_BYTES_MAX (4u << 20) /* of an entry with several batches */
-#define QUEUE_UPLOADS_MAX (2 * LOG_PROPOSAL_CHANNELS)
+#define QUEUE_UPLOADS_MAX (2 * REPLICATED_LOG_PROPOSAL_CHANNELS)
 #define QUEUE_WAIT_MS_MIN 250u /* how long a member has for an entry */
 #define QUEUE_WAIT_MS_MAX 4000u
 #define QUEUE_GATHER_MS 4u   /* how long a further channel waits for its entry to fill */
@@ -89,7 +89,7 @@ struct queue {
     struct upload uploads[QUEUE_UPLOADS_MAX];
     uint64_t upload_ms; /* when one last advanced. That restarts the time of all large batches. */
 
-    struct proposal_channel channels[LOG_PROPOSAL_CHANNELS];
+    struct proposal_channel channels[REPLICATED_LOG_PROPOSAL_CHANNELS];
     uint64_t last_number; /* of the entry that was taken last */
     uint64_t taken_ms;    /* when an entry last took requests */
     size_t last_open_channel;
@@ -123,7 +123,8 @@ bool queue_take_reads(struct queue *queue);
 size_t queue_finish_reads(struct queue *queue, struct requests *finished);
 void queue_stop_using_reader(struct queue *queue);
 
-/* Returns the first open channel that is free to take requests; LOG_PROPOSAL_CHANNELS: none. */
+/* Returns the first open channel that is free to take requests; REPLICATED_LOG_PROPOSAL_CHANNELS:
+ * none. */
 size_t queue_next_channel(const struct queue *queue);
 /* Returns when the next log entry with requests should be sent: `now_ms`, a later time, or
  * UINT64_MAX if nothing can go. It needs a free proposal channel, since each has one entry in

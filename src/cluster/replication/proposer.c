@@ -42,7 +42,7 @@ struct proposer {
     uint64_t progress, progress_ms;
     struct payload payload;
     struct buf list, entry, record; /* for encoding */
-    struct log_nodes nodes;
+    struct replicated_log_nodes nodes;
 };
 
 /* Joining */
@@ -132,7 +132,7 @@ static enum varve_status find_fence(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
     struct link *link = &proposer->link;
-    const struct log_nodes *nodes = &proposer->nodes;
+    const struct replicated_log_nodes *nodes = &proposer->nodes;
     enum varve_status status;
     do {
         /* The claim also needs the cluster's present list of tokens, and its format. */
@@ -173,11 +173,11 @@ static void set_entry_time(struct cluster *cluster, const struct varve_position 
     mutex_lock(&cluster->mu.lock);
     const struct node_clock clock = cluster->mu.clock;
     const bool is_alone = cluster->mu.nodes.count == 1 || is_only_voter;
-    const bool may_be_outdated = clock_may_be_outdated(cluster->mu.applied_sent_ms,
-                                                       cluster->options.timeout_ms, monotonic_ms());
+    const bool may_be_outdated = node_clock_may_be_outdated(
+        cluster->mu.applied_sent_ms, cluster->options.timeout_ms, monotonic_ms());
     if (db == NULL)
         entry->estimate_ms =
-            clock_estimate_without_store(&cluster->mu.nodes, env_wall_ms(env_posix()));
+            node_clock_estimate_without_store(&cluster->mu.nodes, env_wall_ms(env_posix()));
     mutex_unlock(&cluster->mu.lock);
 
     if (clock.knows_time) {
@@ -193,7 +193,7 @@ static void set_entry_time(struct cluster *cluster, const struct varve_position 
          * resume. */
         const struct varve_time_estimates own = varve_replica_estimate_time(db);
         entry->estimate_ms = own.by_wall_clock_ms;
-        entry->time_ms = clock_resume_ms(&clock, own, is_alone, monotonic_ms());
+        entry->time_ms = node_clock_resume_ms(&clock, own, is_alone, monotonic_ms());
         entry->resumes_from_ms = clock.resumes_from_ms;
         entry->clock_offset_ms = applied->clock_offset_ms;
     }
@@ -336,7 +336,7 @@ static void handle_failed_attempt(struct proposer *proposer, enum varve_status s
     queue_failed(&cluster->mu.queue);
     cluster->mu.is_resending = true;
     if (status != VARVE_CANCELLED) /* an interrupted call says nothing about etcd */
-        cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
+        cluster->mu.is_etcd_full = replicated_log_is_over_quota(&proposer->link.channel);
 
     /* VARVE_BUSY is a timeout, after which the next attempts may get more time. If several threads
      * time out at the same member, only the first counts. The index is stored plus 1, so that 0
@@ -364,31 +364,33 @@ static void adapt_to_response(struct proposer *proposer, uint64_t wait_ms)
 
 /* Finds out whether a failed attempt has taken effect after all, which it has if this node has
  * applied the entry. If so, returns true with the entry's revision in `ret_fence`. */
-static bool resolve_failed_attempt(struct proposer *proposer, struct log_fence *ret_fence)
+static bool resolve_failed_attempt(struct proposer *proposer,
+                                   struct replicated_log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
     const uint64_t revision = cluster->mu.queue.channels[proposer->channel].applied_revision;
     mutex_unlock(&cluster->mu.lock);
-    *ret_fence = (struct log_fence){revision, .is_new = true};
+    *ret_fence = (struct replicated_log_fence){revision, .is_new = true};
     return revision != 0;
 }
 
-/* Returns the arguments of log_propose for the encoded entry. They borrow from `proposer`. */
-static struct log_proposal proposal_of(const struct proposer *proposer)
+/* Returns the arguments of replicated_log_propose for the encoded entry. They borrow from
+ * `proposer`. */
+static struct replicated_log_proposal proposal_of(const struct proposer *proposer)
 {
     const struct payload *payload = &proposer->payload;
-    return (struct log_proposal){.node = proposer->cluster->options.node_name,
-                                 .channel_index = proposer->channel,
-                                 .fence = proposer->fence,
-                                 .tokens_revision = proposer->tokens_revision,
-                                 .entry = buf_slice(&proposer->entry),
-                                 .record = buf_slice(&proposer->record),
-                                 .is_claim = proposer->is_claim,
-                                 .part = payload->part,
-                                 .part_id = payload->parts.id,
-                                 .part_index = payload->part_index,
-                                 .dropped_id = payload->dropped_id};
+    return (struct replicated_log_proposal){.node = proposer->cluster->options.node_name,
+                                            .channel_index = proposer->channel,
+                                            .fence = proposer->fence,
+                                            .tokens_revision = proposer->tokens_revision,
+                                            .entry = buf_slice(&proposer->entry),
+                                            .record = buf_slice(&proposer->record),
+                                            .is_claim = proposer->is_claim,
+                                            .part = payload->part,
+                                            .part_id = payload->parts.id,
+                                            .part_index = payload->part_index,
+                                            .dropped_id = payload->dropped_id};
 }
 
 /* Rejects the requests of an entry that etcd has refused because the list of tokens has changed.
@@ -409,9 +411,9 @@ static enum varve_status reject_for_new_tokens(struct proposer *proposer)
 }
 
 /* Makes one attempt to get the present entry into the log, through the member in use. Fails like
- * log_propose. */
+ * replicated_log_propose. */
 static enum varve_status try_to_send(struct proposer *proposer, uint64_t wait_ms,
-                                     struct log_fence *ret_fence)
+                                     struct replicated_log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     struct grpc_channel *channel = &proposer->link.channel;
@@ -420,9 +422,9 @@ static enum varve_status try_to_send(struct proposer *proposer, uint64_t wait_ms
     /* An earlier copy may only be slow. Each further one would cross the same slow link, so send
      * one only if the earlier one is lost (VARVE_NOT_FOUND). */
     if (proposer->proposed_ms != 0) {
-        const struct log_proposal earlier = proposal_of(proposer);
+        const struct replicated_log_proposal earlier = proposal_of(proposer);
         const enum varve_status status =
-            log_await_proposal(channel, &earlier, monotonic_ms() + wait_ms, ret_fence);
+            replicated_log_await_proposal(channel, &earlier, monotonic_ms() + wait_ms, ret_fence);
         if (status != VARVE_NOT_FOUND)
             return status;
 
@@ -432,15 +434,15 @@ static enum varve_status try_to_send(struct proposer *proposer, uint64_t wait_ms
     }
 
     RETURN_UNLESS_OK(encode_proposal(proposer));
-    const struct log_proposal proposal = proposal_of(proposer);
+    const struct replicated_log_proposal proposal = proposal_of(proposer);
     proposer->proposed_ms = monotonic_ms();
-    return log_propose(channel, &proposal, proposer->proposed_ms + wait_ms, ret_fence);
+    return replicated_log_propose(channel, &proposal, proposer->proposed_ms + wait_ms, ret_fence);
 }
 
 /* Sends the present entry to one member after the other, until it is known whether etcd has
  * accepted it. `ret_fence` then shows who has written the channel's record last. Returns false if
  * the node stops first. */
-static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
+static bool send_entry(struct proposer *proposer, struct replicated_log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     proposer->proposed_ms = 0;
@@ -569,7 +571,7 @@ static enum varve_status take_requests_if_due(struct proposer *proposer)
         /* The entry is a compare-and-set on the channel's record, at the revision `fence`. For a
          * channel's first entry, that record was last written when the node claimed its name. */
         proposer->fence = max_u64(proposer->fence, cluster->mu.claim_revision);
-        clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
+        node_clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
         node_wake_channel_locked(cluster); /* it is now another channel's turn */
     }
     mutex_unlock(&cluster->mu.lock);
@@ -608,7 +610,8 @@ static bool begin_entry(struct proposer *proposer)
 
 /* Returns whether the present entry is in the log: the last attempt or an earlier one has written
  * the channel's record. */
-static bool has_taken_effect(const struct proposer *proposer, const struct log_fence *fence)
+static bool has_taken_effect(const struct proposer *proposer,
+                             const struct replicated_log_fence *fence)
 {
     return fence->is_new || (fence->revision != 0 && fence->boot == proposer->cluster->boot &&
                              fence->number == proposer->number);
@@ -682,7 +685,7 @@ static bool claim_name(struct proposer *proposer)
      * process may change that; then try again with the new revision. */
     proposer->is_claim = true;
     while (proposer->is_claim) {
-        struct log_fence fence;
+        struct replicated_log_fence fence;
         if (!await_membership(proposer) || !begin_entry(proposer) || !send_entry(proposer, &fence))
             return false;
         proposer->fence = fence.revision;
@@ -717,7 +720,8 @@ static bool may_join_anew(struct cluster *cluster)
  * as this process has left it. `fence` describes the record that the member has, from which the
  * likely cause follows. Stops the node with that cause if most members have refused, and otherwise
  * moves to the next member. Returns the failure of link_end_if_confirmed. */
-static enum varve_status handle_refusal(struct proposer *proposer, const struct log_fence *fence)
+static enum varve_status handle_refusal(struct proposer *proposer,
+                                        const struct replicated_log_fence *fence)
 {
     struct cluster *cluster = proposer->cluster;
     struct link *link = &proposer->link;
@@ -745,7 +749,7 @@ static enum varve_status handle_refusal(struct proposer *proposer, const struct 
 /* Sends the present entry until it is in the log. Returns false if the node stops. */
 static bool commit_entry(struct proposer *proposer)
 {
-    struct log_fence fence;
+    struct replicated_log_fence fence;
     while (send_entry(proposer, &fence)) {
         /* The entry must be in the log, at a later revision than the channel's previous one
          * (`proposer->fence`). Otherwise the member has lost entries, or has refused this one. */

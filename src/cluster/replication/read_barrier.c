@@ -129,7 +129,7 @@ static enum varve_status read_version(struct reader *reader, uint64_t *ret_versi
     mutex_unlock(&reader->cluster->mu.lock);
 
     /* A member that has less than the node has applied already is damaged. */
-    RETURN_UNLESS_OK(log_version(channel, until_ms, ret_version));
+    RETURN_UNLESS_OK(replicated_log_version(channel, until_ms, ret_version));
     if (*ret_version < applied)
         return VARVE_CORRUPT;
 

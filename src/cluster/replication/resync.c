@@ -22,7 +22,7 @@ enum fault { FAULT_NONE, FAULT_TRIMMED, FAULT_DAMAGED, FAULT_NO_SPACE };
 struct resync {
     struct link link;
     struct cluster *cluster;
-    struct log_nodes nodes;
+    struct replicated_log_nodes nodes;
     uint64_t no_space_ms; /* since when the applier has had no space; 0: it has */
     uint64_t attempt_ms;  /* when the next attempt is due */
     uint32_t checkpoint_wait_ms;
@@ -71,10 +71,12 @@ static void publish_fault(struct cluster *cluster, enum fault fault)
     mutex_unlock(&cluster->mu.lock);
 }
 
-bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision)
+bool resync_has_witnesses(const struct replicated_log_nodes *nodes, const char *own_name,
+                          uint64_t revision)
 {
     size_t witnesses = 0;
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+    for (const struct replicated_log_node *node = nodes->at; node < nodes->at + nodes->count;
+         node++) {
         const bool has_synced =
             node->listed.synced_version > 0 && node->needed_revision >= revision;
         if (has_synced && !node->is_silent && strcmp(node->listed.name, own_name) != 0)
@@ -122,8 +124,8 @@ static const char *acquire_resync_lock(struct resync *resync)
     struct grpc_channel *channel = &resync->link.channel;
     enum varve_status status = link_connect(&resync->link, NODE_CALL_MS);
     if (status == VARVE_OK)
-        status = log_begin_resync(channel, resync->cluster->options.node_name, &resync->nodes,
-                                  monotonic_ms() + NODE_CALL_MS);
+        status = replicated_log_begin_resync(channel, resync->cluster->options.node_name,
+                                             &resync->nodes, monotonic_ms() + NODE_CALL_MS);
     grpc_close(channel);
     if (status == VARVE_CONFLICT)
         return "another node is healing";
@@ -159,8 +161,8 @@ static void release_resync_lock(struct resync *resync)
     struct grpc_channel *channel = &resync->link.channel;
     enum varve_status status = link_connect(&resync->link, NODE_CALL_MS);
     if (status == VARVE_OK)
-        status = log_end_resync(channel, resync->cluster->options.node_name,
-                                monotonic_ms() + NODE_CALL_MS);
+        status = replicated_log_end_resync(channel, resync->cluster->options.node_name,
+                                           monotonic_ms() + NODE_CALL_MS);
     grpc_close(channel);
     resync->release_ms = monotonic_ms() + (status == VARVE_OK ? RELEASE_EVERY_MS : NODE_CALL_MS);
 }

@@ -363,7 +363,7 @@ static enum varve_status check_replica(struct job *job, const struct store_files
 {
     struct manifest_state state = {0};
     struct manifest_replay manifest = {.state = &state};
-    struct log_replay log = {.env = files->env, .dir = files->dir, .state = &state};
+    struct wal_replay log = {.env = files->env, .dir = files->dir, .state = &state};
     struct varve_error error = {.text = "its checkpoint cannot be checked"};
     uint64_t torn_offset = UINT64_MAX;
 
@@ -381,7 +381,7 @@ static enum varve_status check_replica(struct job *job, const struct store_files
     if (status == VARVE_OK)
         status = store_check_tables(files->env, files->dir, state.version, &error);
     if (status == VARVE_OK)
-        status = log_replay_all(&log, files, NULL, &error);
+        status = wal_replay_all(&log, files, NULL, &error);
     manifest_replay_deinit(&manifest);
     manifest_state_deinit(&state);
     if (status != VARVE_OK)

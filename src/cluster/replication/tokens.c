@@ -14,7 +14,8 @@
 /* Makes the server use `list`, the access tokens as read from etcd, unless it has that list or a
  * newer one. Rejects the waiting requests into `finished`, since the old list has authorized them.
  * The caller holds `tokens_lock`. */
-static enum varve_status adopt_list(struct cluster *cluster, const struct log_tokens *list,
+static enum varve_status adopt_list(struct cluster *cluster,
+                                    const struct replicated_log_tokens *list,
                                     struct requests *finished)
 {
     /* Another thread may have read the same list, or a newer one. The generation is the revision of
@@ -39,10 +40,10 @@ static enum varve_status adopt_list(struct cluster *cluster, const struct log_to
 enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision)
 {
     struct cluster *cluster = link->cluster;
-    struct log_tokens list = {0};
+    struct replicated_log_tokens list = {0};
     struct requests finished = {0};
     enum varve_status status =
-        log_read_tokens(&link->channel, monotonic_ms() + NODE_CALL_MS, &list);
+        replicated_log_read_tokens(&link->channel, monotonic_ms() + NODE_CALL_MS, &list);
 
     mutex_lock(&cluster->tokens_lock);
     if (status == VARVE_OK && adopt_list(cluster, &list, &finished) != VARVE_OK)
@@ -55,12 +56,14 @@ enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision)
     return status;
 }
 
-enum varve_status link_read_nodes_and_tokens(struct link *link, struct log_nodes *ret_nodes,
+enum varve_status link_read_nodes_and_tokens(struct link *link,
+                                             struct replicated_log_nodes *ret_nodes,
                                              uint64_t *ret_revision)
 {
     enum varve_status status = link_connect(link, NODE_CALL_MS);
     if (status == VARVE_OK)
-        status = log_read_nodes(&link->channel, monotonic_ms() + NODE_CALL_MS, ret_nodes);
+        status =
+            replicated_log_read_nodes(&link->channel, monotonic_ms() + NODE_CALL_MS, ret_nodes);
     if (status == VARVE_OK)
         status = link_refresh_tokens(link, ret_revision);
     if (status != VARVE_OK)
@@ -72,7 +75,7 @@ enum varve_status link_read_nodes_and_tokens(struct link *link, struct log_nodes
 
 struct change {
     struct link link;
-    struct log_nodes nodes;
+    struct replicated_log_nodes nodes;
     struct buf text;
     uint64_t revision; /* of the list that was read, and at the end of the new one */
 };
@@ -94,7 +97,7 @@ static enum varve_status edit_list(struct change *change, cluster_edit_fn *edit,
             continue;
 
         RETURN_UNLESS_OK(edit(context, may_be_done, &change->text));
-        const enum varve_status status = log_replace_tokens(
+        const enum varve_status status = replicated_log_replace_tokens(
             channel, buf_slice(&change->text), monotonic_ms() + NODE_CALL_MS, &change->revision);
         if (status == VARVE_OK)
             return status;
@@ -117,9 +120,10 @@ static enum varve_status edit_list(struct change *change, cluster_edit_fn *edit,
  * than the change confirms it. */
 static void list_unconfirmed(const struct change *change, struct buf *names)
 {
-    const struct log_nodes *nodes = &change->nodes;
+    const struct replicated_log_nodes *nodes = &change->nodes;
     buf_clear(names);
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+    for (const struct replicated_log_node *node = nodes->at; node < nodes->at + nodes->count;
+         node++) {
         const size_t size = strlen(node->listed.name) + 1;
         if (node->revision > change->revision)
             continue;

@@ -12,18 +12,19 @@
 struct voter {
     const struct cluster_member *listed;
     struct contact *contact;
-    struct log_state state; /* its present one; the revision is 0 if it does not respond */
-    size_t agreeing;        /* voters with the same data, itself included; 0: not known */
+    struct replicated_log_state
+        state;       /* its present one; the revision is 0 if it does not respond */
+    size_t agreeing; /* voters with the same data, itself included; 0: not known */
 };
 
-/* Reads a digest of the contact's data. Fails like log_read_state. VARVE_NOT_FOUND is a regular
- * response, so the connection stays open then. */
-static enum varve_status read_state(struct contact *contact, struct log_state *state)
+/* Reads a digest of the contact's data. Fails like replicated_log_read_state. VARVE_NOT_FOUND is a
+ * regular response, so the connection stays open then. */
+static enum varve_status read_state(struct contact *contact, struct replicated_log_state *state)
 {
     if (!contact_is_open(contact))
         return VARVE_IO;
     const enum varve_status status =
-        log_read_state(&contact->channel, monotonic_ms() + ROUND_CALL_MS, state);
+        replicated_log_read_state(&contact->channel, monotonic_ms() + ROUND_CALL_MS, state);
     if (status != VARVE_NOT_FOUND)
         (void)contact_call_ok(contact, status);
     return status;
@@ -57,7 +58,7 @@ static bool compare_data(struct voter *voter, const struct voter *reference)
     if (voter->state.revision == reference->state.revision)
         return voter->state.digest == reference->state.digest;
 
-    struct log_state then = {.revision = reference->state.revision};
+    struct replicated_log_state then = {.revision = reference->state.revision};
     const enum varve_status status = read_state(voter->contact, &then);
 
     /* A voter that lacks the revision (VARVE_NOT_FOUND) differs. After any other failure it counts
@@ -130,7 +131,7 @@ static bool is_own_trusted_in_dispute(const struct members *members, const struc
     return true;
 }
 
-void agreement_check(struct members *members, const struct member_list *list)
+void corruption_check_run(struct members *members, const struct member_list *list)
 {
     struct voter voters[CLUSTER_MEMBERS_MAX];
     const size_t count = read_voters(members, list, voters);
@@ -156,7 +157,7 @@ void agreement_check(struct members *members, const struct member_list *list)
             agreement == AGREEMENT_UNKNOWN || (agreement == AGREEMENT_DISPUTED && is_own &&
                                                is_own_trusted_in_dispute(members, voters, count));
         const char *url = voter->contact->url;
-        if (agreement == AGREEMENT_FOUND || (stays && agreement_is_verified(members, url)))
+        if (agreement == AGREEMENT_FOUND || (stays && corruption_check_is_verified(members, url)))
             snprintf(verified.urls[verified.count++], CLUSTER_URL_BYTES, "%s", url);
     }
 
@@ -172,7 +173,7 @@ void agreement_check(struct members *members, const struct member_list *list)
     members->agreement = own;
 }
 
-void agreement_forget_own(struct members *members)
+void corruption_check_forget_own(struct members *members)
 {
     mutex_lock(&members->mu.lock);
     for (size_t i = 0; i < members->mu.verified.count; i++) {
@@ -182,7 +183,7 @@ void agreement_forget_own(struct members *members)
     mutex_unlock(&members->mu.lock);
 }
 
-bool agreement_is_verified(struct members *members, const char *url)
+bool corruption_check_is_verified(struct members *members, const char *url)
 {
     bool is_verified = !members->options.runs_etcd;
     mutex_lock(&members->mu.lock);

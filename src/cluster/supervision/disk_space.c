@@ -93,9 +93,9 @@ static enum varve_status check_disk(const char *path, uint64_t bytes, struct var
 
 enum varve_status space_check_for_etcd(const char *data_dir, struct varve_error *ret_error)
 {
-    struct folder folder;
+    struct etcd_dir folder;
     struct varve_error shortage = {0};
-    folder_locate(&folder, data_dir);
+    etcd_dir_locate(&folder, data_dir);
 
     /* A folder that does not exist yet is going to be on the disk of its parent. */
     const char *path = access(folder.path, F_OK) == 0 ? folder.path : dirname(folder.path);
@@ -113,7 +113,7 @@ enum varve_status space_check(struct members *members, struct contact *source, b
         source, admin_status(&source->channel, monotonic_ms() + ROUND_CALL_MS, &source->status));
     const uint64_t store_bytes = needs_store ? store_bytes_needed(members, source) : 0;
     uint64_t etcd_bytes = 2 * WAL_FILE_BYTES + source->status.file_bytes;
-    if (folder_shares_disk(&members->folder, members->options.data_dir))
+    if (etcd_dir_shares_disk(&members->folder, members->options.data_dir))
         etcd_bytes += store_bytes;
 
     RETURN_UNLESS_OK(check_disk(members->folder.path, etcd_bytes, ret_error));

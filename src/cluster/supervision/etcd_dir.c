@@ -28,13 +28,13 @@ static enum varve_status fail_with_errno(const char *path, const char *what,
                           strerror(errno));
 }
 
-static const char *path_of(const struct folder *folder, const char *name, char ret_path[PATH_MAX])
+static const char *path_of(const struct etcd_dir *folder, const char *name, char ret_path[PATH_MAX])
 {
     snprintf(ret_path, PATH_MAX, "%s/%.24s", folder->path, name);
     return ret_path;
 }
 
-void folder_locate(struct folder *folder, const char *data_dir)
+void etcd_dir_locate(struct etcd_dir *folder, const char *data_dir)
 {
     size_t size = strlen(data_dir);
     while (size > 1 && data_dir[size - 1] == '/')
@@ -44,7 +44,7 @@ void folder_locate(struct folder *folder, const char *data_dir)
     folder->fd = -1;
 }
 
-enum varve_status folder_open(struct folder *folder, struct varve_error *ret_error)
+enum varve_status etcd_dir_open(struct etcd_dir *folder, struct varve_error *ret_error)
 {
     if (mkdir(folder->path, 0700) != 0 && errno != EEXIST)
         return fail_with_errno(folder->path, "create the folder for etcd", ret_error);
@@ -64,14 +64,14 @@ enum varve_status folder_open(struct folder *folder, struct varve_error *ret_err
     return VARVE_OK;
 }
 
-void folder_close(struct folder *folder)
+void etcd_dir_close(struct etcd_dir *folder)
 {
     if (folder->fd >= 0)
         close(folder->fd);
     folder->fd = -1;
 }
 
-bool folder_has_data(const struct folder *folder)
+bool etcd_dir_has_data(const struct etcd_dir *folder)
 {
     /* etcd creates the folder of its WAL under another name, and renames it when it is complete. */
     char path[PATH_MAX];
@@ -91,7 +91,7 @@ bool folder_has_data(const struct folder *folder)
     return has_data;
 }
 
-bool folder_shares_disk(const struct folder *folder, const char *data_dir)
+bool etcd_dir_shares_disk(const struct etcd_dir *folder, const char *data_dir)
 {
     struct stat store, etcd;
     return stat(data_dir, &store) != 0 || fstat(folder->fd, &etcd) != 0 ||
@@ -126,8 +126,8 @@ static bool decode_membership(const json_t *root, struct membership *ret_members
     return true;
 }
 
-enum varve_status folder_read(const struct folder *folder, struct membership *ret_membership,
-                              struct varve_error *ret_error)
+enum varve_status etcd_dir_read(const struct etcd_dir *folder, struct membership *ret_membership,
+                                struct varve_error *ret_error)
 {
     char path[PATH_MAX];
     struct buf text = {0};
@@ -171,8 +171,8 @@ static json_t *encode_membership(const struct membership *membership)
                      membership->is_replacing, "members", members);
 }
 
-enum varve_status folder_write(const struct folder *folder, const struct membership *membership,
-                               struct varve_error *ret_error)
+enum varve_status etcd_dir_write(const struct etcd_dir *folder, const struct membership *membership,
+                                 struct varve_error *ret_error)
 {
     json_t *root = encode_membership(membership);
     char *text = json_dumps(root, JSON_INDENT(2));
@@ -197,7 +197,8 @@ static int remove_entry(const char *path, const struct stat *info, int type, str
     return remove(path);
 }
 
-enum varve_status folder_discard_data(const struct folder *folder, struct varve_error *ret_error)
+enum varve_status etcd_dir_discard_data(const struct etcd_dir *folder,
+                                        struct varve_error *ret_error)
 {
     if (nftw(folder->data_path, remove_entry, WALK_FDS, FTW_DEPTH | FTW_PHYS) != 0 &&
         errno != ENOENT)
@@ -205,7 +206,8 @@ enum varve_status folder_discard_data(const struct folder *folder, struct varve_
     return VARVE_OK;
 }
 
-enum varve_status folder_put_data_aside(const struct folder *folder, struct varve_error *ret_error)
+enum varve_status etcd_dir_put_data_aside(const struct etcd_dir *folder,
+                                          struct varve_error *ret_error)
 {
     char name[32];
     struct stat info;
@@ -224,13 +226,13 @@ enum varve_status folder_put_data_aside(const struct folder *folder, struct varv
     return VARVE_OK;
 }
 
-enum varve_status folder_clear(const struct folder *folder, struct varve_error *ret_error)
+enum varve_status etcd_dir_clear(const struct etcd_dir *folder, struct varve_error *ret_error)
 {
     char file[PATH_MAX];
     path_of(folder, MEMBERS_FILE, file);
 
     /* The data goes first. A membership without data counts for nothing, so a crash is harmless. */
-    RETURN_UNLESS_OK(folder_put_data_aside(folder, ret_error));
+    RETURN_UNLESS_OK(etcd_dir_put_data_aside(folder, ret_error));
     if ((unlinkat(folder->fd, MEMBERS_FILE, 0) != 0 && errno != ENOENT) || fsync(folder->fd) != 0)
         return fail_with_errno(file, "remove it", ret_error);
     return VARVE_OK;

@@ -15,7 +15,7 @@
 
 #include "cluster/etcd/admin.h"
 
-struct folder {
+struct etcd_dir {
     char path[PATH_MAX - 32], data_path[PATH_MAX];
     int fd; /* holds the lock; -1: the folder is not open */
 };
@@ -29,38 +29,38 @@ struct membership {
 };
 
 /* Sets the paths. That is enough for the functions that only read. */
-void folder_locate(struct folder *folder, const char *data_dir);
+void etcd_dir_locate(struct etcd_dir *folder, const char *data_dir);
 /* Creates the folder if it is missing, and locks it. VARVE_LOCKED. */
-MUST_CHECK enum varve_status folder_open(struct folder *folder, struct varve_error *ret_error);
-void folder_close(struct folder *folder);
+MUST_CHECK enum varve_status etcd_dir_open(struct etcd_dir *folder, struct varve_error *ret_error);
+void etcd_dir_close(struct etcd_dir *folder);
 
 /* Returns whether the folder has the data of a member of etcd, by a file of its WAL. Also true if
  * that cannot be found out. */
-bool folder_has_data(const struct folder *folder);
+bool etcd_dir_has_data(const struct etcd_dir *folder);
 
 /* True if the open folder is on the disk of this store, or if that is unknown. Thread safe. */
-bool folder_shares_disk(const struct folder *folder, const char *data_dir);
+bool etcd_dir_shares_disk(const struct etcd_dir *folder, const char *data_dir);
 
 /* Reads the saved membership. Zeroes it if there is no file, and if the file is malformed, which
  * gives VARVE_CORRUPT. */
-MUST_CHECK enum varve_status folder_read(const struct folder *folder,
-                                         struct membership *ret_membership,
-                                         struct varve_error *ret_error);
+MUST_CHECK enum varve_status etcd_dir_read(const struct etcd_dir *folder,
+                                           struct membership *ret_membership,
+                                           struct varve_error *ret_error);
 /* Saves the membership, atomically and durably. */
-MUST_CHECK enum varve_status folder_write(const struct folder *folder,
-                                          const struct membership *membership,
-                                          struct varve_error *ret_error);
+MUST_CHECK enum varve_status etcd_dir_write(const struct etcd_dir *folder,
+                                            const struct membership *membership,
+                                            struct varve_error *ret_error);
 
 /* For the following ones, the folder is open and etcd has exited. No data is no failure. */
 
 /* Renames etcd's data to the first name data.old-N that is free. */
-MUST_CHECK enum varve_status folder_put_data_aside(const struct folder *folder,
-                                                   struct varve_error *ret_error);
+MUST_CHECK enum varve_status etcd_dir_put_data_aside(const struct etcd_dir *folder,
+                                                     struct varve_error *ret_error);
 /* Deletes etcd's data. That is only for a learner, on whose data no write has ever depended. */
-MUST_CHECK enum varve_status folder_discard_data(const struct folder *folder,
-                                                 struct varve_error *ret_error);
+MUST_CHECK enum varve_status etcd_dir_discard_data(const struct etcd_dir *folder,
+                                                   struct varve_error *ret_error);
 /* Puts etcd's data aside, and forgets the membership. */
-MUST_CHECK enum varve_status folder_clear(const struct folder *folder,
-                                          struct varve_error *ret_error);
+MUST_CHECK enum varve_status etcd_dir_clear(const struct etcd_dir *folder,
+                                            struct varve_error *ret_error);
 
 #endif

@@ -15,7 +15,7 @@
 /* Parses the URL of one of a machine's ports; `port` says which, as an offset from that of varved.
  * `ret_host` gets the port of varved. Returns false if the URL is malformed, or not all three ports
  * would be valid. */
-static bool parse_url(const char *url, enum host_port port, struct host *ret_host)
+static bool parse_url(const char *url, enum host_port_offset port, struct host *ret_host)
 {
     struct grpc_address address;
     if (!grpc_address_parse(varve_slice_str(url), &address))
@@ -63,7 +63,8 @@ bool host_equals(const struct host *host, const struct host *other)
     return host->port == other->port && strcasecmp(host->name, other->name) == 0;
 }
 
-const char *host_url(const struct host *host, enum host_port port, char ret_url[CLUSTER_URL_BYTES])
+const char *host_url(const struct host *host, enum host_port_offset port,
+                     char ret_url[CLUSTER_URL_BYTES])
 {
     snprintf(ret_url, CLUSTER_URL_BYTES, "https://%s:%u", host->name, host->port + port);
     return ret_url;

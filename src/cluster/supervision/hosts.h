@@ -21,7 +21,7 @@ struct host {
 };
 
 /* A machine's ports, by their distance from that of varved. */
-enum host_port { HOST_VARVED = 0, HOST_ETCD_CLIENT = 100, HOST_ETCD_PEER = 200 };
+enum host_port_offset { HOST_VARVED = 0, HOST_ETCD_CLIENT = 100, HOST_ETCD_PEER = 200 };
 
 /* Parses HOST, HOST:PORT or a URL. The port is 7070 by default, and must leave room for etcd's. */
 bool host_parse(struct varve_slice text, struct host *ret_host);
@@ -31,7 +31,8 @@ bool host_of_member(const struct cluster_member *member, struct host *ret_host);
 void host_set_address(struct host *host, const char *address);
 bool host_equals(const struct host *host, const struct host *other);
 /* Writes the https URL of a port, and returns `ret_url`. */
-const char *host_url(const struct host *host, enum host_port port, char ret_url[CLUSTER_URL_BYTES]);
+const char *host_url(const struct host *host, enum host_port_offset port,
+                     char ret_url[CLUSTER_URL_BYTES]);
 
 struct hosts {
     size_t count;

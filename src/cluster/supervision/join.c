@@ -183,7 +183,8 @@ static void stop_node(struct members *members, enum varve_status status, const c
 static bool save_membership(struct members *members)
 {
     struct varve_error error = {0};
-    members->is_unsaved = folder_write(&members->folder, &members->membership, &error) != VARVE_OK;
+    members->is_unsaved =
+        etcd_dir_write(&members->folder, &members->membership, &error) != VARVE_OK;
     if (members->is_unsaved)
         report_waiting(members, waits_for_child, "%s: %s", error.path, error.text);
     return !members->is_unsaved;
@@ -216,7 +217,7 @@ static void start_child(struct members *members, bool is_new)
                                           .is_new = is_new};
     members->started_ms = monotonic_ms();
     /* Its data may have changed on the disk, so it has to be compared with the others' again. */
-    agreement_forget_own(members);
+    corruption_check_forget_own(members);
     members->diverged_rounds = 0;
     if (status == VARVE_OK)
         status = child_start(&members->child, &options, &error);
@@ -280,9 +281,9 @@ static bool forget_member(struct members *members)
      * on its data. */
     enum varve_status status = VARVE_OK;
     if (join_was_voter(members))
-        status = folder_put_data_aside(&members->folder, &error);
+        status = etcd_dir_put_data_aside(&members->folder, &error);
     else
-        status = folder_discard_data(&members->folder, &error);
+        status = etcd_dir_discard_data(&members->folder, &error);
     if (status != VARVE_OK) {
         report_waiting(members, waits_for_child, "%s: %s", error.path, error.text);
         return false;
@@ -393,13 +394,13 @@ static struct contact *find_cluster(struct members *members, struct member_list 
  * Changes reveal a running node that only the others can reach. False: the read has failed. */
 static bool watch_record(struct contact *source, const char *name, struct suspect *suspect)
 {
-    struct log_nodes *nodes = malloc(sizeof *nodes);
+    struct replicated_log_nodes *nodes = malloc(sizeof *nodes);
     const bool is_read =
         nodes != NULL &&
-        contact_call_ok(source,
-                        log_read_nodes(&source->channel, monotonic_ms() + ROUND_CALL_MS, nodes));
+        contact_call_ok(source, replicated_log_read_nodes(&source->channel,
+                                                          monotonic_ms() + ROUND_CALL_MS, nodes));
     for (size_t i = 0; is_read && i < nodes->count; i++) {
-        const struct log_node *node = &nodes->at[i];
+        const struct replicated_log_node *node = &nodes->at[i];
         if (strcmp(node->listed.name, name) != 0)
             continue;
         if (suspect->record_revision != 0 && suspect->record_revision != node->revision)
@@ -497,8 +498,9 @@ static bool check_history(struct members *members, struct contact *source, uint6
 {
     Record__Origin *origin = NULL;
     uint64_t revision = 0;
-    if (!contact_call_ok(source, log_origin(&source->channel, NULL, (struct varve_slice){0},
-                                            monotonic_ms() + ROUND_CALL_MS, &origin, &revision))) {
+    if (!contact_call_ok(
+            source, replicated_log_origin(&source->channel, NULL, (struct varve_slice){0},
+                                          monotonic_ms() + ROUND_CALL_MS, &origin, &revision))) {
         report_contact_failure(members, waits_for_cluster, source);
         return false;
     }
@@ -937,7 +939,7 @@ static enum join_source classify_source(struct members *members, const struct co
 {
     if (strcmp(source->url, members->nearest[0]) != 0)
         return JOIN_FROM_OTHER;
-    if (agreement_is_verified(members, source->url))
+    if (corruption_check_is_verified(members, source->url))
         return JOIN_FROM_VERIFIED_CHILD;
     return JOIN_FROM_UNVERIFIED_CHILD;
 }
@@ -964,7 +966,7 @@ static enum join_state accept_list(struct members *members, const struct finding
         (void)save_membership(members); /* an older list still has most addresses */
     }
 
-    agreement_check(members, list);
+    corruption_check_run(members, list);
     /* Count the rounds in a row in which a majority has other data than this member. Once they
      * agree, a later dispute may again restart it as the leader. */
     members->diverged_rounds =
@@ -982,7 +984,7 @@ struct contact *join_run_round(struct members *members)
     if (child_has_exited(&members->child))
         reap_child(members);
     if (join_start_is_due(members, monotonic_ms())) {
-        const bool has_data = folder_has_data(&members->folder);
+        const bool has_data = etcd_dir_has_data(&members->folder);
         take_steps(members, join_state_without_child(members, has_data), &found);
     }
 

@@ -132,16 +132,16 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     struct membership *membership = &members->membership;
     enum varve_status status = etcd_find_program(members->program, ret_error);
     if (status == VARVE_OK)
-        status = folder_open(&members->folder, ret_error);
+        status = etcd_dir_open(&members->folder, ret_error);
     if (status == VARVE_OK)
-        status = folder_read(&members->folder, membership, ret_error);
+        status = etcd_dir_read(&members->folder, membership, ret_error);
     if (status == VARVE_CORRUPT) {
         log_write(&options->log, VARVE_LOG_WARNING,
                   "%s is damaged, so this node asks its etcd again", ret_error->path);
         status = VARVE_OK;
     }
     RETURN_UNLESS_OK(status);
-    if (!folder_has_data(&members->folder)) /* a saved membership is void without etcd's data */
+    if (!etcd_dir_has_data(&members->folder)) /* a saved membership is void without etcd's data */
         return VARVE_OK;
 
     /* Refuse a changed node_name: the new name could belong to another node. */
@@ -169,7 +169,7 @@ enum varve_status members_new(const struct cluster_options *options, struct memb
     members->tls_files =
         (struct grpc_tls_files){options->ca_file, options->cert_file, options->key_file};
     members->child.log = &members->options.log;
-    folder_locate(&members->folder, options->data_dir);
+    etcd_dir_locate(&members->folder, options->data_dir);
     mutex_init(&members->mu.lock);
     cond_init(&members->mu.changed);
 
@@ -212,7 +212,7 @@ void members_free(struct members *members)
     if (members->thread_runs)
         pthread_join(members->thread, NULL);
 
-    folder_close(&members->folder);
+    etcd_dir_close(&members->folder);
     cond_deinit(&members->mu.changed);
     mutex_deinit(&members->mu.lock);
     free(members);
@@ -254,7 +254,7 @@ bool members_share_disk(const struct members *members)
 {
     const struct cluster_options *options = &members->options;
     if (options->runs_etcd)
-        return folder_shares_disk(&members->folder, options->data_dir);
+        return etcd_dir_shares_disk(&members->folder, options->data_dir);
     return options->shares_disk;
 }
 
@@ -292,7 +292,7 @@ bool members_is_catching_up(const struct members *members)
 
 bool members_is_verified(struct members *members, const char *url)
 {
-    return agreement_is_verified(members, url);
+    return corruption_check_is_verified(members, url);
 }
 
 bool members_is_newcomer(const struct members *members)

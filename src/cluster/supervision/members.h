@@ -19,7 +19,7 @@ MUST_CHECK enum varve_status members_check(const struct cluster_options *options
 
 /* Creates the supervisor of etcd's members, but starts nothing yet. `options` have passed
  * cluster_check; their texts are borrowed until members_free. Fails like members_check and
- * folder_open. Caller frees with members_free. */
+ * etcd_dir_open. Caller frees with members_free. */
 MUST_CHECK enum varve_status members_new(const struct cluster_options *options,
                                          struct members **ret_members,
                                          struct varve_error *ret_error);

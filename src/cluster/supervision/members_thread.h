@@ -88,7 +88,7 @@ struct members {
     char nearest[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
     size_t nearest_count;
     char program[PATH_MAX];
-    struct folder folder;
+    struct etcd_dir folder;
 
     pthread_t thread;
     bool thread_runs;
@@ -205,11 +205,11 @@ MUST_CHECK enum varve_status space_check(struct members *members, struct contact
 /* Compares the data of etcd's voters in `list`, to find a damaged one. Publishes those that agree
  * as "verified", since the node uses no others, and sets `members->agreement` to the result for
  * this machine's member. */
-void agreement_check(struct members *members, const struct member_list *list);
+void corruption_check_run(struct members *members, const struct member_list *list);
 /* Does the work of members_is_verified. Thread safe. */
-bool agreement_is_verified(struct members *members, const char *url);
+bool corruption_check_is_verified(struct members *members, const char *url);
 /* Makes the own member unverified, until the next comparison. */
-void agreement_forget_own(struct members *members);
+void corruption_check_forget_own(struct members *members);
 
 /* join.c: the states of the own member. */
 

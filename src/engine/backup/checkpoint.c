@@ -117,7 +117,7 @@ static enum varve_status state_capture(const struct checkpoint_source *source, c
 {
     struct wal_pin pin = {0};
     mutex_lock(&source->wal->lock);
-    enum varve_status status = write_room_rotate_locked(source->room);
+    enum varve_status status = write_controller_rotate_locked(source->controller);
     if (status == VARVE_OK)
         status = wal_seal(source->wal);
     if (status != VARVE_OK) {

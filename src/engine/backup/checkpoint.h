@@ -14,7 +14,7 @@ struct manual;
 struct staged_dir;
 struct table_cache;
 struct wal_set;
-struct write_room;
+struct write_controller;
 
 /* The parts of the store that a checkpoint uses. */
 struct checkpoint_source {
@@ -22,7 +22,7 @@ struct checkpoint_source {
     struct manifest *manifest;
     struct table_cache *tables;
     struct wal_set *wal;
-    struct write_room *room; /* rotates the memtable */
+    struct write_controller *controller; /* rotates the memtable */
     const struct manual *manual;
 };
 

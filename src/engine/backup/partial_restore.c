@@ -63,9 +63,10 @@ static bool is_needed(const struct manifest_edit *edit, const struct backup_file
     return file->kind == FILE_WAL;
 }
 
-enum varve_status backup_narrow(struct env *env, const char *dir, const struct backup_list *list,
-                                struct varve_slice start, struct varve_slice end,
-                                struct backup_list *needed, struct varve_error *ret_error)
+enum varve_status partial_restore_prepare(struct env *env, const char *dir,
+                                          const struct backup_list *list, struct varve_slice start,
+                                          struct varve_slice end, struct backup_list *needed,
+                                          struct varve_error *ret_error)
 {
     char path[FILENAME_BYTES_MAX];
     const uint64_t id = backup_list_manifest(list)->id;

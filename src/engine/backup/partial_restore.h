@@ -16,9 +16,9 @@
  *
  * In that range, the store has exactly the backup's content. Outside of it, keys may be missing or
  * outdated. VARVE_CORRUPT, VARVE_UNSUPPORTED, VARVE_NO_MEMORY, or a failure of the disk. */
-MUST_CHECK enum varve_status backup_narrow(struct env *env, const char *dir,
-                                           const struct backup_list *list, struct varve_slice start,
-                                           struct varve_slice end, struct backup_list *needed,
-                                           struct varve_error *ret_error);
+MUST_CHECK enum varve_status
+partial_restore_prepare(struct env *env, const char *dir, const struct backup_list *list,
+                        struct varve_slice start, struct varve_slice end,
+                        struct backup_list *needed, struct varve_error *ret_error);
 
 #endif

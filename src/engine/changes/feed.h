@@ -34,7 +34,7 @@ struct subscriber {
     /* These belong to the subscriber's thread. */
     uint64_t position;          /* the last revision that it has consumed or skipped */
     struct chunk *chunk;        /* the one that it holds, or NULL */
-    struct log_place place;     /* the end of its last chunk */
+    struct wal_place place;     /* the end of its last chunk */
     size_t refused_chunk_bytes; /* the size of its next chunk after VARVE_BUSY; else 0 */
     bool (*may_hold)(void *context, size_t bytes); /* see struct varve_changes_options */
 };
@@ -52,7 +52,7 @@ struct feed {
         struct mutex lock;
         struct interval *armed;
         struct subscriber *subscribers;
-        struct log_place read; /* how far the reader has read */
+        struct wal_place read; /* how far the reader has read */
         uint64_t matched;      /* every listener that a commit up to this one concerns is woken */
         bool is_reading;
         uint64_t wakes;                        /* counts those by the reader */

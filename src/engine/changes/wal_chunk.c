@@ -109,11 +109,11 @@ static enum varve_status frames_read(struct wal_reader *reader, uint64_t positio
         if (!is_first && chunk->batches.size + batches_bytes(&frame) > CHUNK_BYTES)
             break;
 
-        RETURN_UNLESS_OK(log_frame_check(&frame));
+        RETURN_UNLESS_OK(wal_replay_check_frame(&frame));
         RETURN_UNLESS_OK(batches_append(chunk, &frame));
         if (is_first)
             chunk->before = frame.first_sequence - 1;
-        chunk->end = (struct log_place){last, reader->segment_id, frame.end_offset};
+        chunk->end = (struct wal_place){last, reader->segment_id, frame.end_offset};
     }
 
     /* A failure after the first frame is left to the next read. */
@@ -138,7 +138,7 @@ static enum varve_status segment_open(struct core *core, const struct manifest_s
 
 /* Fills an empty chunk with the commits of the WAL segment that follow `from`. */
 static enum varve_status segment_read(struct core *core, const struct manifest_segment *segment,
-                                      struct wal_reader *reader, struct log_place from,
+                                      struct wal_reader *reader, struct wal_place from,
                                       struct chunk *chunk)
 {
     RETURN_UNLESS_OK(segment_open(core, segment, reader));
@@ -163,7 +163,7 @@ static enum varve_status handle_read_failure(struct wal_set *wal, uint64_t id,
     /* A flushed segment is kept only for subscribers. If it is damaged or missing, drop it and all
      * before it, so that the history begins after it. */
     const bool is_damage = status == VARVE_CORRUPT || status == VARVE_NOT_FOUND;
-    if (is_damage && id < atomic_load(&wal->core->figures.first_live_segment)) {
+    if (is_damage && id < atomic_load(&wal->core->gauges.first_live_segment)) {
         const struct wal_drop_rules rules = {.max_bytes = UINT64_MAX, .through_id = id};
         const uint64_t last_dropped = wal_drop_kept(wal, &rules);
         if (last_dropped >= id)
@@ -178,7 +178,7 @@ static enum varve_status handle_read_failure(struct wal_set *wal, uint64_t id,
     return env_needed(status); /* a missing live segment is an I/O error */
 }
 
-enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader, struct log_place from,
+enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader, struct wal_place from,
                              struct chunk **ret_chunk)
 {
     struct manifest_segment segment = {0};

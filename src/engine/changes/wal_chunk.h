@@ -19,7 +19,7 @@ struct wal_set;
 #define CHUNK_BYTES ((size_t)32 << 10)
 
 /* The place in the log behind commit `revision`. */
-struct log_place {
+struct wal_place {
     uint64_t revision;
     uint64_t segment_id, offset; /* 0: not known */
 };
@@ -28,7 +28,7 @@ struct log_place {
  * revisions. */
 struct chunk {
     uint64_t before;
-    struct log_place end;
+    struct wal_place end;
     struct buf batches; /* all are valid; read them with chunk_take_batch */
 
     /* Guarded by feed.lock. */
@@ -44,7 +44,7 @@ struct chunk {
  * begins zeroed and keeps the segment open for the next call; close it with wal_reader_close, also
  * after a failure. */
 MUST_CHECK enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader,
-                                        struct log_place from, struct chunk **ret_chunk);
+                                        struct wal_place from, struct chunk **ret_chunk);
 void chunk_free(struct core *core, struct chunk *chunk);
 
 /* Takes the next commit from `rest`, which begins as a chunk's `batches`, and sets up a reader for

@@ -23,7 +23,7 @@
 #define TIERS_TURN_FACTOR 8u
 
 struct compaction {
-    struct compactions *all;
+    struct running_compactions *all;
     struct version *version; /* pinned */
     struct compaction_plan plan;
     struct snapshots_keep keep;
@@ -242,7 +242,7 @@ static enum varve_status compaction_merge(struct compaction *compaction)
         .core = compaction->all->core,
         .versions = compaction->all->versions,
         .keep = compaction->keep,
-        .ranges = range_view_of(&compaction->version->ranges, compaction->keep.sequence),
+        .ranges = tombstone_view_of(&compaction->version->ranges, compaction->keep.sequence),
         .level = compaction->plan.output_level,
         .run_id = compaction->plan.output_run_id,
         .table_bytes = compaction->plan.output_bytes,
@@ -366,7 +366,7 @@ enum varve_status compaction_execute(struct compaction *compaction)
      * are still damaged. If the task is to discard damage, for which it passes `losses`, the plan
      * has one table, which is then replaced by its readable part. */
     if (plan->recheck) {
-        const enum varve_status status = compaction_damage_recheck(compaction->all, plan);
+        const enum varve_status status = quarantine_recheck(compaction->all, plan);
         if (status != VARVE_CORRUPT || compaction->losses == NULL)
             return status;
         return discard_table(compaction->all, plan->sources[0].run.tables[0], compaction->losses);
@@ -423,10 +423,10 @@ static enum varve_status plan_suspected(struct compaction *compaction,
 }
 
 /* Fills the planner's policy from the store's options, the task and the running compactions. */
-static void policy_fill(const struct compaction *compaction, const struct compaction_task *task,
+static void policy_fill(const struct compaction *compaction, const struct compaction_job *task,
                         struct compaction_policy *policy)
 {
-    const struct compactions *all = compaction->all;
+    const struct running_compactions *all = compaction->all;
     compaction_policy_fill(&all->core->options, task->mode, policy);
     /* On a small disk, files are kept smaller than the options say. Plan with those sizes. */
     policy->table_bytes = min_u64(policy->table_bytes, compaction->max_table_bytes);
@@ -463,16 +463,16 @@ static void drop_plan_over_read_credit(struct core *core, struct compaction_plan
 {
     const uint64_t bytes = plan->move || plan->drop || plan->recheck ? 0 : plan_bytes(plan);
     if (atomic_load(&core->counters.compacted_for_reads_bytes) + bytes <=
-        atomic_load(&core->figures.for_reads_limit_bytes))
+        atomic_load(&core->gauges.for_reads_limit_bytes))
         return;
-    atomic_store(&core->figures.for_reads_refused_bytes, bytes);
+    atomic_store(&core->gauges.for_reads_refused_bytes, bytes);
     compaction_plan_deinit(plan);
 }
 
 /* Fills compaction->plan with the next piece of work for the task. The plan stays empty if there is
  * none, or if it has to wait for a running compaction, which sets *policy->blocked. */
 static enum varve_status plan_choose(struct compaction *compaction,
-                                     const struct compaction_task *task,
+                                     const struct compaction_job *task,
                                      const struct compaction_policy *policy)
 {
     struct compaction_plan *plan = &compaction->plan;
@@ -498,9 +498,9 @@ static enum varve_status plan_choose(struct compaction *compaction,
 }
 
 /* Completes a chosen plan and adds it to the running ones, so that later plans avoid its tables. */
-static void plan_register_locked(struct compaction *compaction, const struct compaction_task *task)
+static void plan_register_locked(struct compaction *compaction, const struct compaction_job *task)
 {
-    struct compactions *all = compaction->all;
+    struct running_compactions *all = compaction->all;
     struct compaction_plan *plan = &compaction->plan;
 
     /* Clear the garbage estimate that has caused a rewrite, so that it is tried only once. If it
@@ -526,7 +526,7 @@ static void plan_register_locked(struct compaction *compaction, const struct com
 /* Chooses a plan for the task, and registers it unless it is empty. Sets *ret_is_unblocked if the
  * task has no running compaction to wait for. */
 static enum varve_status compaction_plan_locked(struct compaction *compaction,
-                                                const struct compaction_task *task,
+                                                const struct compaction_job *task,
                                                 bool *ret_is_unblocked)
 {
     struct compaction_policy policy;
@@ -571,8 +571,8 @@ static void compaction_free(struct compaction *compaction)
     free(compaction);
 }
 
-enum varve_status compaction_begin(struct compactions *compactions,
-                                   const struct compaction_task *task,
+enum varve_status compaction_begin(struct running_compactions *compactions,
+                                   const struct compaction_job *task,
                                    struct compaction **ret_compaction, bool *ret_is_unblocked)
 {
     enum varve_status status = VARVE_OK;
@@ -614,13 +614,13 @@ bool compaction_takes_level0(const struct compaction *compaction)
 
 enum varve_status compaction_finish(struct compaction *compaction, enum varve_status status)
 {
-    struct compactions *all = compaction->all;
+    struct running_compactions *all = compaction->all;
     const struct compaction_plan *plan = &compaction->plan;
     if (compaction->must_verify_inputs)
-        status = compaction_damage_find(all, plan, status);
+        status = quarantine_damaged_inputs(all, plan, status);
     if (status != VARVE_OK) /* level 0 must not wait for work that fails, as on a full disk */
         atomic_store(&all->tiers_turn_bytes, 0);
-    compactions_remove(all, plan);
+    running_compactions_remove(all, plan);
 
     /* Do not report damage that a recheck confirms: it has already been logged. */
     const bool is_known_damage = plan->recheck && status == VARVE_CORRUPT;

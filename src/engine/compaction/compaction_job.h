@@ -9,7 +9,7 @@
 #include "engine/compaction/running_compactions.h"
 
 /* What to plan; see struct compaction_policy in picker/plan.h. */
-struct compaction_task {
+struct compaction_job {
     enum compaction_mode mode;
     uint64_t load_bytes;
     bool has_manual_request;
@@ -26,8 +26,8 @@ struct compaction;
  * caller executes it, and ends it with compaction_finish. If there is no such compaction,
  * *ret_compaction is NULL. *ret_is_unblocked then says why: true if nothing is left to do, false if
  * the task has to wait for a running compaction. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status compaction_begin(struct compactions *compactions,
-                                              const struct compaction_task *task,
+MUST_CHECK enum varve_status compaction_begin(struct running_compactions *compactions,
+                                              const struct compaction_job *task,
                                               struct compaction **ret_compaction,
                                               bool *ret_is_unblocked);
 

@@ -35,7 +35,7 @@ struct gap {
 };
 
 struct discard {
-    struct compactions *all;
+    struct running_compactions *all;
     const struct table *table;
     struct read_state *read_state;
     bool is_preview;
@@ -366,7 +366,7 @@ struct tombstones {
     struct buf target; /* for seeks */
 };
 
-/* Makes the iterator of a run skip what it cannot read. For struct others. */
+/* Makes the iterator of a run skip what it cannot read. For struct neighbor_runs. */
 static bool child_skip_damage(void *context, const struct run *run, struct entry_iterator *child)
 {
     struct discard *discard = context;
@@ -383,14 +383,14 @@ static enum varve_status neighbors_open(struct discard *discard, bool older,
     /* Damage among the newer entries can be skipped, because they only make the report more exact.
      * But an older entry that is overlooked would get no tombstone, and become visible. */
     const bool skips_damage = !older || discard->is_preview;
-    const struct others others = {.tables = discard->all->tables,
-                                  .version = discard->read_state->version,
-                                  .memtables = older ? NULL : discard->read_state,
-                                  .table = discard->table,
-                                  .older = older,
-                                  .prepare = skips_damage ? child_skip_damage : NULL,
-                                  .context = discard};
-    RETURN_UNLESS_OK(others_open(&others, ret_iterator));
+    const struct neighbor_runs neighbors = {.tables = discard->all->tables,
+                                            .version = discard->read_state->version,
+                                            .memtables = older ? NULL : discard->read_state,
+                                            .table = discard->table,
+                                            .older = older,
+                                            .prepare = skips_damage ? child_skip_damage : NULL,
+                                            .context = discard};
+    RETURN_UNLESS_OK(neighbor_runs_open(&neighbors, ret_iterator));
     if (*ret_iterator == NULL) /* there are no such runs, so return an empty iterator */
         return merge_iterator_new(NULL, 0, ret_iterator);
     return VARVE_OK;
@@ -420,8 +420,8 @@ static enum varve_status deleted_key_report(struct tombstones *it, struct gap *g
         return VARVE_OK;
 
     /* A range tombstone hides the older value, or a newer run or memtable has the key. */
-    if (range_view_hides(read_state_ranges(it->discard->read_state, ENTRY_SEQUENCE_MAX), key,
-                         entry_tag_sequence(entry_key_tag(it->older->key))))
+    if (tombstone_view_hides(read_state_ranges(it->discard->read_state, ENTRY_SEQUENCE_MAX), key,
+                             entry_tag_sequence(entry_key_tag(it->older->key))))
         return VARVE_OK;
     RETURN_UNLESS_OK(tombstones_seek(it, it->newer, key));
     if (it->newer->valid && varve_slice_compare(entry_user_key(it->newer->key), key) == 0)
@@ -522,7 +522,7 @@ static void tombstones_seek_first(struct entry_iterator *base)
     tombstones_next(base);
 }
 
-static void tombstones_deinit(struct entry_iterator *base)
+static void tombstone_quota_deinit(struct entry_iterator *base)
 {
     struct tombstones *it = container_of(base, struct tombstones, base);
     entry_iterator_free(it->older);
@@ -535,8 +535,9 @@ static void tombstones_deinit(struct entry_iterator *base)
  * entry_iterator_free frees what it allocates, but not the struct. */
 static struct tombstones tombstones_make(struct discard *discard)
 {
-    static const struct entry_iterator_ops ops = {
-        .seek_first = tombstones_seek_first, .next = tombstones_next, .free = tombstones_deinit};
+    static const struct entry_iterator_ops ops = {.seek_first = tombstones_seek_first,
+                                                  .next = tombstones_next,
+                                                  .free = tombstone_quota_deinit};
     return (struct tombstones){.base.ops = &ops, .discard = discard};
 }
 
@@ -620,8 +621,8 @@ static enum varve_status report_write(const struct discard *discard)
     if (status == VARVE_OK && discard->key_list.size >= KEY_LIST_BYTES_MAX)
         status = buf_append_format(&report, "further keys are not listed\n");
     if (status == VARVE_OK)
-        status = lost_report_write(&discard->all->core->home, "discarded", meta->file_id,
-                                   buf_slice(&report));
+        status = damage_report_write(&discard->all->core->home, "discarded", meta->file_id,
+                                     buf_slice(&report));
     buf_deinit(&report);
     return status;
 }
@@ -735,7 +736,7 @@ static enum varve_status outputs_install(struct discard *discard, struct manifes
     return status;
 }
 
-enum varve_status discard_table(struct compactions *compactions, const struct table *table,
+enum varve_status discard_table(struct running_compactions *compactions, const struct table *table,
                                 struct buf *losses)
 {
     struct discard discard = {.all = compactions, .table = table};
@@ -769,12 +770,12 @@ static enum varve_status table_preview(struct discard *discard, struct buf *loss
     while (tombstones.base.valid)
         tombstones_next(&tombstones.base);
     const enum varve_status status = tombstones.base.status;
-    tombstones_deinit(&tombstones.base);
+    tombstone_quota_deinit(&tombstones.base);
     RETURN_UNLESS_OK(status);
     return losses_append(discard, losses);
 }
 
-enum varve_status discard_preview(struct compactions *compactions, struct buf *losses)
+enum varve_status discard_preview(struct running_compactions *compactions, struct buf *losses)
 {
     uint64_t sequence = 0;
     enum varve_status status = VARVE_OK;

@@ -13,11 +13,12 @@
  * values hidden. Appends what is lost to `losses`. The table must be an input of the caller's
  * running compaction, so that no other takes it, and no older table may be in quarantine.
  * VARVE_CORRUPT: an older table cannot be read. After a failure the table stays. */
-MUST_CHECK enum varve_status discard_table(struct compactions *compactions,
+MUST_CHECK enum varve_status discard_table(struct running_compactions *compactions,
                                            const struct table *table, struct buf *losses);
 
 /* Appends what discarding all quarantined tables would lose now. Changes nothing. */
-MUST_CHECK enum varve_status discard_preview(struct compactions *compactions, struct buf *losses);
+MUST_CHECK enum varve_status discard_preview(struct running_compactions *compactions,
+                                             struct buf *losses);
 
 /* Calls `each` for every loss that has been collected in `losses`. */
 void discard_losses_each(struct varve_slice losses, varve_loss_fn each, void *context);

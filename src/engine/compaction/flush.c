@@ -34,23 +34,23 @@ static struct merge_job job_make(struct version_set *versions, const struct flus
 static enum varve_status tables_write(struct merge_job job, const struct buf *rest,
                                       struct manifest_edit *edit)
 {
-    struct range_list *ranges = NULL;
-    RETURN_UNLESS_OK(range_list_apply(NULL, buf_slice(rest), varve_slice_of(NULL, 0), &ranges));
+    struct tombstone_list *ranges = NULL;
+    RETURN_UNLESS_OK(tombstone_list_apply(NULL, buf_slice(rest), varve_slice_of(NULL, 0), &ranges));
 
     /* The merge drops the entries that job.ranges hide, so give it only the range tombstones that
      * remain ranges. A converted one is not kept, and only point tombstones will hide its keys. So
      * it must not make the merge drop any of those. */
     if (job.ranges.count == 0) /* there is no input->all_ranges */
-        job.ranges = range_view_of(&ranges, job.keep.sequence);
+        job.ranges = tombstone_view_of(&ranges, job.keep.sequence);
     const enum varve_status status = merge_run(&job, edit);
-    range_list_unref(ranges);
+    tombstone_list_unref(ranges);
     return status;
 }
 
 /* Writes `input` as a new run, with point tombstones for those of `ranges` that are small. Encodes
  * the others into `rest`. On failure the tables of finished parts remain, and are in `edit`. */
 static enum varve_status run_write(struct version_set *versions, struct flush_input *input,
-                                   struct range_list *ranges, struct buf *rest,
+                                   struct tombstone_list *ranges, struct buf *rest,
                                    struct manifest_edit *edit)
 {
     struct merge_job job = job_make(versions, input);
@@ -58,19 +58,19 @@ static enum varve_status run_write(struct version_set *versions, struct flush_in
 
     /* Without a version, the older keys in a range cannot be listed, so all ranges remain. */
     if (ranges == NULL || input->version == NULL) {
-        RETURN_UNLESS_OK(range_list_encode(ranges, rest));
+        RETURN_UNLESS_OK(tombstone_list_encode(ranges, rest));
         return tables_write(job, rest, edit);
     }
 
-    struct small_ranges small = {.options = &versions->core->options,
-                                 .tables = versions->tables,
-                                 .version = input->version,
-                                 .ranges = ranges};
-    RETURN_UNLESS_OK(small_ranges_attach(&small, &input->entries));
+    struct small_range_deletes small = {.options = &versions->core->options,
+                                        .tables = versions->tables,
+                                        .version = input->version,
+                                        .ranges = ranges};
+    RETURN_UNLESS_OK(small_range_deletes_attach(&small, &input->entries));
     job.input = input->entries;
     do {
         job.start = job.end;
-        RETURN_UNLESS_OK(small_ranges_convert_part(&small, job.start, rest, &job.end));
+        RETURN_UNLESS_OK(small_range_deletes_convert_part(&small, job.start, rest, &job.end));
         RETURN_UNLESS_OK(tables_write(job, rest, edit));
     } while (job.end.size > 0);
     return VARVE_OK;
@@ -80,18 +80,18 @@ enum varve_status flush_write_table(struct version_set *versions, struct flush_i
                                     struct manifest_edit *edit)
 {
     const size_t added_before = edit->added_count;
-    struct range_list *ranges = NULL;
+    struct tombstone_list *ranges = NULL;
     struct buf rest = {0};
 
     /* Leave out the range tombstones that a newer one covers. */
-    RETURN_UNLESS_OK(range_list_add_pruned(input->ranges, /* added */ varve_slice_of(NULL, 0),
-                                           /* since */ 0, &input->keep, &ranges));
+    RETURN_UNLESS_OK(tombstone_list_add_pruned(input->ranges, /* added */ varve_slice_of(NULL, 0),
+                                               /* since */ 0, &input->keep, &ranges));
     enum varve_status status = run_write(versions, input, ranges, &rest, edit);
     if (status == VARVE_OK)
         status = buf_append_slice(&edit->ranges_added, buf_slice(&rest));
     if (status != VARVE_OK)
         version_set_remove_outputs(versions, edit, added_before);
-    range_list_unref(ranges);
+    tombstone_list_unref(ranges);
     buf_deinit(&rest);
     return status;
 }

@@ -29,11 +29,11 @@ MUST_CHECK enum varve_status flush_oldest(const struct flush *flush, bool *ret_f
 /* The content of a memtable, or of a part of the WAL. */
 struct flush_input {
     struct entry_iterator *entries; /* may be replaced; the caller frees it */
-    struct range_list *ranges;
+    struct tombstone_list *ranges;
     /* Has all older entries, so that small ranges can become point tombstones. May be NULL. */
     const struct version *version;
     /* If not empty, it hides entries in place of `ranges`. It has those and newer tombstones. */
-    struct range_view all_ranges;
+    struct tombstone_view all_ranges;
     struct snapshots_keep keep;
 };
 

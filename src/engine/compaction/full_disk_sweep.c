@@ -38,8 +38,8 @@ struct sweep_job {
     struct sweep *sweep;
     struct read_state *read_state;
     struct snapshots_keep keep;
-    struct range_view ranges;    /* the durable range tombstones */
-    uint64_t wal_range_sequence; /* of the newest of them that only the WAL has; 0: none */
+    struct tombstone_view ranges; /* the durable range tombstones */
+    uint64_t wal_range_sequence;  /* of the newest of them that only the WAL has; 0: none */
     struct compaction_plan plan;
     struct compaction_source source;
     struct table *table;
@@ -73,7 +73,7 @@ static void plan_fill(struct sweep_job *job)
 }
 
 /* True if a range tombstone of the view may hide entries of the job's table. */
-static bool is_under_range_tombstone(const struct sweep_job *job, struct range_view view)
+static bool is_under_range_tombstone(const struct sweep_job *job, struct tombstone_view view)
 {
     for (size_t l = 0; l < view.count; l++)
         for (size_t i = 0; i < view.lists[l]->count; i++) {
@@ -102,7 +102,7 @@ static enum varve_status input_open(struct sweep_job *job, struct entry_iterator
         job->wal_range_sequence = read_state_logged_range(job->read_state, job->keep.sequence);
         job->ranges = read_state_ranges(job->read_state, job->keep.sequence);
     } else {
-        job->ranges = range_view_of(&job->read_state->version->ranges, job->keep.sequence);
+        job->ranges = tombstone_view_of(&job->read_state->version->ranges, job->keep.sequence);
         job->sweep->last.incomplete = true; /* a later pass may drop more */
     }
 
@@ -170,13 +170,13 @@ static bool rewrite_is_worthwhile(const struct sweep_job *job, const struct merg
 {
     const struct manifest_table *meta = &job->table->meta;
     const bool thorough = job->sweep->last.thorough;
-    struct range_list *const *ranges = &job->read_state->version->ranges;
+    struct tombstone_list *const *ranges = &job->read_state->version->ranges;
 
     /* The list of range tombstones is limited, and a full one refuses the range deletions that
      * could free the disk. A tombstone leaves the list when all tables under it are rewritten. So
      * that is worth a rewrite that frees nothing. */
-    if (range_list_is_long(*ranges) &&
-        is_under_range_tombstone(job, range_view_of(ranges, job->keep.sequence)))
+    if (tombstone_list_is_long(*ranges) &&
+        is_under_range_tombstone(job, tombstone_view_of(ranges, job->keep.sequence)))
         return true;
 
     /* An ordinary pass wants a real gain. A thorough one is content with a single dropped entry. */
@@ -249,7 +249,7 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
  * releases job->read_state in either case. */
 static bool sweep_register(struct sweep_job *job, uint64_t file_id)
 {
-    struct compactions *all = job->sweep->compactions;
+    struct running_compactions *all = job->sweep->compactions;
     uint64_t sequence = 0;
     mutex_lock(&all->lock);
     job->read_state = read_state_slot_acquire(&all->versions->read_state, &sequence);
@@ -289,10 +289,10 @@ static void table_sweep(struct sweep *sweep, uint64_t file_id)
             sweep->last.incomplete = true;
         entry_iterator_free(input);
         table_probes_deinit(&job.probes);
-        compactions_remove(sweep->compactions, &job.plan);
+        running_compactions_remove(sweep->compactions, &job.plan);
     }
-    read_state_unref(job.read_state); /* usually the last reference to the old table */
-    removal_finish(sweep->removal);   /* so that its space is free for the next one */
+    read_state_unref(job.read_state);     /* usually the last reference to the old table */
+    table_removal_finish(sweep->removal); /* so that its space is free for the next one */
 }
 
 /* Appends the ids of all tables to `ids`, the oldest run first. That run has most of the garbage,

@@ -15,8 +15,8 @@
 
 struct sweep {
     struct core *core;
-    struct compactions *compactions;
-    struct removal *removal;
+    struct running_compactions *compactions;
+    struct table_removal *removal;
     struct wal_set *wal;
     struct reserve *reserve;
     struct background *background;

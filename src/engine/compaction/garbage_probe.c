@@ -199,21 +199,21 @@ enum varve_status table_probes_open(struct table_probes *probes, struct table_ca
         has_dead_entries |= meta->tombstone_count > 0 || meta->expiring_count > 0;
     }
 
-    struct others others = {.tables = tables,
-                            .version = version,
-                            .memtables = memtables,
-                            .table = probes->table,
-                            .prepare = newer_child_prepare,
-                            .context = probes};
-    RETURN_UNLESS_OK(others_open(&others, &probes->newer.iterator));
+    struct neighbor_runs neighbors = {.tables = tables,
+                                      .version = version,
+                                      .memtables = memtables,
+                                      .table = probes->table,
+                                      .prepare = newer_child_prepare,
+                                      .context = probes};
+    RETURN_UNLESS_OK(neighbor_runs_open(&neighbors, &probes->newer.iterator));
 
     /* Older runs only decide whether tombstones and expired puts may be dropped. */
     if (!has_dead_entries)
         return VARVE_OK;
-    others.memtables = NULL;
-    others.older = true;
-    others.prepare = older_child_prepare;
-    return others_open(&others, &probes->older.iterator);
+    neighbors.memtables = NULL;
+    neighbors.older = true;
+    neighbors.prepare = older_child_prepare;
+    return neighbor_runs_open(&neighbors, &probes->older.iterator);
 }
 
 void table_probes_deinit(struct table_probes *probes)

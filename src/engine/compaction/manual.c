@@ -127,7 +127,7 @@ static enum varve_status manual_wait(const struct manual *manual,
 static enum varve_status flush_check(const struct manual *manual, uint64_t segment_id,
                                      bool *ret_done)
 {
-    *ret_done = atomic_load(&manual->core->figures.first_live_segment) > segment_id;
+    *ret_done = atomic_load(&manual->core->gauges.first_live_segment) > segment_id;
     if (*ret_done)
         return VARVE_OK;
     if (core_state(manual->core) == VARVE_STATE_READ_ONLY)
@@ -151,7 +151,7 @@ enum varve_status manual_flush_begin(const struct manual *manual, uint64_t *ret_
     uint64_t segment_id = manual->wal->writer.segment_id;
     bool empty = memtable_entry_count(manual->wal->memtable) == 0;
     if (!empty)
-        status = write_room_rotate_locked(manual->room);
+        status = write_controller_rotate_locked(manual->controller);
     mutex_unlock(&manual->wal->lock);
     if (status != VARVE_OK)
         return status;
@@ -248,7 +248,7 @@ static enum varve_status manual_request(const struct manual *manual, struct varv
         status = manual_wait(manual, queued);
 
     /* Compactions skip quarantined (damaged) tables, so a range that has one is not complete. */
-    if (wait && status == VARVE_OK && compaction_damage_in(manual->versions, start, end))
+    if (wait && status == VARVE_OK && quarantine_overlaps(manual->versions, start, end))
         status = status_raise(VARVE_CORRUPT);
 
     mutex_lock(&background->mu.lock);

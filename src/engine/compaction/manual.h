@@ -8,7 +8,7 @@
 
 struct version_set;
 struct wal_set;
-struct write_room;
+struct write_controller;
 
 /* The maximum number of queued requests. */
 #define MANUAL_MAX 64u
@@ -19,7 +19,7 @@ struct manual {
     struct background *background;
     struct version_set *versions;
     struct wal_set *wal;
-    struct write_room *room; /* rotates the memtable */
+    struct write_controller *controller; /* rotates the memtable */
 };
 
 /* Flushes the active memtable; with `wait`, returns when that is done. Fails like varve_flush. */

@@ -61,7 +61,7 @@ static enum varve_status output_begin(struct merge_output *output)
 
     /* A table that is only measured borrows the next file id, without using it up. */
     if (output->edit != NULL)
-        status = live_files_new_table(&versions->live, &versions->manifest, &output->file_id);
+        status = live_list_writer_new_table(&versions->live, &versions->manifest, &output->file_id);
     else
         output->file_id = atomic_load(&versions->manifest.next_file_id);
 
@@ -87,7 +87,7 @@ static enum varve_status output_begin(struct merge_output *output)
     if (status == VARVE_OK)
         status = sstable_writer_new(core->env, path, &options, &output->writer);
     if (status != VARVE_OK)
-        live_files_forget(&versions->live, output->file_id);
+        live_list_writer_forget(&versions->live, output->file_id);
     return status;
 }
 
@@ -109,7 +109,7 @@ static enum varve_status output_end(struct merge_output *output)
         table.superseded_min = output->superseded_min;
         table.superseded_max = output->superseded_max;
         table.compression = output->compression;
-        table.applied = range_view_newest(output->job->ranges);
+        table.applied = tombstone_view_newest(output->job->ranges);
         status = manifest_edit_add_table(output->edit, &table);
     }
     sstable_properties_deinit(&properties);
@@ -183,7 +183,7 @@ static enum varve_status entry_examine(const struct merge_job *job, struct merge
     /* Drop an entry that a newer one or a range tombstone hides from all readers. Of two entries
      * with the same sequence keep the first; the second is a tombstone from discarding damage. */
     if (state->older_are_hidden || state->newer_sequence == entry_tag_sequence(tag) ||
-        range_view_hides(job->ranges, user_key, entry_tag_sequence(tag))) {
+        tombstone_view_hides(job->ranges, user_key, entry_tag_sequence(tag))) {
         *ret_needed = false;
         return VARVE_OK;
     }

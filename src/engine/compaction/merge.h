@@ -24,7 +24,7 @@ struct merge_job {
     struct snapshots_keep keep;    /* what snapshots needed when the job began */
     /* Entries that these range tombstones hide are dropped. Its sequence is at most keep.sequence,
      * and it has every tombstone up to its newest one that can hide an entry of the input. */
-    struct range_view ranges;
+    struct tombstone_view ranges;
     uint32_t level;
     uint64_t run_id;
     uint64_t table_bytes; /* a table ends at this size, or at its share of a small disk */

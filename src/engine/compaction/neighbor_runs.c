@@ -11,63 +11,65 @@ struct children {
     size_t count;
 };
 
-/* Adds `child` to the children, or frees it if others->prepare leaves it out. */
-static void child_add(const struct others *others, const struct run *run,
+/* Adds `child` to the children, or frees it if neighbors->prepare leaves it out. */
+static void child_add(const struct neighbor_runs *neighbors, const struct run *run,
                       struct entry_iterator *child, struct children *children)
 {
-    if (others->prepare == NULL || others->prepare(others->context, run, child))
+    if (neighbors->prepare == NULL || neighbors->prepare(neighbors->context, run, child))
         children->at[children->count++] = child;
     else
         entry_iterator_free(child);
 }
 
-static enum varve_status memtables_add(const struct others *others, struct children *children)
+static enum varve_status memtables_add(const struct neighbor_runs *neighbors,
+                                       struct children *children)
 {
-    const struct read_state *read_state = others->memtables;
+    const struct read_state *read_state = neighbors->memtables;
     for (size_t i = 0; i <= read_state->waiting_count; i++) {
         struct memtable *memtable = i == 0 ? read_state->active : read_state->waiting[i - 1];
         struct entry_iterator *child = NULL;
         RETURN_UNLESS_OK(memtable_iterator_new(memtable, &child));
-        child_add(others, NULL, child, children);
+        child_add(neighbors, NULL, child, children);
     }
     return VARVE_OK;
 }
 
-/* Adds an iterator for each run that is older than others->table or, unless others->older is set,
- * for each that is newer. The table's own run is neither. */
-static enum varve_status runs_add(const struct others *others, struct children *children)
+/* Adds an iterator for each run that is older than neighbors->table or, unless neighbors->older is
+ * set, for each that is newer. The table's own run is neither. */
+static enum varve_status runs_add(const struct neighbor_runs *neighbors, struct children *children)
 {
-    const struct manifest_table *meta = &others->table->meta;
+    const struct manifest_table *meta = &neighbors->table->meta;
     for (uint32_t l = 0; l < VARVE_LEVELS_MAX; l++) {
-        const struct level *level = &others->version->levels[l];
+        const struct level *level = &neighbors->version->levels[l];
         for (size_t r = 0; r < level->run_count; r++) {
             const struct run *run = &level->runs[r];
             const bool is_own = l == meta->level && run->id == meta->run_id;
-            if (is_own || run_is_older(l, run->id, others->table) != others->older)
+            if (is_own || run_is_older(l, run->id, neighbors->table) != neighbors->older)
                 continue;
 
             struct entry_iterator *child = NULL;
-            RETURN_UNLESS_OK(run_iterator_new(others->tables, run, /* fill */ false, &child));
-            child_add(others, run, child, children);
+            RETURN_UNLESS_OK(run_iterator_new(neighbors->tables, run, /* fill */ false, &child));
+            child_add(neighbors, run, child, children);
         }
     }
     return VARVE_OK;
 }
 
-enum varve_status others_open(const struct others *others, struct entry_iterator **ret_iterator)
+enum varve_status neighbor_runs_open(const struct neighbor_runs *neighbors,
+                                     struct entry_iterator **ret_iterator)
 {
-    size_t most = others->memtables != NULL ? 1 + others->memtables->waiting_count : 1;
+    size_t most = neighbors->memtables != NULL ? 1 + neighbors->memtables->waiting_count : 1;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        most += others->version->levels[l].run_count;
+        most += neighbors->version->levels[l].run_count;
     struct children children = {.at = calloc(most, sizeof(struct entry_iterator *))};
     if (children.at == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
     enum varve_status status = VARVE_OK;
-    if (others->memtables != NULL)
-        status = memtables_add(others, &children);
+    if (neighbors->memtables != NULL)
+        status = memtables_add(neighbors, &children);
     if (status == VARVE_OK)
-        status = runs_add(others, &children);
+        status = runs_add(neighbors, &children);
 
     *ret_iterator = NULL;
     if (status == VARVE_OK && children.count > 0)

@@ -10,7 +10,7 @@
 #include "engine/table/table_cache.h"
 
 /* Everything is borrowed until the iterator is freed. */
-struct others {
+struct neighbor_runs {
     struct table_cache *tables;
     const struct version *version;
     const struct read_state *memtables; /* if not NULL, its memtables are included */
@@ -22,9 +22,9 @@ struct others {
     void *context;
 };
 
-/* Creates an iterator that merges the memtables and runs that `others` selects. *ret_iterator is
+/* Creates an iterator that merges the memtables and runs that `neighbors` selects. *ret_iterator is
  * NULL if there are none. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status others_open(const struct others *others,
-                                         struct entry_iterator **ret_iterator);
+MUST_CHECK enum varve_status neighbor_runs_open(const struct neighbor_runs *neighbors,
+                                                struct entry_iterator **ret_iterator);
 
 #endif

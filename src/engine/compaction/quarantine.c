@@ -208,8 +208,8 @@ static bool record_read_failure(struct core *core, struct table *table,
 
 /* Opens the table's file by its name, and verifies it. If it is intact, makes reads open it again
  * too: the file that the cache has open may be a damaged one that has been replaced since. */
-static enum varve_status table_reverify(struct compactions *compactions, const struct table *table,
-                                        struct varve_error *ret_error)
+static enum varve_status table_reverify(struct running_compactions *compactions,
+                                        const struct table *table, struct varve_error *ret_error)
 {
     const struct core *core = compactions->core;
     uint64_t blocks = 0;
@@ -221,7 +221,7 @@ static enum varve_status table_reverify(struct compactions *compactions, const s
 
 /* Verifies a table. Returns true, and logs the damage, if the table must go into quarantine.
  * Returns false if it is there already. */
-static bool table_check_for_damage(struct compactions *compactions, struct table *table)
+static bool table_check_for_damage(struct running_compactions *compactions, struct table *table)
 {
     struct core *core = compactions->core;
     struct varve_error error = {0};
@@ -250,7 +250,7 @@ static bool table_check_for_damage(struct compactions *compactions, struct table
     return true;
 }
 
-enum varve_status compaction_damage_edit(struct manifest_edit *edit, const struct table *table)
+enum varve_status quarantine_add_to_edit(struct manifest_edit *edit, const struct table *table)
 {
     struct manifest_table meta = table->meta; /* shallow copy; the edit copies the keys */
 
@@ -286,7 +286,7 @@ static void tables_each(struct version_set *versions, bool quarantined, table_fn
  * store still has open. Does nothing if the file exists or is not open. */
 static void table_rescue(void *context, const struct table *table)
 {
-    const struct compactions *compactions = context;
+    const struct running_compactions *compactions = context;
     struct core *core = compactions->core;
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
@@ -319,28 +319,28 @@ static void table_rescue(void *context, const struct table *table)
                   status_reason(status));
 }
 
-void compaction_damage_rescue(struct compactions *compactions)
+void quarantine_rescue_deleted(struct running_compactions *compactions)
 {
     tables_each(compactions->versions, /* quarantined */ false, table_rescue, compactions);
 }
 
-enum varve_status compaction_damage_find(struct compactions *compactions,
-                                         const struct compaction_plan *plan,
-                                         enum varve_status failure)
+enum varve_status quarantine_damaged_inputs(struct running_compactions *compactions,
+                                            const struct compaction_plan *plan,
+                                            enum varve_status failure)
 {
     struct core *core = compactions->core;
     struct manifest_edit edit = {0};
     enum varve_status status = VARVE_OK;
 
     /* Restore deleted files first, so that they do not count as damaged. */
-    compaction_damage_rescue(compactions);
+    quarantine_rescue_deleted(compactions);
     for (size_t s = 0; s < plan->source_count; s++) {
         const struct run *run = &plan->sources[s].run;
         for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
             if (core_is_closing(core))
                 status = VARVE_CANCELLED;
             else if (table_check_for_damage(compactions, run->tables[t]))
-                status = compaction_damage_edit(&edit, run->tables[t]);
+                status = quarantine_add_to_edit(&edit, run->tables[t]);
         }
     }
 
@@ -372,8 +372,8 @@ static enum varve_status edit_restore(struct table_cache *tables, struct manifes
     return manifest_edit_add_table(edit, &meta);
 }
 
-enum varve_status compaction_damage_recheck(struct compactions *compactions,
-                                            const struct compaction_plan *plan)
+enum varve_status quarantine_recheck(struct running_compactions *compactions,
+                                     const struct compaction_plan *plan)
 {
     struct core *core = compactions->core;
     struct manifest_edit edit = {0};
@@ -414,8 +414,8 @@ static void note_if_in_range(void *context, const struct table *table)
     search->found = search->found || policy_wants(&search->policy, table);
 }
 
-bool compaction_damage_in(struct version_set *versions, struct varve_slice start,
-                          struct varve_slice end)
+bool quarantine_overlaps(struct version_set *versions, struct varve_slice start,
+                         struct varve_slice end)
 {
     struct range_search search = {.policy = {.start = start, .end = end}};
     tables_each(versions, /* quarantined */ true, note_if_in_range, &search);
@@ -433,7 +433,7 @@ static void table_log_damaged(void *context, const struct table *table)
                                         : "restore a backup, or discard the damage");
 }
 
-void compaction_damage_log(struct version_set *versions)
+void quarantine_log(struct version_set *versions)
 {
     tables_each(versions, /* quarantined */ true, table_log_damaged, versions->core);
 }

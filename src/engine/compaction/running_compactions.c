@@ -1,19 +1,20 @@
 /* Few compactions run at a time, so a list is enough. */
 #include "engine/compaction/running_compactions.h"
 
-void compactions_init(struct compactions *compactions, struct core *core,
-                      struct version_set *versions)
+void running_compactions_init(struct running_compactions *compactions, struct core *core,
+                              struct version_set *versions)
 {
-    *compactions = (struct compactions){.core = core, .versions = versions};
+    *compactions = (struct running_compactions){.core = core, .versions = versions};
     mutex_init(&compactions->lock);
 }
 
-void compactions_deinit(struct compactions *compactions)
+void running_compactions_deinit(struct running_compactions *compactions)
 {
     mutex_deinit(&compactions->lock);
 }
 
-void compactions_remove(struct compactions *compactions, const struct compaction_plan *plan)
+void running_compactions_remove(struct running_compactions *compactions,
+                                const struct compaction_plan *plan)
 {
     mutex_lock(&compactions->lock);
     size_t i = 0;

@@ -9,7 +9,7 @@
 #include "engine/picker/plan.h"
 #include "engine/table/table_cache.h"
 
-struct compactions {
+struct running_compactions {
     struct core *core;
     struct version_set *versions;
     struct table_cache *tables; /* set during open, before any table is used */
@@ -23,11 +23,12 @@ struct compactions {
      * lock, and cleared without it. */
     _Atomic uint64_t tiers_turn_bytes;
 };
-void compactions_init(struct compactions *compactions, struct core *core,
-                      struct version_set *versions);
-void compactions_deinit(struct compactions *compactions);
+void running_compactions_init(struct running_compactions *compactions, struct core *core,
+                              struct version_set *versions);
+void running_compactions_deinit(struct running_compactions *compactions);
 
 /* Removes a plan that was executed or given up. */
-void compactions_remove(struct compactions *compactions, const struct compaction_plan *plan);
+void running_compactions_remove(struct running_compactions *compactions,
+                                const struct compaction_plan *plan);
 
 #endif

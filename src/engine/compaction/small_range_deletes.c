@@ -70,12 +70,12 @@ struct allowance {
 
 /* Adds a point tombstone to `points` for each entry of `source` that the range tombstone deletes.
  * Charges what it reads to `left`. VARVE_TOO_LARGE: that is used up, so the range is not small. */
-static enum varve_status source_collect(const struct small_ranges *job,
+static enum varve_status source_collect(const struct small_range_deletes *job,
                                         const struct range_tombstone *tombstone,
                                         struct entry_iterator *source, struct allowance *left,
                                         struct points *points)
 {
-    const struct range_view earlier = range_view_of(&job->ranges, tombstone->sequence - 1);
+    const struct tombstone_view earlier = tombstone_view_of(&job->ranges, tombstone->sequence - 1);
     uint8_t target[ENTRY_KEY_BYTES_MAX];
 
     source->ops->seek(source, entry_seek_key(target, tombstone->start));
@@ -100,7 +100,7 @@ static enum varve_status source_collect(const struct small_ranges *job,
 
         /* A newer entry is not deleted. One that an earlier range tombstone of this flush hides
          * needs no second point tombstone. */
-        if (sequence > tombstone->sequence || range_view_hides(earlier, key, sequence))
+        if (sequence > tombstone->sequence || tombstone_view_hides(earlier, key, sequence))
             continue;
 
         /* An entry with the tombstone's own sequence follows it in the same batch, and must
@@ -110,7 +110,8 @@ static enum varve_status source_collect(const struct small_ranges *job,
     return source->status;
 }
 
-static bool overlaps_many(const struct range_list *list, const struct range_tombstone *tombstone)
+static bool overlaps_many(const struct tombstone_list *list,
+                          const struct range_tombstone *tombstone)
 {
     size_t overlaps = 0;
     for (size_t i = 0; i < list->count && overlaps <= SMALL_OVERLAPS_MAX; i++) {
@@ -126,7 +127,8 @@ static bool overlaps_many(const struct range_list *list, const struct range_tomb
 /* Tries to convert a range tombstone into point tombstones, one for each key that it deletes, and
  * adds them to `points`. Returns false, and adds none, if it must remain a range: the work would
  * exceed a limit, or a table cannot be read. */
-static bool range_collect(const struct small_ranges *job, const struct range_tombstone *tombstone)
+static bool range_collect(const struct small_range_deletes *job,
+                          const struct range_tombstone *tombstone)
 {
     struct points *points = job->points;
     const size_t count = points->count, key_bytes = points->keys.size;
@@ -247,7 +249,8 @@ static void points_free(struct entry_iterator *base)
 static const struct entry_iterator_ops points_ops = {
     .seek_first = points_seek_first, .seek = points_seek, .next = points_next, .free = points_free};
 
-enum varve_status small_ranges_attach(struct small_ranges *job, struct entry_iterator **input)
+enum varve_status small_range_deletes_attach(struct small_range_deletes *job,
+                                             struct entry_iterator **input)
 {
     job->points = calloc(1, sizeof *job->points);
     if (job->points == NULL)
@@ -260,15 +263,16 @@ enum varve_status small_ranges_attach(struct small_ranges *job, struct entry_ite
     return merge_iterator_new(children, ARRAY_COUNT(children), input);
 }
 
-enum varve_status small_ranges_convert_part(struct small_ranges *job, struct varve_slice start,
-                                            struct buf *rest, struct varve_slice *ret_end)
+enum varve_status small_range_deletes_convert_part(struct small_range_deletes *job,
+                                                   struct varve_slice start, struct buf *rest,
+                                                   struct varve_slice *ret_end)
 {
     struct points *points = job->points;
     RETURN_UNLESS_OK(points_drop_below(points, start));
 
     /* The list is sorted by start, so the ranges that are left have no key in this part. */
     *ret_end = (struct varve_slice){0};
-    for (; job->next < range_list_count(job->ranges); job->next++) {
+    for (; job->next < tombstone_list_count(job->ranges); job->next++) {
         const struct range_tombstone *tombstone = &job->ranges->items[job->next].tombstone;
         const bool is_full =
             points->keys.size + points->array.size >= job->options->memtable_bytes / PART_FRACTION;

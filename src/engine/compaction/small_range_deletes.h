@@ -12,11 +12,11 @@
 struct points;
 
 /* The conversion of one flush. It borrows everything, and is not thread safe. */
-struct small_ranges {
+struct small_range_deletes {
     const struct varve_options *options;
     struct table_cache *tables;
     const struct version *version; /* has all entries that are older than the input */
-    struct range_list *ranges;     /* the tombstones that are flushed with the input */
+    struct tombstone_list *ranges; /* the tombstones that are flushed with the input */
     /* The caller leaves the rest zeroed. */
     struct entry_iterator *input; /* the entries that are flushed */
     struct points *points;        /* the point tombstones of the current part */
@@ -25,15 +25,16 @@ struct small_ranges {
 
 /* Replaces `*input` by a forward-only iterator that owns it, and that also returns the point
  * tombstones of the current part. VARVE_NO_MEMORY: `*input` may be NULL. */
-MUST_CHECK enum varve_status small_ranges_attach(struct small_ranges *job,
-                                                 struct entry_iterator **input);
+MUST_CHECK enum varve_status small_range_deletes_attach(struct small_range_deletes *job,
+                                                        struct entry_iterator **input);
 
 /* Converts the ranges of the next part, which has the user keys in [start, *ret_end). `start` is
  * empty for the first part, and then the previous end. *ret_end is empty for the last part. Appends
  * the tombstones that remain ranges to `rest`, including those whose tables cannot be read. The
  * iterator must then seek `start`. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status small_ranges_convert_part(struct small_ranges *job,
-                                                       struct varve_slice start, struct buf *rest,
-                                                       struct varve_slice *ret_end);
+MUST_CHECK enum varve_status small_range_deletes_convert_part(struct small_range_deletes *job,
+                                                              struct varve_slice start,
+                                                              struct buf *rest,
+                                                              struct varve_slice *ret_end);
 
 #endif

@@ -88,7 +88,7 @@ bool background_manual_is_ready_locked(const struct background *background)
 {
     const struct manual_compaction *first = background->mu.manual;
     return first != NULL &&
-           atomic_load(&background->core->figures.first_live_segment) > first->segment_id;
+           atomic_load(&background->core->gauges.first_live_segment) > first->segment_id;
 }
 
 bool background_compaction_is_requested_locked(const struct background *background)
@@ -179,10 +179,10 @@ static void retry_if_stuck(struct background *background, bool with_memtables)
     const char *stuck = NULL;
 
     mutex_lock(&background->mu.lock);
-    if (with_memtables && atomic_load(&core->figures.waiting_memtables) > 0 &&
+    if (with_memtables && atomic_load(&core->gauges.waiting_memtables) > 0 &&
         !flush_is_taken_care_of_locked(background))
         stuck = "a memtable waits for its flush";
-    else if (atomic_load(&core->figures.level0_runs) >= core->options.level0_stop &&
+    else if (atomic_load(&core->gauges.level0_runs) >= core->options.level0_stop &&
              !level0_is_taken_care_of_locked(background))
         stuck = "level 0 is full";
     if (stuck != NULL)
@@ -229,7 +229,7 @@ bool background_retry_due(struct background *background)
      * either a pending retry or a queued job. */
     background->mu.retry_at_us = 0;
     const bool needs_flush = background->mu.flush_failure != VARVE_OK ||
-                             atomic_load(&background->core->figures.waiting_memtables) > 0;
+                             atomic_load(&background->core->gauges.waiting_memtables) > 0;
     const bool submit_flush =
         needs_flush && !background->mu.flush.queued && !background->mu.closing;
     background->mu.flush.queued |= submit_flush;

@@ -42,7 +42,7 @@ enum varve_status core_init(struct core *core, const char *path,
     core->stepped = stepped;
 
     /* The load before the open is unknown, so the store begins as one that was just busy. */
-    core->figures.last_busy_us = env_mono_us(core->env);
+    core->gauges.last_busy_us = env_mono_us(core->env);
     /* A replica's peers may run an older release. So it writes the oldest format, until
      * varve_replica_raise_format is called. */
     core->format = options->replica ? FORMAT_VERSION_OLDEST : format_version_newest();
@@ -112,20 +112,20 @@ void core_read_only(struct core *core, enum varve_status cause, const char *what
 
 bool core_is_idle(const struct core *core)
 {
-    return env_mono_us(core->env) >= atomic_load(&core->figures.last_commit_us) + CORE_IDLE_US;
+    return env_mono_us(core->env) >= atomic_load(&core->gauges.last_commit_us) + CORE_IDLE_US;
 }
 
 bool core_is_quiet(const struct core *core)
 {
     uint64_t written = atomic_load(&core->counters.user_write_bytes);
-    uint64_t until = atomic_load(&core->figures.trickle_until_bytes);
+    uint64_t until = atomic_load(&core->gauges.trickle_until_bytes);
     return written < until || core_is_idle(core);
 }
 
 bool core_is_at_rest(const struct core *core)
 {
     return core_is_quiet(core) &&
-           env_mono_us(core->env) >= atomic_load(&core->figures.last_busy_us) + REST_US;
+           env_mono_us(core->env) >= atomic_load(&core->gauges.last_busy_us) + REST_US;
 }
 
 uint64_t core_compaction_needs(uint64_t input_bytes)
@@ -136,13 +136,13 @@ uint64_t core_compaction_needs(uint64_t input_bytes)
 
 struct core_space core_space(const struct core *core)
 {
-    const struct figures *figures = &core->figures;
+    const struct gauges *gauges = &core->gauges;
     struct core_space space = {0};
     if (env_space(core->env, core->dir, &space.free_bytes, &space.total_bytes) != VARVE_OK)
         space.free_bytes = space.total_bytes = PLENTY_BYTES;
-    space.store_bytes = atomic_load(&figures->tables_bytes) + atomic_load(&figures->sealed_bytes) +
-                        atomic_load(&figures->full_bytes) +
-                        atomic_load(&figures->active_allocated_bytes);
+    space.store_bytes = atomic_load(&gauges->tables_bytes) + atomic_load(&gauges->sealed_bytes) +
+                        atomic_load(&gauges->full_bytes) +
+                        atomic_load(&gauges->active_allocated_bytes);
     space.usable_bytes = min_u64(space.free_bytes, PLENTY_BYTES) + space.store_bytes;
     space.max_table_bytes = max_u64(space.usable_bytes / TABLE_DISK_FRACTION, TABLE_BYTES_MIN);
     space.is_crowded = space.free_bytes < core_compaction_needs(space.store_bytes);
@@ -235,7 +235,7 @@ enum varve_status core_expiry_seen(struct core *core, uint64_t expires_ms, bool 
     /* Nothing needs saving if the time in the manifest has passed the expiry. A full or failed disk
      * cannot save the time, and a replica takes its time from the replicated log. */
     const uint64_t saved_ms =
-        atomic_load_explicit(&core->figures.saved_time_ms, memory_order_relaxed);
+        atomic_load_explicit(&core->gauges.saved_time_ms, memory_order_relaxed);
     if (expires_ms <= saved_ms || core_state(core) != VARVE_STATE_OK || core_is_replica(core))
         return VARVE_OK;
 

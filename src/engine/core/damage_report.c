@@ -57,8 +57,8 @@ enum varve_status finding_describe(const struct finding *finding, struct buf *li
     return VARVE_OK;
 }
 
-enum varve_status lost_report_write(const struct store_dir *home, const char *name, uint64_t id,
-                                    struct varve_slice text)
+enum varve_status damage_report_write(const struct store_dir *home, const char *name, uint64_t id,
+                                      struct varve_slice text)
 {
     char dir[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
     struct env *lost = NULL;

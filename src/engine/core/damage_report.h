@@ -26,7 +26,7 @@ struct finding {
 MUST_CHECK enum varve_status finding_describe(const struct finding *finding, struct buf *line);
 
 /* Writes `text` to the file lost/NAME-ID.txt in the store's directory, and makes it durable. */
-MUST_CHECK enum varve_status lost_report_write(const struct store_dir *home, const char *name,
-                                               uint64_t id, struct varve_slice text);
+MUST_CHECK enum varve_status damage_report_write(const struct store_dir *home, const char *name,
+                                                 uint64_t id, struct varve_slice text);
 
 #endif

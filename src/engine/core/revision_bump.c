@@ -14,16 +14,16 @@
 #define COPY_LEAP_FRACTION_MIN ((uint64_t)1 << 12)
 #define COPY_LEAP_FRACTION_MAX ((uint64_t)1 << 8)
 
-/* Returns the number of sequences left below LINEAGE_REVISION_LIMIT. If the store has already
+/* Returns the number of sequences left below REVISION_BUMP_LIMIT. If the store has already
  * reached that limit, returns the number left up to ENTRY_SEQUENCE_MAX. */
 static uint64_t left_after(uint64_t last_sequence)
 {
-    if (last_sequence < LINEAGE_REVISION_LIMIT)
-        return LINEAGE_REVISION_LIMIT - last_sequence;
+    if (last_sequence < REVISION_BUMP_LIMIT)
+        return REVISION_BUMP_LIMIT - last_sequence;
     return left_of(ENTRY_SEQUENCE_MAX, last_sequence);
 }
 
-uint64_t lineage_after_crash(uint64_t last_sequence, uint64_t random)
+uint64_t revision_bump_after_crash(uint64_t last_sequence, uint64_t random)
 {
     const uint64_t leap = min_u64(left_after(last_sequence) / CRASH_LEAP_FRACTION, CRASH_LEAP);
     /* Skip between `leap` and twice `leap`. The distance is random because the files may be a copy
@@ -31,7 +31,7 @@ uint64_t lineage_after_crash(uint64_t last_sequence, uint64_t random)
     return last_sequence + leap + (leap > 0 ? random % leap : 0);
 }
 
-uint64_t lineage_after_copy(uint64_t last_sequence, uint64_t random)
+uint64_t revision_bump_after_copy(uint64_t last_sequence, uint64_t random)
 {
     uint64_t left = left_after(last_sequence);
     uint64_t least = left / COPY_LEAP_FRACTION_MIN, most = left / COPY_LEAP_FRACTION_MAX;

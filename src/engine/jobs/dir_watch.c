@@ -105,7 +105,7 @@ void dir_watch_check(struct dir_watch *watch)
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
     const uint64_t now_us = env_mono_us(core->env);
-    const uint64_t id = atomic_load(&core->figures.active_segment);
+    const uint64_t id = atomic_load(&core->gauges.active_segment);
     if (now_us - watch->checked_us < CHECK_INTERVAL_US || core_state(core) != VARVE_STATE_OK)
         return;
     watch->checked_us = now_us;
@@ -114,7 +114,7 @@ void dir_watch_check(struct dir_watch *watch)
      * meanwhile. */
     if (filename_path(path, core->dir, FILE_WAL, id) == VARVE_OK &&
         env_info(core->env, path, &info) == VARVE_NOT_FOUND &&
-        id == atomic_load(&core->figures.active_segment)) {
+        id == atomic_load(&core->gauges.active_segment)) {
         core_read_only(core, status_raise_errno(VARVE_IO, ENOENT),
                        "the WAL was removed while in use");
         return;

@@ -44,8 +44,8 @@
 /* The pause doubles, at most this often, while the work that samples ask for fails. */
 #define PAUSE_DOUBLINGS_MAX 8u
 
-void garbage_init(struct garbage *garbage, struct compactions *compactions, struct wal_set *wal,
-                  struct background *background)
+void garbage_init(struct garbage *garbage, struct running_compactions *compactions,
+                  struct wal_set *wal, struct background *background)
 {
     *garbage = (struct garbage){.core = compactions->core,
                                 .compactions = compactions,
@@ -98,7 +98,7 @@ static enum garbage_activity activity_now(const struct core *core)
 static bool has_progressed(const struct core *core, const struct garbage_survey *last)
 {
     return atomic_load(&core->counters.flushes) != last->flushes ||
-           atomic_load(&core->figures.tables_bytes) < last->tables_bytes;
+           atomic_load(&core->gauges.tables_bytes) < last->tables_bytes;
 }
 
 void garbage_schedule_sample(struct garbage *garbage)
@@ -113,7 +113,7 @@ void garbage_check_after_job(struct garbage *garbage)
     const struct garbage_survey last = last_survey(garbage);
     const uint64_t written = atomic_load(&core->counters.user_write_bytes) - last.client_bytes;
     const bool has_changed_much =
-        written >= atomic_load(&core->figures.tables_bytes) / CHANGE_FRACTION;
+        written >= atomic_load(&core->gauges.tables_bytes) / CHANGE_FRACTION;
     if (has_progressed(core, &last) && (last.must_repeat || has_changed_much))
         garbage_schedule_sample(garbage);
 }
@@ -130,7 +130,7 @@ void garbage_check_after_pause(struct garbage *garbage)
      * snapshot is released. */
     const struct snapshots_keep keep = version_set_keep(garbage->compactions->versions);
     if (last.must_repeat || keep.sequence != last.horizon || keep.time_ms >= last.next_expiry_ms ||
-        atomic_load(&core->figures.tables_bytes) != last.tables_bytes ||
+        atomic_load(&core->gauges.tables_bytes) != last.tables_bytes ||
         activity_now(core) != last.activity)
         garbage_schedule_sample(garbage);
 }

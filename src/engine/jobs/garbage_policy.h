@@ -37,7 +37,7 @@ struct garbage_survey {
 
 struct garbage {
     struct core *core;
-    struct compactions *compactions;
+    struct running_compactions *compactions;
     struct wal_set *wal;
     struct background *background;
     atomic_bool is_off; /* no samples are taken; for tests that watch every read of a table */
@@ -46,8 +46,8 @@ struct garbage {
         struct garbage_survey last;
     } mu;
 };
-void garbage_init(struct garbage *garbage, struct compactions *compactions, struct wal_set *wal,
-                  struct background *background);
+void garbage_init(struct garbage *garbage, struct running_compactions *compactions,
+                  struct wal_set *wal, struct background *background);
 void garbage_deinit(struct garbage *garbage);
 
 /* Schedules a sample, unless one is queued or running. Does not block. */

@@ -50,7 +50,7 @@ static bool memtables_shrink_key(struct garbage_sampler *sampler, struct varve_s
                                  uint64_t sequence, size_t value_bytes)
 {
     const struct read_state *read_state = sampler->read_state;
-    if (range_view_hides(read_state_ranges(read_state, sampler->keep.sequence), key, sequence))
+    if (tombstone_view_hides(read_state_ranges(read_state, sampler->keep.sequence), key, sequence))
         return true;
 
     /* Search the memtables newest first. The first entry decides. */
@@ -92,8 +92,8 @@ static enum varve_status entry_fate_find(struct sampling *sampling,
     const bool is_hidden =
         sampling->probes.newer.found ||
         (sampling->own.found && entry_key_tag(sampling->own.iterator->key) > tag) ||
-        range_view_hides(range_view_of(&sampler->read_state->version->ranges, horizon), key,
-                         sequence);
+        tombstone_view_hides(tombstone_view_of(&sampler->read_state->version->ranges, horizon), key,
+                             sequence);
 
     if (is_hidden || has_expired)
         *ret_fate = FATE_DROPPABLE;

@@ -44,7 +44,7 @@
  * `trickle_until_bytes`, so 0 there means that the store is busy. */
 static void trickle_measure(struct housekeeping *self)
 {
-    struct figures *figures = &self->core->figures;
+    struct gauges *gauges = &self->core->gauges;
     const uint64_t now_us = env_mono_us(self->core->env), passed_us = now_us - self->measured_us;
     if (passed_us < TRICKLE_WINDOW_US)
         return;
@@ -53,13 +53,13 @@ static void trickle_measure(struct housekeeping *self)
     const bool is_busy =
         total_bytes - self->measured_bytes > passed_us / US_PER_S * TRICKLE_BYTES_PER_S;
     if (is_busy || self->measured_us == 0) { /* the first call has no window to go by */
-        atomic_store(&figures->trickle_until_bytes, 0);
-        atomic_store(&figures->last_busy_us, now_us);
+        atomic_store(&gauges->trickle_until_bytes, 0);
+        atomic_store(&gauges->last_busy_us, now_us);
         self->was_busy = self->was_busy || is_busy;
     } else {
         /* The trickle ends as soon as writes exceed the bytes of two windows, so that a new load is
          * noticed before the next measurement. */
-        atomic_store(&figures->trickle_until_bytes,
+        atomic_store(&gauges->trickle_until_bytes,
                      total_bytes + 2 * TRICKLE_WINDOW_US / US_PER_S * TRICKLE_BYTES_PER_S);
     }
     self->measured_us = now_us;
@@ -82,7 +82,7 @@ static void idle_compactions_request(struct housekeeping *self)
  * disk space until other writes fill the memtable. */
 static void long_wal_flush(struct housekeeping *self)
 {
-    const uint64_t segment_id = atomic_load(&self->core->figures.active_segment);
+    const uint64_t segment_id = atomic_load(&self->core->gauges.active_segment);
     if (wal_is_long_at_rest(self->wal) && core_state(self->core) == VARVE_STATE_OK &&
         core_disk_has_space(self->core))
         wal_flush_early(self->wal, segment_id);
@@ -101,12 +101,12 @@ static bool range_tombstones_reduce(struct housekeeping *self)
     /* A commit may replace and free the memtable's list at any time, but not under this lock. */
     mutex_lock(&self->versions->read_state.change);
     const bool flush_pays =
-        range_list_count(memtable_ranges(read_state->active)) >= FLUSH_RANGES_MIN;
+        tombstone_list_count(memtable_ranges(read_state->active)) >= FLUSH_RANGES_MIN;
     mutex_unlock(&self->versions->read_state.change);
 
     /* A compaction helps only if no snapshot and no damaged table needs the flushed tombstones. */
     const bool compaction_pays =
-        range_list_is_long(read_state->version->ranges) &&
+        tombstone_list_is_long(read_state->version->ranges) &&
         version_may_retire_ranges(read_state->version,
                                   snapshots_horizon(&self->versions->snapshots));
     const uint64_t segment_id = memtable_segment_id(read_state->active);
@@ -151,7 +151,7 @@ static void range_compaction_request(struct housekeeping *self, struct varve_sli
  * more. Returns true if the unspent credit is worth another attempt. */
 static bool read_compactions_credit(struct housekeeping *self)
 {
-    struct figures *figures = &self->core->figures;
+    struct gauges *gauges = &self->core->gauges;
     const uint64_t client_bytes = atomic_load(&self->core->counters.user_write_bytes);
     const uint64_t spent = atomic_load(&self->core->counters.compacted_for_reads_bytes);
     const uint64_t payment = REWRITE_BYTES_PER_BYTE * (client_bytes - self->for_reads.client_bytes);
@@ -161,14 +161,14 @@ static bool read_compactions_credit(struct housekeeping *self)
      * active WAL segment. Otherwise a large load would let scans have the store rewritten again and
      * again for months. */
     const uint64_t credit_max =
-        atomic_load(&figures->tables_bytes) + 4 * atomic_load(&figures->active_bytes);
+        atomic_load(&gauges->tables_bytes) + 4 * atomic_load(&gauges->active_bytes);
     const uint64_t limit =
-        min_u64(atomic_load(&figures->for_reads_limit_bytes) + payment, spent + credit_max);
-    atomic_store(&figures->for_reads_limit_bytes, limit);
+        min_u64(atomic_load(&gauges->for_reads_limit_bytes) + payment, spent + credit_max);
+    atomic_store(&gauges->for_reads_limit_bytes, limit);
 
     /* If the last compaction was refused as too large, wait until the credit covers twice its size,
      * because the next attempt may spend some on smaller compactions first. */
-    const uint64_t needed = min_u64(2 * atomic_load(&figures->for_reads_refused_bytes), credit_max);
+    const uint64_t needed = min_u64(2 * atomic_load(&gauges->for_reads_refused_bytes), credit_max);
     return limit >= spent + needed;
 }
 
@@ -203,7 +203,7 @@ static bool compact_for_reads(struct housekeeping *self)
     struct buf first = {0}, last = {0};
     if (iterators_take_garbage(iterators, &first, &last)) {
         self->for_reads.began_us = now_us;
-        atomic_store(&core->figures.for_reads_refused_bytes, 0);
+        atomic_store(&core->gauges.for_reads_refused_bytes, 0);
         range_compaction_request(self, buf_slice(&first), &last);
     }
     buf_deinit(&first);
@@ -254,7 +254,7 @@ static bool full_disk_recheck(struct housekeeping *self)
     const enum varve_status status = env_space(core->env, core->dir, &free_bytes, &total_bytes);
     const uint64_t enough = min_u64(total_bytes / SPACE_BACK_FRACTION, SPACE_BACK_BYTES);
     const bool has_space = status == VARVE_OK && free_bytes > 0 && free_bytes >= enough;
-    if (has_space && write_room_log_grows(self->room))
+    if (has_space && write_controller_log_grows(self->controller))
         core_space_back(core, CORE_NO_SPACE_LOG);
     return core_state(core) == VARVE_STATE_NO_SPACE;
 }

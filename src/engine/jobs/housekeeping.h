@@ -23,7 +23,7 @@ struct reserve;
 struct stall;
 struct version_set;
 struct wal_set;
-struct write_room;
+struct write_controller;
 
 /* Only the commit thread uses it. Times are monotonic. */
 struct housekeeping {
@@ -39,7 +39,7 @@ struct housekeeping {
     struct garbage *garbage;
     struct memtable_pool *memtables;
     const struct manual *manual;
-    struct write_room *room;              /* tests whether the log can grow */
+    struct write_controller *controller;  /* tests whether the log can grow */
     uint64_t measured_us, measured_bytes; /* time and total written bytes at the last measurement */
     bool was_busy;             /* there has been load since idle compactions were last requested */
     uint64_t idle_flush_bytes; /* the total of flushed bytes at that request */

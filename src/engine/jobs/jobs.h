@@ -8,7 +8,7 @@
 #include <stdint.h>
 
 struct background;
-struct compactions;
+struct running_compactions;
 struct core;
 struct feed;
 struct flush;
@@ -21,7 +21,7 @@ struct wal_set;
 /* The parts of the store that the jobs work on. */
 struct jobs {
     const struct flush *flush;
-    struct compactions *compactions;
+    struct running_compactions *compactions;
     struct sweep *sweep;
     struct garbage *garbage;
     struct reserve *reserve;

@@ -7,22 +7,22 @@
 #include "format/filename.h"
 #include "format/live_list.h"
 
-void live_files_init(struct live_files *live)
+void live_list_writer_init(struct live_list_writer *live)
 {
-    *live = (struct live_files){0};
+    *live = (struct live_list_writer){0};
     mutex_init(&live->write_lock);
     mutex_init(&live->mu.lock);
 }
 
-void live_files_deinit(struct live_files *live)
+void live_list_writer_deinit(struct live_list_writer *live)
 {
     buf_deinit(&live->mu.pending);
     mutex_deinit(&live->mu.lock);
     mutex_deinit(&live->write_lock);
 }
 
-enum varve_status live_files_new_table(struct live_files *live, struct manifest *manifest,
-                                       uint64_t *ret_id)
+enum varve_status live_list_writer_new_table(struct live_list_writer *live,
+                                             struct manifest *manifest, uint64_t *ret_id)
 {
     mutex_lock(&live->mu.lock);
     *ret_id = manifest_new_file_id(manifest);
@@ -31,7 +31,7 @@ enum varve_status live_files_new_table(struct live_files *live, struct manifest 
     return status;
 }
 
-void live_files_forget(struct live_files *live, uint64_t file_id)
+void live_list_writer_forget(struct live_list_writer *live, uint64_t file_id)
 {
     struct buf *ids = &live->mu.pending;
     mutex_lock(&live->mu.lock);
@@ -49,15 +49,15 @@ static uint64_t tombstones_of(const struct manifest_table *table)
     return table->tombstone_count + table->expiring_count;
 }
 
-void live_files_follow(struct live_files *live, const struct version *before,
-                       const struct manifest_edit *edit)
+void live_list_writer_follow(struct live_list_writer *live, const struct version *before,
+                             const struct manifest_edit *edit)
 {
     uint64_t removed = 0, added = 0;
     for (size_t i = 0; i < edit->removed_count; i++)
         removed += tombstones_of(&version_find(before, edit->removed[i].file_id)->meta);
     for (size_t i = 0; i < edit->added_count; i++) {
         added += tombstones_of(&edit->added[i]);
-        live_files_forget(live, edit->added[i].file_id);
+        live_list_writer_forget(live, edit->added[i].file_id);
     }
     live->next_file_id = edit->next_file_id;
     if (added < removed || edit->ranges_added.size > 0 || edit->ranges_retired.size > 0)
@@ -67,7 +67,7 @@ void live_files_follow(struct live_files *live, const struct version *before,
 /* Encodes the content of the file LIVE into `out`: the tables that are being written, and the
  * tables and range tombstones of the current version. Reads all under manifest.lock, so that no
  * table is missed while an edit moves it from the first group to the second. */
-static enum varve_status list_encode(struct live_files *live, struct manifest *manifest,
+static enum varve_status list_encode(struct live_list_writer *live, struct manifest *manifest,
                                      struct buf *out)
 {
     const struct manifest_state *state = &manifest->mu.state;
@@ -79,7 +79,7 @@ static enum varve_status list_encode(struct live_files *live, struct manifest *m
     for (size_t i = 0; status == VARVE_OK && i < state->version->by_id.count; i++)
         status = buf_append_fixed64(&ids, state->version->by_id.tables[i]->meta.file_id);
     if (status == VARVE_OK)
-        status = range_list_encode(state->version->ranges, &ranges);
+        status = tombstone_list_encode(state->version->ranges, &ranges);
     const struct live_list list = {.next_file_id = live->next_file_id,
                                    .first_live_segment = state->first_live_segment,
                                    .last_sequence = state->last_sequence,
@@ -93,7 +93,7 @@ static enum varve_status list_encode(struct live_files *live, struct manifest *m
     return status;
 }
 
-enum varve_status live_files_write(struct live_files *live, struct manifest *manifest)
+enum varve_status live_list_writer_write(struct live_list_writer *live, struct manifest *manifest)
 {
     char path[FILENAME_BYTES_MAX];
     struct buf content = {0};

@@ -8,7 +8,7 @@
 
 #include "engine/manifest/manifest.h"
 
-struct live_files {
+struct live_list_writer {
     atomic_bool due;         /* LIVE must be rewritten, e.g. after tombstones were dropped */
     uint64_t next_file_id;   /* as recorded by the last durable edit; under manifest.lock */
     struct mutex write_lock; /* held while LIVE is written */
@@ -17,24 +17,26 @@ struct live_files {
         struct buf pending; /* file ids (fixed64) of tables that an edit may still add */
     } mu;
 };
-void live_files_init(struct live_files *live);
-void live_files_deinit(struct live_files *live);
+void live_list_writer_init(struct live_list_writer *live);
+void live_list_writer_deinit(struct live_list_writer *live);
 
-/* Returns the id for a new table, which is pending until an edit adds it or live_files_forget is
- * called. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status live_files_new_table(struct live_files *live,
-                                                  struct manifest *manifest, uint64_t *ret_id);
+/* Returns the id for a new table, which is pending until an edit adds it or live_list_writer_forget
+ * is called. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status live_list_writer_new_table(struct live_list_writer *live,
+                                                        struct manifest *manifest,
+                                                        uint64_t *ret_id);
 /* Removes `file_id` from the pending ids. Does nothing if the id is not pending. */
-void live_files_forget(struct live_files *live, uint64_t file_id);
+void live_list_writer_forget(struct live_list_writer *live, uint64_t file_id);
 
 /* Records a durable edit that was applied to the version `before`: the added tables are no longer
  * pending, and `due` is set if the edit reduces the number of tombstones or changes the range
  * tombstones. The caller holds manifest.lock, unless there is no other thread yet. */
-void live_files_follow(struct live_files *live, const struct version *before,
-                       const struct manifest_edit *edit);
+void live_list_writer_follow(struct live_list_writer *live, const struct version *before,
+                             const struct manifest_edit *edit);
 
 /* Rewrites the file LIVE, which tells a repair what is obsolete, if `due` is set. On failure `due`
  * stays set. The caller must not hold manifest.lock. */
-MUST_CHECK enum varve_status live_files_write(struct live_files *live, struct manifest *manifest);
+MUST_CHECK enum varve_status live_list_writer_write(struct live_list_writer *live,
+                                                    struct manifest *manifest);
 
 #endif

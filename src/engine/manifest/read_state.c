@@ -31,10 +31,10 @@ static void waiting_add(struct read_state *read_state, struct memtable *memtable
 }
 
 /* Adds a list of range tombstones, unless it is NULL, and takes a reference to it. */
-static void ranges_add(struct read_state *read_state, struct range_list *list)
+static void ranges_add(struct read_state *read_state, struct tombstone_list *list)
 {
     if (list != NULL)
-        read_state->range_lists[read_state->range_list_count++] = range_list_ref(list);
+        read_state->tombstone_lists[read_state->tombstone_list_count++] = tombstone_list_ref(list);
 }
 
 void read_state_gather_ranges(struct read_state *read_state)
@@ -48,17 +48,17 @@ void read_state_gather_ranges(struct read_state *read_state)
 size_t read_state_range_count(const struct read_state *read_state)
 {
     size_t count = 0;
-    for (size_t i = 0; i < read_state->range_list_count; i++)
-        count += read_state->range_lists[i]->count;
+    for (size_t i = 0; i < read_state->tombstone_list_count; i++)
+        count += read_state->tombstone_lists[i]->count;
     return count;
 }
 
 uint64_t read_state_logged_range(const struct read_state *read_state, uint64_t sequence)
 {
-    struct range_view view = read_state_ranges(read_state, sequence);
+    struct tombstone_view view = read_state_ranges(read_state, sequence);
     if (read_state->version->ranges != NULL)
         view.count--; /* the version's list is the last */
-    return range_view_newest(view);
+    return tombstone_view_newest(view);
 }
 
 void read_state_follow(struct read_state *read_state, const struct read_state *before,
@@ -92,8 +92,8 @@ void read_state_unref(struct read_state *read_state)
     for (size_t i = 0; i < read_state->waiting_count; i++)
         memtable_unref(read_state->waiting[i]);
     version_unref(read_state->version);
-    for (size_t i = 0; i < read_state->range_list_count; i++)
-        range_list_unref(read_state->range_lists[i]);
+    for (size_t i = 0; i < read_state->tombstone_list_count; i++)
+        tombstone_list_unref(read_state->tombstone_lists[i]);
     free(read_state);
 }
 

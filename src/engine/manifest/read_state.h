@@ -28,10 +28,10 @@ struct read_state {
     struct cache_line_pad pad;
     struct memtable *active;
     struct version *version;
-    size_t waiting_count, range_list_count;
+    size_t waiting_count, tombstone_list_count;
     struct memtable *waiting[READ_STATE_WAITING_MAX]; /* newest first */
     /* The lists of range tombstones of the version and the memtables, without the empty ones. */
-    struct range_list *range_lists[READ_STATE_WAITING_MAX + 2];
+    struct tombstone_list *tombstone_lists[READ_STATE_WAITING_MAX + 2];
 };
 
 /* Returns an empty read state, to be filled by read_state_follow. The caller owns its one
@@ -48,10 +48,11 @@ void read_state_follow(struct read_state *read_state, const struct read_state *b
 void read_state_gather_ranges(struct read_state *read_state);
 
 /* What a reader at `sequence` sees of the range tombstones. Borrowed from the read state. */
-static inline struct range_view read_state_ranges(const struct read_state *read_state,
-                                                  uint64_t sequence)
+static inline struct tombstone_view read_state_ranges(const struct read_state *read_state,
+                                                      uint64_t sequence)
 {
-    return (struct range_view){read_state->range_lists, read_state->range_list_count, sequence};
+    return (struct tombstone_view){read_state->tombstone_lists, read_state->tombstone_list_count,
+                                   sequence};
 }
 
 size_t read_state_range_count(const struct read_state *read_state);

@@ -320,7 +320,7 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
                             "a record of the manifest is damaged");
 
     /* A range tombstone with a later sequence than the store's would delete future writes. */
-    if (range_view_newest(range_view_of(&replay->state->version->ranges, UINT64_MAX)) >
+    if (tombstone_view_newest(tombstone_view_of(&replay->state->version->ranges, UINT64_MAX)) >
         replay->state->last_sequence)
         return error_set_path(ret_error, VARVE_CORRUPT, path,
                               "a range tombstone is newer than the last revision");

@@ -11,14 +11,14 @@
 #include "engine/manifest/version_set.h"
 #include "engine/table/table_cache.h"
 
-static void table_remove(struct removal *removal, uint64_t file_id)
+static void table_remove(struct table_removal *removal, uint64_t file_id)
 {
     table_cache_drop(removal->tables, file_id);
     version_set_remove_table(removal->versions, file_id);
 }
 
 /* Takes the id that has waited longest; 0: there is none. */
-static uint64_t id_take_locked(struct removal *removal)
+static uint64_t id_take_locked(struct table_removal *removal)
 {
     assert(mutex_is_held(&removal->mu.lock));
     struct buf *ids = &removal->mu.ids;
@@ -35,7 +35,7 @@ static uint64_t id_take_locked(struct removal *removal)
 /* The job: removes one table and queues itself again, until none is waiting. */
 static void removal_run(struct thread_job *job)
 {
-    struct removal *removal = container_of(job, struct removal, job);
+    struct table_removal *removal = container_of(job, struct table_removal, job);
     mutex_lock(&removal->mu.lock);
     uint64_t file_id = id_take_locked(removal);
     removal->mu.queued = file_id != 0;
@@ -46,7 +46,7 @@ static void removal_run(struct thread_job *job)
     thread_pool_submit(removal->core->pool, job);
 }
 
-void removal_finish(struct removal *removal)
+void table_removal_finish(struct table_removal *removal)
 {
     uint64_t file_id = 0;
     do {
@@ -63,7 +63,7 @@ void removal_finish(struct removal *removal)
  * memory. */
 static void table_dropped(struct table_owner *owner, uint64_t file_id)
 {
-    struct removal *removal = container_of(owner, struct removal, owner);
+    struct table_removal *removal = container_of(owner, struct table_removal, owner);
     bool is_queued = false;
 
     mutex_lock(&removal->mu.lock);
@@ -79,22 +79,23 @@ static void table_dropped(struct table_owner *owner, uint64_t file_id)
         thread_pool_submit(removal->core->pool, &removal->job);
 }
 
-void removal_init(struct removal *removal, struct core *core, struct version_set *versions)
+void table_removal_init(struct table_removal *removal, struct core *core,
+                        struct version_set *versions)
 {
-    *removal = (struct removal){.owner = {.dropped = table_dropped},
-                                .core = core,
-                                .versions = versions,
-                                .job = {.run = removal_run, .priority = THREAD_JOB_HIGH}};
+    *removal = (struct table_removal){.owner = {.dropped = table_dropped},
+                                      .core = core,
+                                      .versions = versions,
+                                      .job = {.run = removal_run, .priority = THREAD_JOB_HIGH}};
     mutex_init(&removal->mu.lock);
 }
 
-void removal_deinit(struct removal *removal)
+void table_removal_deinit(struct table_removal *removal)
 {
     buf_deinit(&removal->mu.ids);
     mutex_deinit(&removal->mu.lock);
 }
 
-void removal_close(struct removal *removal)
+void table_removal_close(struct table_removal *removal)
 {
     mutex_lock(&removal->mu.lock);
     removal->mu.closing = true;

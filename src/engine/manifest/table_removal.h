@@ -21,7 +21,7 @@ struct version_set;
  * it from the caches and deletes its file. If the store has no threads (`stepped`), is closing, or
  * is out of memory, the callback removes the table itself. Do not hold an engine lock when calling
  * it. A failed deletion is logged, and the next open removes the file. */
-struct removal {
+struct table_removal {
     struct table_owner owner; /* the owner of all tables */
     struct core *core;
     struct version_set *versions;
@@ -35,14 +35,15 @@ struct removal {
         bool closing; /* dropped tables are now removed at once, not queued */
     } mu;
 };
-void removal_init(struct removal *removal, struct core *core, struct version_set *versions);
-void removal_deinit(struct removal *removal); /* the thread pool must have ended */
+void table_removal_init(struct table_removal *removal, struct core *core,
+                        struct version_set *versions);
+void table_removal_deinit(struct table_removal *removal); /* the thread pool must have ended */
 
 /* Removes all queued tables on this thread, for callers that need the space. */
-void removal_finish(struct removal *removal);
+void table_removal_finish(struct table_removal *removal);
 
 /* Makes tables that are dropped from now on be removed at once. Those that are queued are removed
  * before the thread pool ends. */
-void removal_close(struct removal *removal);
+void table_removal_close(struct table_removal *removal);
 
 #endif

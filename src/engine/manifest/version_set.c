@@ -23,7 +23,7 @@ void version_set_init(struct version_set *versions, struct core *core, struct ta
 {
     versions->core = core;
     versions->published = published;
-    live_files_init(&versions->live);
+    live_list_writer_init(&versions->live);
     snapshots_init(&versions->snapshots);
     read_state_slot_init(&versions->read_state);
     mutex_init(&versions->metadata.mu.lock);
@@ -38,14 +38,14 @@ void version_set_deinit(struct version_set *versions)
     manifest_deinit(&versions->manifest);
     buf_deinit(&versions->undecided_tables);
     snapshots_deinit(&versions->snapshots);
-    live_files_deinit(&versions->live);
+    live_list_writer_deinit(&versions->live);
 }
 
 void version_set_remove_table(struct version_set *versions, uint64_t file_id)
 {
     struct core *core = versions->core;
     char path[FILENAME_BYTES_MAX];
-    live_files_forget(&versions->live, file_id);
+    live_list_writer_forget(&versions->live, file_id);
     enum varve_status status = filename_path(path, core->dir, FILE_TABLE, file_id);
     if (status == VARVE_OK)
         status = env_remove(core->env, path);
@@ -143,27 +143,27 @@ void version_set_drop_outputs(struct version_set *versions, const struct manifes
     mutex_unlock(&versions->manifest.mu.lock);
 }
 
-static void figures_update(struct version_set *versions, const struct read_state *read_state)
+static void gauges_update(struct version_set *versions, const struct read_state *read_state)
 {
-    struct figures *figures = &versions->core->figures;
+    struct gauges *gauges = &versions->core->gauges;
     struct compaction_policy policy;
     compaction_policy_fill(&versions->core->options, COMPACTION_DUE, &policy);
-    atomic_store(&figures->waiting_memtables, read_state->waiting_count);
-    atomic_store(&figures->level0_runs, compaction_level0_runs(read_state->version));
-    atomic_store(&figures->tables_bytes, version_bytes(read_state->version));
-    atomic_store(&figures->flushed_ranges, range_list_count(read_state->version->ranges));
+    atomic_store(&gauges->waiting_memtables, read_state->waiting_count);
+    atomic_store(&gauges->level0_runs, compaction_level0_runs(read_state->version));
+    atomic_store(&gauges->tables_bytes, version_bytes(read_state->version));
+    atomic_store(&gauges->flushed_ranges, tombstone_list_count(read_state->version->ranges));
     versions->published(versions, compaction_debt_of(read_state->version, &policy));
 }
 
-static void log_figures_update(struct version_set *versions)
+static void wal_gauges_update(struct version_set *versions)
 {
     const struct manifest_state *state = &versions->manifest.mu.state;
     uint64_t sealed_bytes = 0;
     for (size_t i = 0; i < state->sealed_count; i++)
         sealed_bytes += state->sealed[i].length;
-    atomic_store(&versions->core->figures.first_live_segment, state->first_live_segment);
-    atomic_store(&versions->core->figures.sealed_bytes, sealed_bytes);
-    atomic_store(&versions->core->figures.saved_time_ms, state->store_time_ms);
+    atomic_store(&versions->core->gauges.first_live_segment, state->first_live_segment);
+    atomic_store(&versions->core->gauges.sealed_bytes, sealed_bytes);
+    atomic_store(&versions->core->gauges.saved_time_ms, state->store_time_ms);
 }
 
 /* Fills `read_state` as the successor of the current one (see read_state_follow), publishes it, and
@@ -181,8 +181,8 @@ static struct read_state *publish_locked(struct version_set *versions,
     /* These figures tell waiters that a flush has finished, so update them only after its table has
      * been published. */
     if (version != NULL)
-        log_figures_update(versions);
-    figures_update(versions, read_state);
+        wal_gauges_update(versions);
+    gauges_update(versions, read_state);
     return before;
 }
 
@@ -193,8 +193,8 @@ void version_set_begin(struct version_set *versions, struct read_state *read_sta
     if (versions->manifest.mu.state.metadata != NULL) /* there is no other thread yet */
         metadata_slot_set_locked(&versions->metadata, versions->manifest.mu.state.metadata);
     (void)read_state_slot_replace(&versions->read_state, read_state);
-    log_figures_update(versions);
-    figures_update(versions, read_state);
+    wal_gauges_update(versions);
+    gauges_update(versions, read_state);
 }
 
 enum varve_status version_set_activate(struct version_set *versions, struct memtable *active)
@@ -215,7 +215,7 @@ enum varve_status version_set_activate(struct version_set *versions, struct memt
 }
 
 void version_set_publish_ranges(struct version_set *versions, struct read_state *read_state,
-                                struct range_list *ranges)
+                                struct tombstone_list *ranges)
 {
     mutex_lock(&versions->read_state.change);
     const struct read_state *now = versions->read_state.rw.read_state;
@@ -228,7 +228,7 @@ void version_set_publish_ranges(struct version_set *versions, struct read_state 
 
 void version_set_write_live(struct version_set *versions)
 {
-    enum varve_status status = live_files_write(&versions->live, &versions->manifest);
+    enum varve_status status = live_list_writer_write(&versions->live, &versions->manifest);
     if (status != VARVE_OK)
         log_write(&versions->core->log, VARVE_LOG_WARNING,
                   "cannot write the LIVE file (needed only for repair): %s", status_reason(status));
@@ -298,7 +298,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         mutex_lock(&versions->read_state.change);
         before = publish_locked(versions, read_state, version, NULL, flushed);
         mutex_unlock(&versions->read_state.change);
-        live_files_follow(&versions->live, before->version, edit);
+        live_list_writer_follow(&versions->live, before->version, edit);
         version = NULL; /* the manifest has taken it over */
         read_state = NULL;
     }

@@ -30,7 +30,7 @@ struct version_set {
     struct read_state_slot read_state;
     struct metadata_slot metadata;
     struct manifest manifest;
-    struct live_files live;
+    struct live_list_writer live;
     struct core *core;
     struct table_cache *tables; /* set before recovery */
     /* File ids (fixed64) of the tables added by edits whose outcome is unknown. Guarded by
@@ -82,7 +82,7 @@ MUST_CHECK enum varve_status version_set_activate(struct version_set *versions,
 /* Gives the active memtable a new list of range tombstones, and publishes that in `read_state`,
  * which comes from read_state_new. Takes over both references. The caller holds wal.lock. */
 void version_set_publish_ranges(struct version_set *versions, struct read_state *read_state,
-                                struct range_list *ranges);
+                                struct tombstone_list *ranges);
 /* Publishes the first read state, which recovery made, and takes over its reference. */
 void version_set_begin(struct version_set *versions, struct read_state *read_state,
                        uint64_t visible);

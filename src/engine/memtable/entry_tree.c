@@ -73,8 +73,9 @@ struct probe {
 static struct probe probe_of(const struct tree_base *base, struct varve_slice user_key,
                              uint64_t tag)
 {
-    return (struct probe){
-        .prefix = key_prefix_behind(base->expected, user_key), .user_key = user_key, .tag = tag};
+    return (struct probe){.prefix = abbreviated_key_behind(base->expected, user_key),
+                          .user_key = user_key,
+                          .tag = tag};
 }
 
 static struct probe probe_of_key(const struct tree_base *base, struct varve_slice internal_key)
@@ -530,7 +531,7 @@ struct varve_slice entry_tree_expected(const struct entry_tree *tree)
 {
     if (tree->shortest_bytes == 0)
         return tree_base(tree)->expected;
-    return key_prefix_expect(tree->common, tree->shortest_bytes);
+    return abbreviated_key_expect(tree->common, tree->shortest_bytes);
 }
 
 /* True if some key of the first leaf does not begin with the expected bytes, or if all keys of that
@@ -562,7 +563,8 @@ static void common_prefix_relearn(struct entry_tree *tree)
         struct tree_entry *entry = node_entry(old, at);
         struct varve_slice user_key = entry_user_key(tree_entry_key(entry));
         /* The first slot is the list head, which sorts before all keys. */
-        const uint64_t prefix = at > 0 ? key_prefix_behind(tree->learned.expected, user_key) : 0;
+        const uint64_t prefix =
+            at > 0 ? abbreviated_key_behind(tree->learned.expected, user_key) : 0;
         node_insert(leaf, at, prefix, entry, NULL);
     }
     atomic_init(&tree->learned.root, leaf);

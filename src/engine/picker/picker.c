@@ -300,7 +300,7 @@ static enum varve_status planners_try(const struct version *version,
     if (plan_is_empty(plan) && !is_manual && !policy->has_manual_request)
         RETURN_UNLESS_OK(plan_merge_tiny_tables(version, policy, plan));
     const bool is_last_manual_step = is_manual && !policy_is_blocked(policy);
-    if (plan_is_empty(plan) && (is_last_manual_step || range_list_is_long(version->ranges)))
+    if (plan_is_empty(plan) && (is_last_manual_step || tombstone_list_is_long(version->ranges)))
         return plan_range_rewrite(version, policy, plan);
     return VARVE_OK;
 }

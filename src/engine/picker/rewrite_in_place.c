@@ -121,7 +121,7 @@ enum varve_status plan_garbage(const struct version *version,
  */
 
 /* Says whether a table under `tombstone` is to be planned. */
-typedef bool (*choose_fn)(const struct compaction_policy *policy, struct range_view view,
+typedef bool (*choose_fn)(const struct compaction_policy *policy, struct tombstone_view view,
                           const struct range_tombstone *tombstone, const struct table *table);
 
 /* Plans a job on tables that lie under a range tombstone and that `choose` accepts. It takes the
@@ -135,10 +135,10 @@ static enum varve_status plan_under_tombstones(const struct version *version,
     /* Use only the tombstones that all readers see. A manual compaction also ignores those that
      * came after its request. */
     const uint64_t requested = policy->manual_sequence != 0 ? policy->manual_sequence : UINT64_MAX;
-    const struct range_view view =
-        range_view_of(&version->ranges, min_u64(policy->keep.sequence, requested));
+    const struct tombstone_view view =
+        tombstone_view_of(&version->ranges, min_u64(policy->keep.sequence, requested));
 
-    for (size_t i = 0; i < range_list_count(version->ranges); i++) {
+    for (size_t i = 0; i < tombstone_list_count(version->ranges); i++) {
         const struct range_tombstone *tombstone = &version->ranges->items[i].tombstone;
         if (tombstone->sequence > view.sequence)
             continue;
@@ -166,7 +166,7 @@ static enum varve_status plan_under_tombstones(const struct version *version,
     return VARVE_OK;
 }
 
-static bool choose_hidden(const struct compaction_policy *policy, struct range_view view,
+static bool choose_hidden(const struct compaction_policy *policy, struct tombstone_view view,
                           const struct range_tombstone *tombstone, const struct table *table)
 {
     return table_is_hidden(table, view);
@@ -182,7 +182,7 @@ enum varve_status plan_range_drop(const struct version *version,
     return status;
 }
 
-static bool choose_needing(const struct compaction_policy *policy, struct range_view view,
+static bool choose_needing(const struct compaction_policy *policy, struct tombstone_view view,
                            const struct range_tombstone *tombstone, const struct table *table)
 {
     return table_needs(table, tombstone) && !table_is_quarantined(table);

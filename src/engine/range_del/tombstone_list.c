@@ -23,14 +23,14 @@ static void bounds_unref(struct range_bounds *bounds)
         free(bounds);
 }
 
-struct range_list *range_list_ref(struct range_list *list)
+struct tombstone_list *tombstone_list_ref(struct tombstone_list *list)
 {
     if (list != NULL)
         atomic_fetch_add_explicit(&list->references, 1, memory_order_relaxed);
     return list;
 }
 
-void range_list_unref(struct range_list *list)
+void tombstone_list_unref(struct tombstone_list *list)
 {
     if (list == NULL || atomic_fetch_sub_explicit(&list->references, 1, memory_order_acq_rel) != 1)
         return;
@@ -40,7 +40,7 @@ void range_list_unref(struct range_list *list)
 }
 
 /* The number of tombstones that start at or before the key. */
-static size_t starts_count(const struct range_list *list, struct varve_slice user_key)
+static size_t starts_count(const struct tombstone_list *list, struct varve_slice user_key)
 {
     size_t low = 0, high = list->count;
     while (low < high) {
@@ -54,7 +54,8 @@ static size_t starts_count(const struct range_list *list, struct varve_slice use
 }
 
 /* Returns the item that has the same range and sequence as `wanted`, or NULL. */
-static struct range_item *item_find(struct range_list *list, const struct range_tombstone *wanted)
+static struct tombstone_item *item_find(struct tombstone_list *list,
+                                        const struct range_tombstone *wanted)
 {
     for (size_t at = starts_count(list, wanted->start); at-- > 0;) {
         const struct range_tombstone *found = &list->items[at].tombstone;
@@ -69,7 +70,8 @@ static struct range_item *item_find(struct range_list *list, const struct range_
 
 /* Inserts a copy of the tombstone in the order of start keys, unless the list has it already. The
  * list must have room for one more item. */
-static enum varve_status item_add(struct range_list *list, const struct range_tombstone *tombstone)
+static enum varve_status item_add(struct tombstone_list *list,
+                                  const struct range_tombstone *tombstone)
 {
     const struct varve_slice start = tombstone->start, end = tombstone->end;
     if (item_find(list, tombstone) != NULL)
@@ -82,19 +84,19 @@ static enum varve_status item_add(struct range_list *list, const struct range_to
     atomic_init(&bounds->references, 1);
     slice_copy(slice_copy(bounds->bytes, start), end);
 
-    struct range_item *item = &list->items[starts_count(list, start)];
+    struct tombstone_item *item = &list->items[starts_count(list, start)];
     memmove(item + 1, item, (size_t)(list->items + list->count - item) * sizeof *item);
     list->count++;
-    *item = (struct range_item){.tombstone = *tombstone, .bounds = bounds};
+    *item = (struct tombstone_item){.tombstone = *tombstone, .bounds = bounds};
     item->tombstone.start.data = bounds->bytes;
     item->tombstone.end.data = bounds->bytes + start.size;
     return VARVE_OK;
 }
 
-static enum varve_status item_remove(struct range_list *list,
+static enum varve_status item_remove(struct tombstone_list *list,
                                      const struct range_tombstone *tombstone)
 {
-    struct range_item *item = item_find(list, tombstone);
+    struct tombstone_item *item = item_find(list, tombstone);
     if (item == NULL)
         return status_raise(VARVE_CORRUPT);
     bounds_unref(item->bounds);
@@ -104,10 +106,10 @@ static enum varve_status item_remove(struct range_list *list,
 }
 
 /* Computes each item's `wider`, which lets searches skip items, and the list's `sequence_max`. */
-static void list_index(struct range_list *list)
+static void list_index(struct tombstone_list *list)
 {
     for (size_t i = 0; i < list->count; i++) {
-        struct range_item *item = &list->items[i];
+        struct tombstone_item *item = &list->items[i];
         item->wider = i;
         while (item->wider > 0 &&
                range_end_reaches(item->tombstone.end, list->items[item->wider - 1].tombstone.end))
@@ -116,27 +118,27 @@ static void list_index(struct range_list *list)
     }
 }
 
-enum varve_status range_list_apply(struct range_list *base, struct varve_slice added,
-                                   struct varve_slice retired, struct range_list **ret_list)
+enum varve_status tombstone_list_apply(struct tombstone_list *base, struct varve_slice added,
+                                       struct varve_slice retired, struct tombstone_list **ret_list)
 {
     struct range_tombstone tombstone;
-    size_t capacity = range_list_count(base);
+    size_t capacity = tombstone_list_count(base);
 
     /* Lists are immutable, so an unchanged one can be used again. */
     if (added.size == 0 && retired.size == 0) {
-        *ret_list = range_list_ref(base);
+        *ret_list = tombstone_list_ref(base);
         return VARVE_OK;
     }
 
     for (struct varve_slice rest = added; range_tombstone_take(&rest, &tombstone);)
         capacity++;
-    struct range_list *list = calloc(1, sizeof *list + capacity * sizeof *list->items);
+    struct tombstone_list *list = calloc(1, sizeof *list + capacity * sizeof *list->items);
     if (list == NULL)
         return status_raise(VARVE_NO_MEMORY);
     atomic_init(&list->references, 1);
 
     /* Copy the items of `base`. Their keys are shared, not copied. */
-    for (; list->count < range_list_count(base); list->count++) {
+    for (; list->count < tombstone_list_count(base); list->count++) {
         list->items[list->count] = base->items[list->count];
         atomic_fetch_add_explicit(&base->items[list->count].bounds->references, 1,
                                   memory_order_relaxed);
@@ -151,7 +153,7 @@ enum varve_status range_list_apply(struct range_list *base, struct varve_slice a
 
     /* An empty list is NULL. */
     if (status != VARVE_OK || list->count == 0) {
-        range_list_unref(list);
+        tombstone_list_unref(list);
         list = NULL;
     }
     *ret_list = list;
@@ -160,7 +162,7 @@ enum varve_status range_list_apply(struct range_list *base, struct varve_slice a
 
 /* Sets `is_covered` for each tombstone that the one at `index` makes unnecessary: it is older, its
  * range lies within the other's, and no reader in `keep` sees it without seeing the other. */
-static void covered_mark(const struct range_list *list, size_t index,
+static void covered_mark(const struct tombstone_list *list, size_t index,
                          const struct snapshots_keep *keep, bool *is_covered)
 {
     const struct range_tombstone *cover = &list->items[index].tombstone;
@@ -181,10 +183,10 @@ static void covered_mark(const struct range_list *list, size_t index,
     }
 }
 
-enum varve_status range_list_covered(const struct range_list *list, uint64_t since,
-                                     const struct snapshots_keep *keep, struct buf *out)
+enum varve_status tombstone_list_covered(const struct tombstone_list *list, uint64_t since,
+                                         const struct snapshots_keep *keep, struct buf *out)
 {
-    if (range_list_count(list) < 2)
+    if (tombstone_list_count(list) < 2)
         return VARVE_OK;
     bool *is_covered = calloc(list->count, sizeof *is_covered);
     if (is_covered == NULL)
@@ -204,44 +206,45 @@ enum varve_status range_list_covered(const struct range_list *list, uint64_t sin
     return status;
 }
 
-enum varve_status range_list_add_pruned(struct range_list *base, struct varve_slice added,
-                                        uint64_t since, const struct snapshots_keep *keep,
-                                        struct range_list **ret_list)
+enum varve_status tombstone_list_add_pruned(struct tombstone_list *base, struct varve_slice added,
+                                            uint64_t since, const struct snapshots_keep *keep,
+                                            struct tombstone_list **ret_list)
 {
     const struct varve_slice none = {0};
-    struct range_list *all = NULL;
+    struct tombstone_list *all = NULL;
     struct buf covered = {0};
 
-    enum varve_status status = range_list_apply(base, added, none, &all);
+    enum varve_status status = tombstone_list_apply(base, added, none, &all);
     if (status == VARVE_OK)
-        status = range_list_covered(all, since, keep, &covered);
+        status = tombstone_list_covered(all, since, keep, &covered);
     if (status == VARVE_OK)
-        status = range_list_apply(all, none, buf_slice(&covered), ret_list);
+        status = tombstone_list_apply(all, none, buf_slice(&covered), ret_list);
     buf_deinit(&covered);
-    range_list_unref(all);
+    tombstone_list_unref(all);
     return status;
 }
 
-enum varve_status range_list_encode(const struct range_list *list, struct buf *out)
+enum varve_status tombstone_list_encode(const struct tombstone_list *list, struct buf *out)
 {
     enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < range_list_count(list); i++)
+    for (size_t i = 0; status == VARVE_OK && i < tombstone_list_count(list); i++)
         status = range_tombstone_encode(&list->items[i].tombstone, out);
     return status;
 }
 
-const struct range_tombstone *range_view_search(struct range_view view, struct varve_slice user_key,
-                                                uint64_t sequence, bool any)
+const struct range_tombstone *tombstone_view_search(struct tombstone_view view,
+                                                    struct varve_slice user_key, uint64_t sequence,
+                                                    bool any)
 {
     const struct range_tombstone *newest = NULL;
     for (size_t l = 0; l < view.count; l++) {
-        const struct range_list *list = view.lists[l];
+        const struct tombstone_list *list = view.lists[l];
         if (list->sequence_max <= sequence) /* a tombstone hides only older entries */
             continue;
 
         /* Walk back through the tombstones that start at or before the key. */
         for (size_t at = starts_count(list, user_key); at > 0;) {
-            const struct range_item *item = &list->items[--at];
+            const struct tombstone_item *item = &list->items[--at];
             if (!range_ends_after(item->tombstone.end, user_key)) {
                 /* It ends too early, so jump to the nearest earlier one that ends later. */
                 at = item->wider;
@@ -259,20 +262,20 @@ const struct range_tombstone *range_view_search(struct range_view view, struct v
 }
 
 /* Follows the ranges that touch or overlap, until one ends after `last`. */
-bool range_view_hides_all(struct range_view view, struct varve_slice first, struct varve_slice last,
-                          uint64_t sequence)
+bool tombstone_view_hides_all(struct tombstone_view view, struct varve_slice first,
+                              struct varve_slice last, uint64_t sequence)
 {
-    const struct range_tombstone *hiding = range_view_hiding(view, first, sequence);
+    const struct range_tombstone *hiding = tombstone_view_hiding(view, first, sequence);
     while (hiding != NULL && !range_ends_after(hiding->end, last))
-        hiding = range_view_hiding(view, hiding->end, sequence);
+        hiding = tombstone_view_hiding(view, hiding->end, sequence);
     return hiding != NULL;
 }
 
-uint64_t range_view_newest(struct range_view view)
+uint64_t tombstone_view_newest(struct tombstone_view view)
 {
     uint64_t newest = 0;
     for (size_t l = 0; l < view.count; l++) {
-        const struct range_list *list = view.lists[l];
+        const struct tombstone_list *list = view.lists[l];
         if (list->sequence_max <= view.sequence) /* all are visible, which saves the loop below */
             newest = max_u64(newest, list->sequence_max);
         for (size_t i = 0; newest < list->sequence_max && i < list->count; i++)
@@ -287,7 +290,7 @@ uint64_t range_view_newest(struct range_view view)
 struct skip_iterator {
     struct entry_iterator base;
     struct entry_iterator *child;
-    struct range_view view;
+    struct tombstone_view view;
     uint64_t sequence; /* of the child's newest entry */
     /* The bound of the range that was skipped last, since a seek or a change of direction; empty:
      * none. */
@@ -300,7 +303,7 @@ struct skip_iterator {
 static const struct range_tombstone *skip_range_at(const struct skip_iterator *it,
                                                    struct varve_slice internal_key)
 {
-    return range_view_hiding(it->view, entry_user_key(internal_key), it->sequence);
+    return tombstone_view_hiding(it->view, entry_user_key(internal_key), it->sequence);
 }
 
 /* Moves to the first entry at or after the bound, or to the last one before it. */
@@ -419,8 +422,8 @@ static const struct entry_iterator_ops skip_ops = {
     .read_value = skip_read_value,
 };
 
-enum varve_status range_view_skip(struct range_view view, uint64_t sequence,
-                                  struct entry_iterator **it)
+enum varve_status tombstone_view_skip(struct tombstone_view view, uint64_t sequence,
+                                      struct entry_iterator **it)
 {
     /* Only a tombstone that is newer than all entries of the iterator lets it skip a range. */
     bool may_hide = false;

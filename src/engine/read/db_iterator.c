@@ -339,7 +339,7 @@ static enum varve_status verify_is_newest(struct varve_iterator *it, struct varv
 static inline bool is_in_deleted_range(const struct varve_iterator *it, struct varve_slice user_key,
                                        uint64_t tag)
 {
-    return range_view_hides(it->entries->ranges, user_key, entry_tag_sequence(tag));
+    return tombstone_view_hides(it->entries->ranges, user_key, entry_tag_sequence(tag));
 }
 
 /* Decodes a key's newest visible entry into *ret_put, and makes its value the iterator's. A value

@@ -26,7 +26,7 @@ struct iterator_view {
  * that the new set has the newest entry of every key at or below the iterator's sequence. */
 struct entry_source {
     struct entry_iterator *merged; /* NULL: was freed during a pause */
-    struct range_view ranges;      /* the range tombstones that belong to `merged` */
+    struct tombstone_view ranges;  /* the range tombstones that belong to `merged` */
     const _Atomic bool *outdated;  /* set when `renew` would free memory */
     uint64_t skipped;              /* blocks, tables and keys that could not be read */
     const struct entry_source_ops *ops;

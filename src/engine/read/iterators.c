@@ -91,11 +91,11 @@ static size_t read_state_source_count(const struct read_state *read_state)
 
 /* Opens an iterator over the memtable that seeks past deleted ranges. It may skip entries that are
  * added to those ranges later, which is harmless: they are newer than the snapshot. */
-static enum varve_status memtable_open(struct memtable *memtable, struct range_view ranges,
+static enum varve_status memtable_open(struct memtable *memtable, struct tombstone_view ranges,
                                        struct entry_iterator **ret_iterator)
 {
     RETURN_UNLESS_OK(memtable_iterator_new_borrowing(memtable, ret_iterator));
-    return range_view_skip(ranges, memtable_newest_entry(memtable), ret_iterator);
+    return tombstone_view_skip(ranges, memtable_newest_entry(memtable), ret_iterator);
 }
 
 /* Appends an iterator for each memtable and each run to `children`, and counts them in *count. On
@@ -104,7 +104,7 @@ static enum varve_status children_open(struct state_source *source,
                                        const struct read_state *read_state,
                                        struct entry_iterator **children, size_t *count)
 {
-    const struct range_view ranges = read_state_ranges(read_state, source->sequence);
+    const struct tombstone_view ranges = read_state_ranges(read_state, source->sequence);
 
     /* Skip an empty active memtable: later entries are newer than the iterator's snapshot. */
     if (memtable_entry_count(read_state->active) > 0) {
@@ -196,7 +196,7 @@ static enum varve_status source_renew(struct entry_source *base)
      * left out of the merge, so it must not have got entries since. */
     const bool has_active = memtable_entry_count(read_state->active) > 0;
     if (source->stripe != NULL && source->stripe->read_state == read_state &&
-        source->has_active == has_active && read_state->range_list_count == 0) {
+        source->has_active == has_active && read_state->tombstone_list_count == 0) {
         read_state_stripe_unref(stripe);
         return VARVE_OK;
     }

@@ -214,7 +214,7 @@ static enum varve_status lookup_tables(struct lookup *lookup)
 
 enum varve_status lookup_find(struct lookup *lookup)
 {
-    const struct range_view ranges =
+    const struct tombstone_view ranges =
         read_state_ranges(lookup->read_state, entry_tag_sequence(entry_key_tag(lookup->target)));
     enum varve_status status = lookup_memtables(lookup);
 
@@ -223,7 +223,7 @@ enum varve_status lookup_find(struct lookup *lookup)
     if (ranges.count > 0) {
         const uint64_t found_sequence = status == VARVE_OK ? entry_tag_sequence(lookup->tag) : 0;
         const struct range_tombstone *hiding =
-            range_view_hiding(ranges, lookup->user_key, found_sequence);
+            tombstone_view_hiding(ranges, lookup->user_key, found_sequence);
         lookup->hidden_below = hiding != NULL ? hiding->sequence : 0;
     }
 

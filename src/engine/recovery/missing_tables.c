@@ -40,7 +40,7 @@ static enum varve_status table_check(struct core *core, const struct table *tabl
         return status;
 
     RETURN_UNLESS_OK(table_report(core, table, why.text, report));
-    return compaction_damage_edit(quarantine, table);
+    return quarantine_add_to_edit(quarantine, table);
 }
 
 enum varve_status missing_tables_find(struct core *core, const struct version *version,
@@ -57,7 +57,7 @@ enum varve_status missing_tables_find(struct core *core, const struct version *v
     if (status == VARVE_OK && *ret_any) {
         /* A failure does not prevent the open, because each line has been logged too. */
         const enum varve_status written =
-            lost_report_write(&core->home, "loss", manifest_id, buf_slice(&report));
+            damage_report_write(&core->home, "loss", manifest_id, buf_slice(&report));
         if (written != VARVE_OK)
             log_write(&core->log, VARVE_LOG_WARNING, "cannot write a report to lost/: %s",
                       status_reason(written));

@@ -141,13 +141,13 @@ static enum varve_status tables_check(struct verify *verify)
     return VARVE_OK;
 }
 
-static enum varve_status log_damaged(void *context, const struct log_damage *damage)
+static enum varve_status log_damaged(void *context, const struct wal_replay_damage *damage)
 {
     finding_report(context, damage->what, /* is_damage */ true);
     return VARVE_OK;
 }
 
-static void segment_ended(void *context, uint64_t id, const struct log_end *end)
+static void segment_ended(void *context, uint64_t id, const struct wal_replay_end *end)
 {
     if (end->torn != NULL)
         tail_report(context, FILE_WAL, id, end->offset, end->torn);
@@ -171,7 +171,7 @@ static enum varve_status kept_segment_check(struct verify *verify,
     while (status == VARVE_OK) {
         status = wal_reader_next(&reader, &frame);
         if (status == VARVE_OK)
-            status = log_frame_check(&frame);
+            status = wal_replay_check_frame(&frame);
     }
     wal_reader_close(&reader);
 
@@ -194,15 +194,15 @@ static enum varve_status kept_segment_check(struct verify *verify,
 static enum varve_status wal_check(struct verify *verify)
 {
     struct varve_error what = {0};
-    struct log_replay log = {.env = verify->files.env,
+    struct wal_replay log = {.env = verify->files.env,
                              .dir = verify->files.dir,
                              .state = &verify->state,
                              .damaged = log_damaged,
                              .context = verify};
-    enum varve_status status = log_replay_all(&log, &verify->files, segment_ended, &what);
+    enum varve_status status = wal_replay_all(&log, &verify->files, segment_ended, &what);
     verify->report.segments = log.segments;
     verify->report.frames = log.frames;
-    verify->report.revision = log_replay_last_sequence(&log);
+    verify->report.revision = wal_replay_last_sequence(&log);
     return damage_report(verify, status, &what);
 }
 
@@ -216,7 +216,7 @@ static enum varve_status all_check(struct verify *verify)
     if (status != VARVE_OK)
         return damage_report(verify, status, &what); /* nothing else can be verified */
 
-    verify->report.range_tombstones = range_list_count(state->version->ranges);
+    verify->report.range_tombstones = tombstone_list_count(state->version->ranges);
     RETURN_UNLESS_OK(tables_check(verify));
     for (size_t i = store_check_kept(&verify->files, state); i < state->kept_count; i++)
         RETURN_UNLESS_OK(kept_segment_check(verify, &state->kept[i]));

@@ -49,7 +49,7 @@ static enum varve_status table_begin(struct repair_job *job)
         .time_max_ms = job->time_ms,
     };
     buf_clear(&job->last_key);
-    RETURN_UNLESS_OK(filename_path(path, job->stage, FILE_TABLE, options.file_id));
+    RETURN_UNLESS_OK(filename_path(path, job->staging, FILE_TABLE, options.file_id));
     return sstable_writer_new(job->env, path, &options, &job->writer);
 }
 
@@ -58,7 +58,7 @@ enum varve_status repair_write(struct repair_job *job, struct varve_slice intern
 {
     struct varve_slice key = entry_user_key(internal_key);
     repair_raise_maxima(job, entry_tag_sequence(entry_key_tag(internal_key)), 0);
-    if (job->stage == NULL)
+    if (job->staging == NULL)
         return VARVE_OK;
 
     if (job->writer == NULL)

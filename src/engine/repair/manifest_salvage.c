@@ -8,22 +8,23 @@
 #include "format/manifest_log.h"
 
 struct reading {
-    struct repair_traces *traces;
+    struct manifest_salvage *salvage;
     struct manifest_state *state;
 };
 
-void repair_traces_deinit(struct repair_traces *traces)
+void manifest_salvage_deinit(struct manifest_salvage *salvage)
 {
-    manifest_edit_deinit(&traces->edit);
-    buf_deinit(&traces->tables);
+    manifest_edit_deinit(&salvage->edit);
+    buf_deinit(&salvage->tables);
 }
 
-static enum varve_status trace_add(struct repair_traces *traces, struct table_trace trace)
+static enum varve_status trace_add(struct manifest_salvage *salvage,
+                                   struct salvaged_table_info trace)
 {
-    trace.order = traces->tables.size;
-    trace.gaps = traces->gaps;
-    trace.table = traces->edit.added_count;
-    return buf_append(&traces->tables, &trace, sizeof trace);
+    trace.order = salvage->tables.size;
+    trace.gaps = salvage->gaps;
+    trace.table = salvage->edit.added_count;
+    return buf_append(&salvage->tables, &trace, sizeof trace);
 }
 
 /* Records an intact edit of a damaged manifest. For each table that it adds or removes, saves that
@@ -31,7 +32,7 @@ static enum varve_status trace_add(struct repair_traces *traces, struct table_tr
 static enum varve_status edit_record(void *context, const struct manifest_edit *edit)
 {
     const struct reading *reading = context;
-    struct repair_traces *traces = reading->traces;
+    struct manifest_salvage *salvage = reading->salvage;
 
     /* Keep even the range tombstones that the edit retires, because the repair may adopt an old
      * table that needs them. */
@@ -41,40 +42,41 @@ static enum varve_status edit_record(void *context, const struct manifest_edit *
     rest.ranges_retired = (struct buf){0};
     const enum varve_status status = manifest_replay_edit(&replay, &rest);
     manifest_replay_deinit(&replay);
-    traces->knows_first_segment |= edit->has_first_live_segment;
-    traces->knows_last_segment |= edit->has_last_segment;
+    salvage->knows_first_segment |= edit->has_first_live_segment;
+    salvage->knows_last_segment |= edit->has_last_segment;
     RETURN_UNLESS_OK(status);
 
     for (size_t i = 0; i < edit->removed_count; i++)
-        RETURN_UNLESS_OK(trace_add(
-            traces, (struct table_trace){.file_id = edit->removed[i].file_id, .is_removed = true}));
+        RETURN_UNLESS_OK(
+            trace_add(salvage, (struct salvaged_table_info){.file_id = edit->removed[i].file_id,
+                                                            .is_removed = true}));
     for (size_t i = 0; i < edit->added_count; i++) {
-        const struct table_trace trace = {.file_id = edit->added[i].file_id,
-                                          .replaces_tables = edit->removed_count > 0};
-        RETURN_UNLESS_OK(trace_add(traces, trace));
-        RETURN_UNLESS_OK(manifest_edit_add_table(&traces->edit, &edit->added[i]));
+        const struct salvaged_table_info trace = {.file_id = edit->added[i].file_id,
+                                                  .replaces_tables = edit->removed_count > 0};
+        RETURN_UNLESS_OK(trace_add(salvage, trace));
+        RETURN_UNLESS_OK(manifest_edit_add_table(&salvage->edit, &edit->added[i]));
     }
     return VARVE_OK;
 }
 
 static void gap_record(void *context, uint64_t offset, uint64_t size)
 {
-    struct repair_traces *traces = ((struct reading *)context)->traces;
+    struct manifest_salvage *salvage = ((struct reading *)context)->salvage;
     (void)offset;
     (void)size;
-    traces->gaps++;
-    traces->knows_first_segment = traces->knows_last_segment = false;
+    salvage->gaps++;
+    salvage->knows_first_segment = salvage->knows_last_segment = false;
 }
 
 static int id_compare(const void *a, const void *b)
 {
-    const struct table_trace *x = a, *y = b;
+    const struct salvaged_table_info *x = a, *y = b;
     return (x->file_id > y->file_id) - (x->file_id < y->file_id);
 }
 
 static int trace_compare(const void *a, const void *b)
 {
-    const struct table_trace *x = a, *y = b;
+    const struct salvaged_table_info *x = a, *y = b;
     int by_id = id_compare(a, b);
     return by_id != 0 ? by_id : (x->order > y->order) - (x->order < y->order);
 }
@@ -82,7 +84,7 @@ static int trace_compare(const void *a, const void *b)
 /* Sorts the traces by file id, and keeps only the last trace of each table. */
 static void tables_sort(struct buf *tables)
 {
-    struct table_trace *all = (struct table_trace *)(void *)tables->data;
+    struct salvaged_table_info *all = (struct salvaged_table_info *)(void *)tables->data;
     size_t count = tables->size / sizeof *all, kept = 0;
     if (count > 0)
         qsort(all, count, sizeof *all, trace_compare);
@@ -92,11 +94,12 @@ static void tables_sort(struct buf *tables)
     tables->size = kept * sizeof *all;
 }
 
-enum varve_status repair_traces_read(struct repair_traces *traces, const struct store_files *files,
-                                     uint64_t id, struct manifest_state *state)
+enum varve_status manifest_salvage_read(struct manifest_salvage *salvage,
+                                        const struct store_files *files, uint64_t id,
+                                        struct manifest_state *state)
 {
     char path[FILENAME_BYTES_MAX];
-    struct reading reading = {traces, state};
+    struct reading reading = {salvage, state};
     const struct id_list *manifests = &files->scan.manifests;
     enum varve_status status = filename_path(path, files->dir, FILE_MANIFEST, id);
     if (status == VARVE_OK)
@@ -106,16 +109,16 @@ enum varve_status repair_traces_read(struct repair_traces *traces, const struct 
     /* Assume that records are lost at the end too (a gap), if the manifest may be outdated. That is
      * so if it could not be read to its end, or if it was rejected although it shows no damage. It
      * is also so if another manifest exists, or a WAL segment two beyond its last one. */
-    if (status != VARVE_OK || traces->gaps == 0 || manifests->count > 1 ||
+    if (status != VARVE_OK || salvage->gaps == 0 || manifests->count > 1 ||
         id_list_has(&files->scan.segments, state->last_segment + 2))
         gap_record(&reading, 0, 0);
 
-    tables_sort(&traces->tables);
-    traces->last_segment = state->last_segment;
+    tables_sort(&salvage->tables);
+    salvage->last_segment = state->last_segment;
 
     /* Only records after the last gap say for certain which WAL segments are live. Without them, a
      * last_segment of 0 tells the repair that this is unknown. */
-    if (!traces->knows_first_segment || !traces->knows_last_segment) {
+    if (!salvage->knows_first_segment || !salvage->knows_last_segment) {
         state->last_segment = 0;
         state->clean_shutdown = false;
     }
@@ -123,17 +126,19 @@ enum varve_status repair_traces_read(struct repair_traces *traces, const struct 
     return is_damage ? VARVE_OK : status;
 }
 
-const struct table_trace *repair_traces_at(const struct repair_traces *traces, size_t index)
+const struct salvaged_table_info *manifest_salvage_at(const struct manifest_salvage *salvage,
+                                                      size_t index)
 {
-    const struct table_trace *all = (const void *)traces->tables.data;
-    return index < traces->tables.size / sizeof *all ? &all[index] : NULL;
+    const struct salvaged_table_info *all = (const void *)salvage->tables.data;
+    return index < salvage->tables.size / sizeof *all ? &all[index] : NULL;
 }
 
-const struct table_trace *repair_traces_find(const struct repair_traces *traces, uint64_t file_id)
+const struct salvaged_table_info *manifest_salvage_find(const struct manifest_salvage *salvage,
+                                                        uint64_t file_id)
 {
-    const struct table_trace key = {.file_id = file_id};
-    size_t count = traces->tables.size / sizeof key;
+    const struct salvaged_table_info key = {.file_id = file_id};
+    size_t count = salvage->tables.size / sizeof key;
     if (count == 0)
         return NULL;
-    return bsearch(&key, traces->tables.data, count, sizeof key, id_compare);
+    return bsearch(&key, salvage->tables.data, count, sizeof key, id_compare);
 }

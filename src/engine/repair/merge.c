@@ -23,7 +23,7 @@ struct merge {
     struct input *open;
     size_t open_count;
     uint64_t run_id;
-    struct range_list *ranges;
+    struct tombstone_list *ranges;
     struct buf last_key; /* user key of the previous entry */
 };
 
@@ -40,7 +40,7 @@ static enum varve_status input_open(struct merge *merge, const struct manifest_t
     struct repair_job *job = merge->job;
     struct input *input = &merge->open[merge->open_count++];
     /* A table that this repair has written is still in the staging directory. */
-    const char *dir = table->file_id >= job->first_new_id ? job->stage : job->files.dir;
+    const char *dir = table->file_id >= job->first_new_id ? job->staging : job->files.dir;
     *input = (struct input){0};
     RETURN_UNLESS_OK(table_open(job->env, dir, table, &input->reader, job->error));
     RETURN_UNLESS_OK(
@@ -77,7 +77,8 @@ static enum varve_status entry_write(struct merge *merge, struct entry_iterator 
         return VARVE_OK;
     RETURN_UNLESS_OK(buf_assign(&merge->last_key, key));
     if (entry_tag_kind(tag) == ENTRY_DELETE ||
-        range_view_hides(range_view_of(&merge->ranges, UINT64_MAX), key, entry_tag_sequence(tag)))
+        tombstone_view_hides(tombstone_view_of(&merge->ranges, UINT64_MAX), key,
+                             entry_tag_sequence(tag)))
         return VARVE_OK;
 
     RETURN_UNLESS_OK(repair_copy(merge->job, it));
@@ -98,7 +99,7 @@ static enum varve_status input_advance(struct merge *merge, struct input *input)
 
 enum varve_status repair_merge(struct repair_job *job)
 {
-    assert(job->stage != NULL);
+    assert(job->staging != NULL);
     struct manifest_edit inputs = job->tables;
     if (inputs.added_count == 0)
         return VARVE_OK;
@@ -113,8 +114,8 @@ enum varve_status repair_merge(struct repair_job *job)
     job->tables = (struct manifest_edit){0};
     qsort(inputs.added, inputs.added_count, sizeof *inputs.added, smallest_compare);
     const struct manifest_table *next = inputs.added, *end = next + inputs.added_count;
-    enum varve_status status = range_list_apply(NULL, buf_slice(&inputs.ranges_added),
-                                                varve_slice_of(NULL, 0), &merge.ranges);
+    enum varve_status status = tombstone_list_apply(NULL, buf_slice(&inputs.ranges_added),
+                                                    varve_slice_of(NULL, 0), &merge.ranges);
 
     /* Write the smallest entry of the open inputs, again and again. Open the next table only when
      * the merge reaches its first key, so that few are open at a time. */
@@ -130,7 +131,7 @@ enum varve_status repair_merge(struct repair_job *job)
     while (merge.open_count > 0)
         input_close(&merge, merge.open);
     free(merge.open);
-    range_list_unref(merge.ranges);
+    tombstone_list_unref(merge.ranges);
     buf_deinit(&merge.last_key);
     manifest_edit_deinit(&inputs);
     RETURN_UNLESS_OK(status);

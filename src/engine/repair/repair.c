@@ -95,13 +95,13 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
 }
 
 /* Continues the repair without a manifest, and reports that against the file `kind`, `id`. If
- * manifest `id` exists, its intact records still give some facts about files (job->traces). */
+ * manifest `id` exists, its intact records still give some facts about files (job->salvage). */
 static enum varve_status manifest_discard(struct repair_job *job, enum file_kind kind, uint64_t id)
 {
     manifest_state_deinit(&job->state);
     enum varve_status status = manifest_state_init(&job->state);
     if (status == VARVE_OK && id_list_has(&job->files.scan.manifests, id))
-        status = repair_traces_read(&job->traces, &job->files, id, &job->state);
+        status = manifest_salvage_read(&job->salvage, &job->files, id, &job->state);
     job->manifest_id = 0;
     job->adopts_unlisted_tables = true;
     RETURN_UNLESS_OK(status);
@@ -150,7 +150,7 @@ static enum varve_status manifest_choose(struct repair_job *job)
  * job->tables, and CURRENT. */
 static enum varve_status state_write(struct repair_job *job)
 {
-    assert(job->stage != NULL);
+    assert(job->staging != NULL);
     const struct id_list *segments = &job->files.scan.segments;
     struct manifest_state *state = &job->state;
     uint64_t manifest_id = job->next_file_id++, random[2] = {0};
@@ -176,7 +176,7 @@ static enum varve_status state_write(struct repair_job *job)
     enum varve_status status = env_random(job->env, random, sizeof random);
     struct manifest_state next = {
         .next_run_id = state->next_run_id,
-        .last_sequence = lineage_after_copy(
+        .last_sequence = revision_bump_after_copy(
             max_u64(job->last_sequence, job->options->revisions_above), random[0]),
         .store_time_ms = job->time_ms,
         .wall_time_ms = state->wall_time_ms + (job->time_ms - state->store_time_ms),
@@ -191,12 +191,12 @@ static enum varve_status state_write(struct repair_job *job)
     if (status == VARVE_OK)
         status = manifest_state_to_edit(&next, job->next_file_id, &job->tables);
     if (status == VARVE_OK)
-        status = filename_path(path, job->stage, FILE_WAL, next.last_segment);
+        status = filename_path(path, job->staging, FILE_WAL, next.last_segment);
     if (status == VARVE_OK)
         status = wal_writer_open(&wal, job->env, path, next.last_segment, env_wall_ms(job->env),
                                  WAL_BYTES_MIN, format_version_newest());
     if (status == VARVE_OK)
-        status = manifest_create(job->env, job->stage, manifest_id, format_version_newest(),
+        status = manifest_create(job->env, job->staging, manifest_id, format_version_newest(),
                                  &job->tables, &manifest);
 
     manifest_writer_close(&manifest);
@@ -211,7 +211,7 @@ static enum varve_status ranges_keep(struct repair_job *job)
 {
     struct buf *ranges = &job->tables.ranges_added;
     struct range_tombstone tombstone;
-    enum varve_status status = range_list_encode(job->state.version->ranges, ranges);
+    enum varve_status status = tombstone_list_encode(job->state.version->ranges, ranges);
     if (status == VARVE_OK && job->adopts_unlisted_tables)
         status = buf_append_slice(ranges, job->live.ranges);
     for (struct varve_slice rest = buf_slice(ranges); range_tombstone_take(&rest, &tombstone);)
@@ -219,8 +219,8 @@ static enum varve_status ranges_keep(struct repair_job *job)
     return status;
 }
 
-/* Like repair_tables, for stop_at_damage. An earlier state consists of exactly the tables of the
- * manifest, with all their entries, and the start of the log. */
+/* Like repair_salvage_tables, for stop_at_damage. An earlier state consists of exactly the tables
+ * of the manifest, with all their entries, and the start of the log. */
 static enum varve_status tables_keep_exactly(struct repair_job *job)
 {
     if (job->manifest_id == 0)
@@ -228,7 +228,7 @@ static enum varve_status tables_keep_exactly(struct repair_job *job)
 
     /* Tables that the manifest does not name may have writes from after the damage. */
     job->adopts_unlisted_tables = false;
-    enum varve_status status = repair_tables(job);
+    enum varve_status status = repair_salvage_tables(job);
     if (status == VARVE_OK && job->losses > 0)
         return repair_refuse_to_stop(job, "data of tables is lost");
     return status;
@@ -250,18 +250,18 @@ static enum varve_status store_rebuild(struct repair_job *job, struct buf *live)
     if (job->options->stop_at_damage)
         RETURN_UNLESS_OK(tables_keep_exactly(job));
     else
-        RETURN_UNLESS_OK(repair_tables(job));
+        RETURN_UNLESS_OK(repair_salvage_tables(job));
     /* New runs must not join a kept one, whatever the manifest says the next id is. */
     for (size_t i = 0; i < job->tables.added_count; i++)
         job->state.next_run_id = max_u64(job->state.next_run_id, job->tables.added[i].run_id + 1);
     RETURN_UNLESS_OK(ranges_keep(job));
-    RETURN_UNLESS_OK(repair_log(job));
+    RETURN_UNLESS_OK(repair_salvage_wal(job));
 
     /* Only now is all loss known. */
     if (job->losses > 0 && job->options->mode == REPAIR_LOSSLESS)
         return error_set_path(job->error, VARVE_CORRUPT, job->files.dir,
                               "data would be lost, so nothing was changed");
-    if (job->stage == NULL) /* a dry run */
+    if (job->staging == NULL) /* a dry run */
         return VARVE_OK;
     if (job->must_merge)
         RETURN_UNLESS_OK(repair_merge(job));
@@ -277,7 +277,7 @@ static enum varve_status job_run(struct repair_job *job)
     sstable_writer_free(job->writer);
     buf_deinit(&job->last_key);
     manifest_edit_deinit(&job->tables);
-    repair_traces_deinit(&job->traces);
+    manifest_salvage_deinit(&job->salvage);
     manifest_replay_deinit(&job->replay);
     manifest_state_deinit(&job->state);
     store_scan_deinit(&job->files.scan);
@@ -286,16 +286,16 @@ static enum varve_status job_run(struct repair_job *job)
 }
 
 /* Writes the new files to the stage and marks the store as under repair. */
-static enum varve_status job_run_and_commit(struct repair_job *job, struct repair_stage *stage)
+static enum varve_status job_run_and_commit(struct repair_job *job, struct repair_staging *staging)
 {
-    job->env = stage->env;
-    job->stage = stage->path;
-    enum varve_status status = repair_stage_clear(stage);
+    job->env = staging->env;
+    job->staging = staging->path;
+    enum varve_status status = repair_staging_clear(staging);
     if (status == VARVE_OK)
         status = job_run(job);
     if (status == VARVE_OK)
-        return repair_stage_commit(stage, buf_slice(&job->report));
-    enum varve_status cleared = repair_stage_clear(stage);
+        return repair_staging_commit(staging, buf_slice(&job->report));
+    enum varve_status cleared = repair_staging_clear(staging);
     (void)cleared; /* on failure, the next repair clears the stage */
     return status;
 }
@@ -305,7 +305,7 @@ enum varve_status store_repair(struct env *env, const char *path,
                                struct repair_result *ret_result, struct varve_error *ret_error)
 {
     struct store_dir home = {0};
-    struct repair_stage stage = {0};
+    struct repair_staging staging = {0};
     struct varve_verify_report verified = {0};
     struct varve_error error = {0};
     bool is_resumed = false;
@@ -317,7 +317,7 @@ enum varve_status store_repair(struct env *env, const char *path,
     /* A repair that was interrupted after its commit only has to finish its renames. Any other
      * begins by checking whether there is damage at all. */
     if (status == VARVE_OK)
-        status = repair_stage_is_marked(&home, &is_resumed);
+        status = repair_staging_is_marked(&home, &is_resumed);
     *ret_result = (struct repair_result){.was_damaged = is_resumed, .was_resumed = is_resumed};
     if (status == VARVE_OK && !is_resumed) {
         status = store_verify(home.env, home.path, NULL, NULL, &verified, &error);
@@ -330,11 +330,11 @@ enum varve_status store_repair(struct env *env, const char *path,
             status = job_run(&job);
     } else if (ret_result->was_damaged) {
         /* Build the new store in a staging directory, and then swap it with the old files. */
-        status = repair_stage_open(&stage, &home);
+        status = repair_staging_open(&staging, &home);
         if (status == VARVE_OK && !is_resumed)
-            status = job_run_and_commit(&job, &stage);
+            status = job_run_and_commit(&job, &staging);
         if (status == VARVE_OK)
-            status = repair_stage_install(&stage, ret_result->aside, &error);
+            status = repair_staging_install(&staging, ret_result->aside, &error);
     }
 
     if (status != VARVE_OK && error.status != status) /* no step has described it */
@@ -346,7 +346,7 @@ enum varve_status store_repair(struct env *env, const char *path,
     ret_result->losses = job.losses;
 
     buf_deinit(&job.report);
-    repair_stage_close(&stage);
+    repair_staging_close(&staging);
     store_dir_close(&home);
     return status;
 }

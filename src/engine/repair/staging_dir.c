@@ -24,35 +24,35 @@ static enum varve_status path_join(char ret_path[FILENAME_BYTES_MAX], const char
 }
 
 /* Creates a directory in lost/ if needed, and keeps it open (env_hold_dir). */
-static enum varve_status dir_hold(const struct repair_stage *stage, struct env *env,
+static enum varve_status dir_hold(const struct repair_staging *staging, struct env *env,
                                   const char *name, char ret_path[FILENAME_BYTES_MAX],
                                   struct env **ret_env)
 {
-    RETURN_UNLESS_OK(path_join(ret_path, stage->lost, name));
+    RETURN_UNLESS_OK(path_join(ret_path, staging->lost, name));
     const enum varve_status status = env_make_dir(env, ret_path);
     if (status != VARVE_OK && status != VARVE_EXISTS)
         return status;
-    RETURN_UNLESS_OK(env_sync_dir(env, stage->lost));
+    RETURN_UNLESS_OK(env_sync_dir(env, staging->lost));
     return env_hold_dir(env, ret_path, ENV_HOLD_NO_LINKS, ret_env);
 }
 
-enum varve_status repair_stage_open(struct repair_stage *stage, const struct store_dir *home)
+enum varve_status repair_staging_open(struct repair_staging *staging, const struct store_dir *home)
 {
-    *stage = (struct repair_stage){.home = home};
-    RETURN_UNLESS_OK(store_dir_hold_lost(home, stage->lost, &stage->lost_env));
+    *staging = (struct repair_staging){.home = home};
+    RETURN_UNLESS_OK(store_dir_hold_lost(home, staging->lost, &staging->lost_env));
     RETURN_UNLESS_OK(env_sync_dir(home->env, home->path));
-    return dir_hold(stage, stage->lost_env, STAGE_NAME, stage->path, &stage->env);
+    return dir_hold(staging, staging->lost_env, STAGE_NAME, staging->path, &staging->env);
 }
 
-void repair_stage_close(struct repair_stage *stage)
+void repair_staging_close(struct repair_staging *staging)
 {
-    if (stage->env != NULL) {
-        env_release_dir(stage->env);
-        enum varve_status removed = env_remove_dir(stage->lost_env, stage->path);
+    if (staging->env != NULL) {
+        env_release_dir(staging->env);
+        enum varve_status removed = env_remove_dir(staging->lost_env, staging->path);
         (void)removed; /* if the directory remains, the next repair reuses it */
     }
-    if (stage->lost_env != NULL)
-        env_release_dir(stage->lost_env);
+    if (staging->lost_env != NULL)
+        env_release_dir(staging->lost_env);
 }
 
 static enum varve_status name_add(void *names, const char *name)
@@ -77,18 +77,18 @@ static enum varve_status dir_visit(struct env *env, const char *dir, env_list_fn
 
 static enum varve_status staged_remove(void *context, const char *name)
 {
-    struct repair_stage *stage = context;
+    struct repair_staging *staging = context;
     char path[FILENAME_BYTES_MAX];
-    RETURN_UNLESS_OK(path_join(path, stage->path, name));
-    return env_remove(stage->env, path);
+    RETURN_UNLESS_OK(path_join(path, staging->path, name));
+    return env_remove(staging->env, path);
 }
 
-enum varve_status repair_stage_clear(struct repair_stage *stage)
+enum varve_status repair_staging_clear(struct repair_staging *staging)
 {
-    return dir_visit(stage->env, stage->path, staged_remove, stage);
+    return dir_visit(staging->env, staging->path, staged_remove, staging);
 }
 
-enum varve_status repair_stage_is_marked(const struct store_dir *home, bool *ret_marked)
+enum varve_status repair_staging_is_marked(const struct store_dir *home, bool *ret_marked)
 {
     char path[FILENAME_BYTES_MAX];
     struct buf text = {0};
@@ -100,29 +100,29 @@ enum varve_status repair_stage_is_marked(const struct store_dir *home, bool *ret
     return status == VARVE_NOT_FOUND || status == VARVE_TOO_LARGE ? VARVE_OK : status;
 }
 
-enum varve_status repair_stage_commit(struct repair_stage *stage, struct varve_slice report)
+enum varve_status repair_staging_commit(struct repair_staging *staging, struct varve_slice report)
 {
     char current[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
     uint32_t crc = 0;
-    RETURN_UNLESS_OK(filename_path(current, stage->home->path, FILE_CURRENT, 0));
+    RETURN_UNLESS_OK(filename_path(current, staging->home->path, FILE_CURRENT, 0));
 
     /* Save the original CURRENT, unless it is missing. */
-    RETURN_UNLESS_OK(path_join(path, stage->path, OLD_CURRENT_NAME));
-    enum varve_status status = env_info(stage->env, current, &info);
+    RETURN_UNLESS_OK(path_join(path, staging->path, OLD_CURRENT_NAME));
+    enum varve_status status = env_info(staging->env, current, &info);
     if (status == VARVE_OK)
-        status = file_copy(stage->env, current, path, info.size_bytes, NULL, &crc);
+        status = file_copy(staging->env, current, path, info.size_bytes, NULL, &crc);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
 
-    RETURN_UNLESS_OK(path_join(path, stage->path, REPORT_NAME));
-    RETURN_UNLESS_OK(env_replace_file(stage->env, stage->path, path, report));
-    return env_replace_file(stage->env, stage->home->path, current,
+    RETURN_UNLESS_OK(path_join(path, staging->path, REPORT_NAME));
+    RETURN_UNLESS_OK(env_replace_file(staging->env, staging->path, path, report));
+    return env_replace_file(staging->env, staging->home->path, current,
                             varve_slice_str(CURRENT_IN_REPAIR));
 }
 
 struct install {
-    struct repair_stage *stage;
+    struct repair_staging *staging;
     struct env *env;
     const char *aside;
     uint64_t manifest_id;
@@ -153,29 +153,29 @@ static enum varve_status original_set_aside(void *context, const char *name)
     uint64_t id = 0;
     if (!filename_parse(name, &kind, &id) || !is_obsolete(install, kind, id))
         return VARVE_OK;
-    return file_move(install->env, name, install->stage->home->path, install->aside);
+    return file_move(install->env, name, install->staging->home->path, install->aside);
 }
 
 /* Moves a file of the staging directory to where it belongs, which is usually the store. */
 static enum varve_status staged_file_install(void *context, const char *name)
 {
     const struct install *install = context;
-    struct repair_stage *stage = install->stage;
+    struct repair_staging *staging = install->staging;
     enum file_kind kind = FILE_LOCK;
     uint64_t id = 0;
     if (!filename_parse(name, &kind, &id)) /* the report, or the old CURRENT */
-        return file_move(install->env, name, stage->path, install->aside);
+        return file_move(install->env, name, staging->path, install->aside);
     if (is_obsolete(install, kind, id)) /* an intermediate table of the repair's merge */
-        return staged_remove(stage, name);
+        return staged_remove(staging, name);
     if (kind == FILE_CURRENT) /* it is moved last, because that ends the repair */
         return VARVE_OK;
-    return file_move(install->env, name, stage->path, stage->home->path);
+    return file_move(install->env, name, staging->path, staging->home->path);
 }
 
 /* Reads the repaired store's manifest into install->state. The staged CURRENT names it. */
 static enum varve_status manifest_load(struct install *install, struct varve_error *ret_error)
 {
-    struct store_files files = {.env = install->stage->env, .dir = install->stage->path};
+    struct store_files files = {.env = install->staging->env, .dir = install->staging->path};
     struct manifest_replay replay = {.state = &install->state};
     uint64_t torn_offset = 0;
     RETURN_UNLESS_OK(manifest_state_init(&install->state));
@@ -187,7 +187,7 @@ static enum varve_status manifest_load(struct install *install, struct varve_err
     if (status == VARVE_OK)
         status = store_check_current(&files, &install->manifest_id, ret_error);
     if (files.scan.manifests.count == 0) /* an interrupted call has moved it into the store */
-        files.dir = install->stage->home->path;
+        files.dir = install->staging->home->path;
     if (status == VARVE_OK)
         status =
             store_check_manifest(&files, install->manifest_id, &replay, &torn_offset, ret_error);
@@ -196,12 +196,12 @@ static enum varve_status manifest_load(struct install *install, struct varve_err
     return status;
 }
 
-enum varve_status repair_stage_install(struct repair_stage *stage,
-                                       char ret_aside[FILENAME_BYTES_MAX],
-                                       struct varve_error *ret_error)
+enum varve_status repair_staging_install(struct repair_staging *staging,
+                                         char ret_aside[FILENAME_BYTES_MAX],
+                                         struct varve_error *ret_error)
 {
-    const char *home = stage->home->path, *const dirs[] = {ret_aside, stage->path, home};
-    struct install install = {.stage = stage, .aside = ret_aside};
+    const char *home = staging->home->path, *const dirs[] = {ret_aside, staging->path, home};
+    struct install install = {.staging = staging, .aside = ret_aside};
     char name[32];
 
     /* The new manifest says which files belong to the store. Its history id names the directory for
@@ -209,9 +209,9 @@ enum varve_status repair_stage_install(struct repair_stage *stage,
     enum varve_status status = manifest_load(&install, ret_error);
     snprintf(name, sizeof name, "repair-%016" PRIx64, install.state.history);
     if (status == VARVE_OK)
-        status = dir_hold(stage, stage->env, name, ret_aside, &install.env);
+        status = dir_hold(staging, staging->env, name, ret_aside, &install.env);
     if (status == VARVE_OK)
-        status = dir_visit(install.env, stage->path, staged_file_install, &install);
+        status = dir_visit(install.env, staging->path, staged_file_install, &install);
     if (status == VARVE_OK)
         status = dir_visit(install.env, home, original_set_aside, &install);
 
@@ -220,7 +220,7 @@ enum varve_status repair_stage_install(struct repair_stage *stage,
     for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(dirs); i++)
         status = env_sync_dir(install.env, dirs[i]);
     if (status == VARVE_OK)
-        status = file_move(install.env, "CURRENT", stage->path, home);
+        status = file_move(install.env, "CURRENT", staging->path, home);
     if (status == VARVE_OK)
         status = env_sync_dir(install.env, home);
     if (install.env != NULL)

@@ -285,20 +285,21 @@ static bool manifest_knows(const struct repair_job *job, uint64_t id)
 /* True if a missing table may have been removed by a compaction whose manifest record is lost, so
  * that its data need not be lost. `trace` is the table's last intact record in the damaged
  * manifest. A gap is a place where records are lost; a record's `gaps` counts those before it. */
-static bool may_be_replaced(const struct repair_job *job, const struct table_trace *trace)
+static bool may_be_replaced(const struct repair_job *job, const struct salvaged_table_info *trace)
 {
     const struct id_list *files = &job->files.scan.tables;
 
     /* A compaction that wrote no table shows only in the file LIVE, the separate list of live
      * files. Without that file (next_file_id is 0), any gap after the table's record may hide
      * one. */
-    if (job->live.next_file_id == 0 && trace->gaps < job->traces.gaps)
+    if (job->live.next_file_id == 0 && trace->gaps < job->salvage.gaps)
         return true;
 
     /* Any other compaction has left a table with a higher id that is not obsolete. Look for one
      * whose record is lost, or whose record comes after a further gap and has removed tables. */
     for (size_t i = files->count; i > 0 && files->ids[i - 1] > trace->file_id; i--) {
-        const struct table_trace *later = repair_traces_find(&job->traces, files->ids[i - 1]);
+        const struct salvaged_table_info *later =
+            manifest_salvage_find(&job->salvage, files->ids[i - 1]);
         if (!live_list_excludes(&job->live, files->ids[i - 1]) &&
             (later == NULL || (later->replaces_tables && later->gaps > trace->gaps)))
             return true;
@@ -307,19 +308,19 @@ static bool may_be_replaced(const struct repair_job *job, const struct table_tra
 }
 
 /* Reports the missing tables of a store without a usable manifest. They are known from that
- * manifest's intact records (traces), or from the file LIVE, the separate list of live files. A
+ * manifest's intact records (salvage), or from the file LIVE, the separate list of live files. A
  * table that a compaction may have replaced is reported only as possibly lost. */
 static enum varve_status missing_report(struct repair_job *job)
 {
     const char *text = "the file is missing, but a compaction may have replaced it";
     const struct id_list *files = &job->files.scan.tables;
 
-    for (size_t i = 0; repair_traces_at(&job->traces, i) != NULL; i++) {
-        const struct table_trace *trace = repair_traces_at(&job->traces, i);
+    for (size_t i = 0; manifest_salvage_at(&job->salvage, i) != NULL; i++) {
+        const struct salvaged_table_info *trace = manifest_salvage_at(&job->salvage, i);
         const uint64_t id = trace->file_id;
         if (trace->is_removed || id_list_has(files, id) || live_list_excludes(&job->live, id))
             continue; /* it is obsolete, or not missing */
-        const struct manifest_table *meta = &job->traces.edit.added[trace->table];
+        const struct manifest_table *meta = &job->salvage.edit.added[trace->table];
         if (may_be_replaced(job, trace))
             RETURN_UNLESS_OK(doubt_report(job, *meta, text));
         else /* this finds no file, and reports a certain loss */
@@ -330,13 +331,13 @@ static enum varve_status missing_report(struct repair_job *job)
     for (size_t at = 0; at < job->live.tables.size; at += sizeof(uint64_t)) {
         const uint64_t id = fixed64_decode(job->live.tables.data + at);
         const bool is_valid = id > 0 && id <= INT64_MAX;
-        if (is_valid && !id_list_has(files, id) && repair_traces_find(&job->traces, id) == NULL)
+        if (is_valid && !id_list_has(files, id) && manifest_salvage_find(&job->salvage, id) == NULL)
             RETURN_UNLESS_OK(doubt_report(job, table_unknown(id), text));
     }
     return VARVE_OK;
 }
 
-enum varve_status repair_tables(struct repair_job *job)
+enum varve_status repair_salvage_tables(struct repair_job *job)
 {
     const struct table_list *named = &job->state.version->by_id;
     const struct id_list *files = &job->files.scan.tables;
@@ -348,13 +349,13 @@ enum varve_status repair_tables(struct repair_job *job)
      * obsolete. It is unknown which tables they are newer than, so all must be merged. */
     for (size_t i = 0; job->adopts_unlisted_tables && i < files->count; i++) {
         const uint64_t id = files->ids[i];
-        const struct table_trace *trace = repair_traces_find(&job->traces, id);
+        const struct salvaged_table_info *trace = manifest_salvage_find(&job->salvage, id);
         if (manifest_knows(job, id) || live_list_excludes(&job->live, id) ||
             (trace != NULL && trace->is_removed))
             continue;
         job->must_merge = true;
         const struct manifest_table *meta =
-            trace != NULL ? &job->traces.edit.added[trace->table] : NULL;
+            trace != NULL ? &job->salvage.edit.added[trace->table] : NULL;
         RETURN_UNLESS_OK(table_repair(job, id, meta));
     }
 

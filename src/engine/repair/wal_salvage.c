@@ -170,7 +170,7 @@ static enum varve_status batch_keep(void *context, const struct wal_frame *frame
 
 /* The replay's callback for damage. Saves it for damage_report, which needs the next intact frame
  * to say what is lost. */
-static enum varve_status damage_found(void *context, const struct log_damage *damage)
+static enum varve_status damage_found(void *context, const struct wal_replay_damage *damage)
 {
     struct log_repair *log = context;
     const char *text = damage->next_sequence != 0 ? "damaged frames" : END_DAMAGED;
@@ -178,9 +178,9 @@ static enum varve_status damage_found(void *context, const struct log_damage *da
     if (damage->offset < WAL_HEADER_BLOCK_BYTES) {
         /* A bad header is no damage if the segment has no frames and the manifest does not name it
          * yet: a crash may have come before the header was written. For a damaged manifest,
-         * `traces` has the last segment that its intact records name. */
+         * `salvage` has the last segment that its intact records name. */
         const uint64_t last_named =
-            max_u64(log->job->state.last_segment, log->job->traces.last_segment);
+            max_u64(log->job->state.last_segment, log->job->salvage.last_segment);
         if (damage->segment_id > last_named && damage->next_sequence == 0)
             return VARVE_OK;
         text = "the header is damaged";
@@ -192,20 +192,20 @@ static enum varve_status damage_found(void *context, const struct log_damage *da
 static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
 {
     struct repair_job *job = log->job;
-    struct log_replay replay = {.env = job->files.env,
+    struct wal_replay replay = {.env = job->files.env,
                                 .dir = job->files.dir,
                                 .state = &job->state,
                                 .each = batch_keep,
                                 .damaged = damage_found,
                                 .found = frame_found,
                                 .context = log};
-    struct log_end end = {0};
+    struct wal_replay_end end = {0};
     char path[FILENAME_BYTES_MAX];
 
     log->segment_id = id;
     RETURN_UNLESS_OK(filename_path(path, job->files.dir, FILE_WAL, id));
     RETURN_UNLESS_OK(replay_buffer_open_segment(&log->buffer, job->files.env, path));
-    RETURN_UNLESS_OK(log_replay_segment(&replay, id, &end, job->error));
+    RETURN_UNLESS_OK(wal_replay_segment(&replay, id, &end, job->error));
     if (end.torn != NULL)
         RETURN_UNLESS_OK(damage_add(log, id, end.offset, end.end_offset, END_DAMAGED));
 
@@ -238,7 +238,7 @@ static enum varve_status unknown_end_report(struct log_repair *log, uint64_t nex
     if (job->files.scan.segments.count == 0) /* a store never removes its last segment */
         return damage_add(log, next, 0, 0, "the whole WAL is missing");
     /* An intact record of the damaged manifest, or the file LIVE, may name a later segment. */
-    if (next <= job->traces.last_segment || next <= job->live.first_live_segment)
+    if (next <= job->salvage.last_segment || next <= job->live.first_live_segment)
         return damage_add(log, next, 0, 0, "this WAL segment and all later ones are missing");
     if (log->damage.size > 0) /* damage at the end is reported as a loss anyway */
         return VARVE_OK;
@@ -299,7 +299,7 @@ static enum varve_status segments_repair(struct log_repair *log)
     return damage_report(log, state->clean_shutdown ? state->last_sequence : UINT64_MAX);
 }
 
-enum varve_status repair_log(struct repair_job *job)
+enum varve_status repair_salvage_wal(struct repair_job *job)
 {
     struct log_repair log = {.job = job, .next_sequence = job->last_sequence + 1};
     enum varve_status status = segments_repair(&log);

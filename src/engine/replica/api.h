@@ -114,16 +114,16 @@ varve_batch_set_metadata(struct varve_batch *batch,
  * value is replaced by the key's decimal value plus `amount`, and the key keeps its expiry. An
  * absent key counts as 0, and gets the put's expiry. Only a replica takes such a batch.
  */
-void varve_batch_make_sum(struct varve_batch *batch, int64_t amount);
+void varve_batch_make_increment(struct varve_batch *batch, int64_t amount);
 
 /* The result of a sum that was applied with VARVE_OK, or refused with VARVE_CONFLICT. */
-struct varve_sum varve_batch_sum(const struct varve_batch *batch);
+struct varve_increment_result varve_batch_increment_result(const struct varve_batch *batch);
 
 /* A batch with its conditions, as it travels in an entry. */
 struct varve_proposal {
     struct varve_slice bytes; /* borrowed until the batch changes or is freed */
     size_t unpacked_bytes;    /* their size before they were compressed */
-    bool has_puts, is_sum;
+    bool has_puts, is_increment;
     bool ends_entry;   /* no batch may follow it in its entry */
     bool begins_entry; /* no batch may precede it there */
 };
@@ -139,8 +139,8 @@ MUST_CHECK enum varve_status varve_batch_encode(struct varve_db *db, struct varv
 MUST_CHECK enum varve_status varve_batch_decode(struct varve_batch *batch,
                                                 struct varve_slice bytes);
 
-/* Makes varve_batch_check_held and varve_batch_sum say of `batch` what they say of `applied`, its
- * decoded copy. */
+/* Makes varve_batch_check_held and varve_batch_increment_result say of `batch` what they say of
+ * `applied`, its decoded copy. */
 void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batch *applied);
 
 struct varve_applied {

@@ -8,23 +8,23 @@
 #include "engine/table/block_cache.h"
 #include "format/batch_codec.h"
 
-void varve_batch_make_sum(struct varve_batch *batch, int64_t amount)
+void varve_batch_make_increment(struct varve_batch *batch, int64_t amount)
 {
-    batch->sum.is_set = true;
-    batch->sum.amount = amount;
-    batch->sum.result = (struct varve_sum){0};
+    batch->increment.is_set = true;
+    batch->increment.amount = amount;
+    batch->increment.result = (struct varve_increment_result){0};
 }
 
-struct varve_sum varve_batch_sum(const struct varve_batch *batch)
+struct varve_increment_result varve_batch_increment_result(const struct varve_batch *batch)
 {
-    return batch->sum.result;
+    return batch->increment.result;
 }
 
-bool sum_is_valid(const struct varve_batch *batch)
+bool increment_is_valid(const struct varve_batch *batch)
 {
     /* The first byte of an operation is its kind. */
-    return !batch->sum.is_set || (batch->count == 1 && batch->conditions.count == 0 &&
-                                  batch->bytes.data[BATCH_HEADER_BYTES] == ENTRY_PUT);
+    return !batch->increment.is_set || (batch->count == 1 && batch->conditions.count == 0 &&
+                                        batch->bytes.data[BATCH_HEADER_BYTES] == ENTRY_PUT);
 }
 
 /* A key before the sum, even if it has expired. */
@@ -79,8 +79,8 @@ static enum varve_status op_replace(struct varve_batch *batch, const struct batc
     return VARVE_OK;
 }
 
-enum varve_status sum_evaluate(const struct lookup_env *env, struct varve_batch *batch,
-                               const struct key_index *pending, uint64_t now_ms)
+enum varve_status increment_evaluate(const struct lookup_env *env, struct varve_batch *batch,
+                                     const struct key_index *pending, uint64_t now_ms)
 {
     struct batch_reader reader = {0};
     struct batch_op op = {0};
@@ -98,13 +98,13 @@ enum varve_status sum_evaluate(const struct lookup_env *env, struct varve_batch 
     /* An absent or expired key counts as 0. */
     const bool exists = old.state.revision != 0 && !expiry_has_passed(old.state.expires_ms, now_ms);
     int64_t number = 0;
-    struct varve_sum *result = &batch->sum.result;
-    *result = (struct varve_sum){0};
+    struct varve_increment_result *result = &batch->increment.result;
+    *result = (struct varve_increment_result){0};
     if (exists && !old.is_number)
-        result->outcome = VARVE_SUM_NOT_A_NUMBER;
-    else if (__builtin_add_overflow(exists ? old.number : 0, batch->sum.amount, &number))
-        result->outcome = VARVE_SUM_OVERFLOWS;
-    if (result->outcome != VARVE_SUM_WRITTEN)
+        result->outcome = VARVE_INCREMENT_NOT_A_NUMBER;
+    else if (__builtin_add_overflow(exists ? old.number : 0, batch->increment.amount, &number))
+        result->outcome = VARVE_INCREMENT_OVERFLOWS;
+    if (result->outcome != VARVE_INCREMENT_WRITTEN)
         return VARVE_OK;
 
     /* Rewrite the put. An existing key keeps its expiry, and a new one gets that of the put. */

@@ -8,14 +8,15 @@
 #include "engine/write/conditions.h"
 
 /* False if the batch is marked as a sum, but has anything else than one put. */
-bool sum_is_valid(const struct varve_batch *batch);
+bool increment_is_valid(const struct varve_batch *batch);
 
 /* Computes a sum, which is a batch of one put that adds an amount to its key's decimal value. Reads
  * the key at log time `now_ms`, as if the batches in `pending` were committed, and sets
- * batch->sum.result. If the addition is possible, replaces the put's value by the result; seal the
- * batch again then. The batch must be valid and sealed. Repeating this in the same state changes
- * nothing. Fails like lookup_find. */
-MUST_CHECK enum varve_status sum_evaluate(const struct lookup_env *env, struct varve_batch *batch,
-                                          const struct key_index *pending, uint64_t now_ms);
+ * batch->increment.result. If the addition is possible, replaces the put's value by the result;
+ * seal the batch again then. The batch must be valid and sealed. Repeating this in the same state
+ * changes nothing. Fails like lookup_find. */
+MUST_CHECK enum varve_status increment_evaluate(const struct lookup_env *env,
+                                                struct varve_batch *batch,
+                                                const struct key_index *pending, uint64_t now_ms);
 
 #endif

@@ -46,7 +46,7 @@ static enum varve_status wal_flush_all(const struct manual *manual)
 {
     mutex_lock(&manual->wal->lock);
     const uint64_t segment_id = manual->wal->writer.segment_id;
-    enum varve_status status = write_room_rotate_locked(manual->room);
+    enum varve_status status = write_controller_rotate_locked(manual->controller);
     mutex_unlock(&manual->wal->lock);
     RETURN_UNLESS_OK(status);
     return manual_flush_wait(manual, segment_id);
@@ -182,8 +182,9 @@ static enum varve_status writes_encode(struct replication *replica, struct varve
         RETURN_UNLESS_OK(ranges_admit(replica->write->wal, sealed.ranges));
 
     /* A range deletion ends its entry, because conditions of later batches would not see it. */
-    *ret_proposal = (struct varve_proposal){
-        .has_puts = sealed.puts, .is_sum = batch->sum.is_set, .ends_entry = sealed.ranges > 0};
+    *ret_proposal = (struct varve_proposal){.has_puts = sealed.puts,
+                                            .is_increment = batch->increment.is_set,
+                                            .ends_entry = sealed.ranges > 0};
     RETURN_UNLESS_OK(encoding_begin(batch));
     if (batch->scratch.size + sealed.bytes.size > ENCODED_BYTES_MAX)
         return status_raise(VARVE_TOO_LARGE);
@@ -218,7 +219,7 @@ static enum varve_status encoding_compress(struct buf *encoded)
 enum varve_status replica_encode(struct replication *replica, struct varve_batch *batch,
                                  struct varve_proposal *ret_proposal)
 {
-    if (!sum_is_valid(batch)) /* a batch that adds to a counter must be a single put */
+    if (!increment_is_valid(batch)) /* a batch that adds to a counter must be a single put */
         return status_raise(VARVE_INVALID);
     if (sets_metadata(batch))
         RETURN_UNLESS_OK(metadata_change_encode(batch, ret_proposal));
@@ -244,7 +245,7 @@ static enum varve_status unpacked_decode(struct varve_batch *batch, struct varve
         RETURN_UNLESS_OK(metadata_change_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES)));
     else
         RETURN_UNLESS_OK(batch_assign(batch, bytes));
-    if (!sum_is_valid(batch))
+    if (!increment_is_valid(batch))
         return status_raise(VARVE_CORRUPT);
     return VARVE_OK;
 }
@@ -272,7 +273,7 @@ enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_sli
 
 void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batch *applied)
 {
-    batch->sum.result = applied->sum.result;
+    batch->increment.result = applied->increment.result;
     for (size_t i = 0; i < min_u64(batch->conditions.count, applied->conditions.count); i++) {
         condition_at(batch, i)->held = condition_at(applied, i)->held;
         condition_at(batch, i)->current = condition_at(applied, i)->current;
@@ -305,15 +306,15 @@ static bool metadata_matches(const struct commit_write *write, const struct varv
     return batch->metadata.required == atomic_load(&write->wal->versions->metadata.revision);
 }
 
-static enum varve_status sum_validate(const struct commit_write *write, struct entry *entry,
-                                      struct varve_batch *batch, const struct key_index *pending,
-                                      bool *ret_accepted)
+static enum varve_status increment_validate(const struct commit_write *write, struct entry *entry,
+                                            struct varve_batch *batch,
+                                            const struct key_index *pending, bool *ret_accepted)
 {
     const enum varve_status status =
-        sum_evaluate(write->lookups, batch, pending, entry->position.time_ms);
-    hash_add(entry, batch->sum.result.outcome);
-    hash_add(entry, (uint64_t)batch->sum.result.number);
-    *ret_accepted = batch->sum.result.outcome == VARVE_SUM_WRITTEN;
+        increment_evaluate(write->lookups, batch, pending, entry->position.time_ms);
+    hash_add(entry, batch->increment.result.outcome);
+    hash_add(entry, (uint64_t)batch->increment.result.number);
+    *ret_accepted = batch->increment.result.outcome == VARVE_INCREMENT_WRITTEN;
     return status;
 }
 
@@ -326,8 +327,8 @@ static enum varve_status batch_validate(const struct commit_write *write, struct
 {
     uint64_t sequence = 0;
     *ret_accepted = true;
-    if (batch->sum.is_set)
-        return sum_validate(write, entry, batch, pending, ret_accepted);
+    if (batch->increment.is_set)
+        return increment_validate(write, entry, batch, pending, ret_accepted);
     if (batch->conditions.count == 0)
         return VARVE_OK;
 
@@ -358,7 +359,7 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         if (batch->count == 0 || batch->has_given_expiries ||
             (batch->ranges > 0 && i + 1 < entry->count))
             return status_raise(VARVE_INVALID);
-        if (batch->conditions.count > 0 || batch->sum.is_set)
+        if (batch->conditions.count > 0 || batch->increment.is_set)
             last_conditional = i;
     }
 
@@ -443,7 +444,7 @@ static enum varve_status entry_commit_locked(struct commit_write *write, struct 
         return VARVE_OK;
     }
 
-    atomic_store(&env->core->figures.last_commit_us, group->began_us);
+    atomic_store(&env->core->gauges.last_commit_us, group->began_us);
     group->position = &entry->position;
     group->size.bytes += WAL_POSITION_BYTES;
     enum varve_status status = entry_find_room_locked(write, group->size);
@@ -474,7 +475,7 @@ static enum varve_status metadata_write_locked(struct commit_write *write,
     RETURN_UNLESS_OK(commit_write_position_locked(write, &before));
     if (wal_sync_segment(wal->core, &wal->writer) != VARVE_OK)
         return status_raise(VARVE_OUTCOME_UNKNOWN);
-    RETURN_UNLESS_OK(write_room_rotate_locked(write->room));
+    RETURN_UNLESS_OK(write_controller_rotate_locked(write->controller));
     RETURN_UNLESS_OK(wal_seal_locked(wal));
     return version_set_install(wal->versions, edit, NULL);
 }
@@ -623,7 +624,7 @@ enum varve_status replica_sync(struct replication *replica)
     mutex_lock(&wal->lock);
     if (status == VARVE_OK && replica->marked_segment == wal->writer.segment_id &&
         replica->markers >= SEGMENT_MARKERS_MAX)
-        status = write_room_rotate_locked(replica->write->room);
+        status = write_controller_rotate_locked(replica->write->controller);
 
     /* Append the marker, count it for its segment, and sync it. */
     if (status == VARVE_OK)
@@ -649,8 +650,8 @@ enum varve_status replica_reclaim(struct replication *replica)
 
     /* Only a flush frees the garbage in the WAL. It is worth one if it is as large as a table. */
     const bool is_long =
-        atomic_load(&core->figures.active_bytes) >= core_space(core).max_table_bytes;
-    if (!is_long || atomic_load(&core->figures.waiting_memtables) > 0)
+        atomic_load(&core->gauges.active_bytes) >= core_space(core).max_table_bytes;
+    if (!is_long || atomic_load(&core->gauges.waiting_memtables) > 0)
         return VARVE_OK;
     return manual_flush(replica->manual, /* wait */ false);
 }

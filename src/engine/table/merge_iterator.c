@@ -68,7 +68,7 @@ static inline bool merge_head_update(struct merge_iterator *it, size_t child)
     head->valid = from->valid;
     if (from->valid) {
         head->key = from->key;
-        head->prefix = key_prefix(entry_user_key(from->key));
+        head->prefix = abbreviated_key(entry_user_key(from->key));
         return true;
     }
     if (from->status == VARVE_OK) /* the child is at its end */

@@ -19,7 +19,7 @@ struct run_iterator {
     const struct run *run;
     bool fill;
     struct varve_slice start, end; /* internal keys; empty: no bound */
-    struct range_view ranges;
+    struct tombstone_view ranges;
     size_t at;           /* index of the open table */
     bool crosses_bounds; /* the open table has entries outside the bounds */
     uint64_t *skipped;   /* counts skipped damage; if NULL, damage is an error */
@@ -86,7 +86,7 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
             sstable_iterator_bound(it->child, it->start, it->end);
         if (it->skipped != NULL)
             sstable_iterator_skip_damage(it->child, it->skipped);
-        status = range_view_skip(it->ranges, table->meta.sequence_max, &it->child);
+        status = tombstone_view_skip(it->ranges, table->meta.sequence_max, &it->child);
     }
     if (status != VARVE_OK)
         run_close_table(it);
@@ -326,7 +326,7 @@ void run_iterator_skip_quarantined(struct entry_iterator *it)
     ((struct run_iterator *)it)->skips_quarantined = true;
 }
 
-void run_iterator_skip_ranges(struct entry_iterator *it, struct range_view ranges)
+void run_iterator_skip_ranges(struct entry_iterator *it, struct tombstone_view ranges)
 {
     ((struct run_iterator *)it)->ranges = ranges;
 }

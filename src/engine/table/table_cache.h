@@ -94,6 +94,6 @@ void run_iterator_skip_quarantined(struct entry_iterator *it);
 
 /* Makes the iterator pass over the deleted ranges of each table whose entries are all older than
  * the tombstone. Other hidden entries are still returned. Call it before the first seek. */
-void run_iterator_skip_ranges(struct entry_iterator *it, struct range_view ranges);
+void run_iterator_skip_ranges(struct entry_iterator *it, struct tombstone_view ranges);
 
 #endif

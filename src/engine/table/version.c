@@ -143,7 +143,7 @@ void version_unref(struct version *version)
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         level_deinit(&version->levels[l]);
     free(version->by_id.tables);
-    range_list_unref(version->ranges);
+    tombstone_list_unref(version->ranges);
     free(version);
 }
 
@@ -443,8 +443,9 @@ static enum varve_status ranges_build(struct version *version, const struct vers
                                       const struct manifest_edit *edit,
                                       struct varve_error *ret_error)
 {
-    enum varve_status status = range_list_apply(base->ranges, buf_slice(&edit->ranges_added),
-                                                buf_slice(&edit->ranges_retired), &version->ranges);
+    enum varve_status status =
+        tombstone_list_apply(base->ranges, buf_slice(&edit->ranges_added),
+                             buf_slice(&edit->ranges_retired), &version->ranges);
     if (status == VARVE_CORRUPT)
         return error_set(ret_error, status,
                          "a manifest edit retires a range tombstone that does not exist");
@@ -502,26 +503,26 @@ enum varve_status version_retire_ranges(struct version *version, const struct sn
                                         struct manifest_edit *edit)
 {
     const struct varve_slice none = {0};
-    struct range_list *all = version->ranges, *uncovered = NULL, *needed = NULL;
+    struct tombstone_list *all = version->ranges, *uncovered = NULL, *needed = NULL;
     struct buf *retired = &edit->ranges_retired;
     assert(retired->size == 0);
 
     /* Retire the tombstones that lie within a newer one. */
-    RETURN_UNLESS_OK(range_list_covered(all, /* since */ 0, keep, retired));
-    RETURN_UNLESS_OK(range_list_apply(all, none, buf_slice(retired), &uncovered));
+    RETURN_UNLESS_OK(tombstone_list_covered(all, /* since */ 0, keep, retired));
+    RETURN_UNLESS_OK(tombstone_list_apply(all, none, buf_slice(retired), &uncovered));
 
     /* Of the others, retire those that have nothing left to hide in any table. */
     enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < range_list_count(uncovered); i++)
+    for (size_t i = 0; status == VARVE_OK && i < tombstone_list_count(uncovered); i++)
         if (!version_needs_tombstone(version, &uncovered->items[i].tombstone))
             status = range_tombstone_encode(&uncovered->items[i].tombstone, retired);
-    range_list_unref(uncovered);
+    tombstone_list_unref(uncovered);
     if (status != VARVE_OK)
         return status;
 
-    RETURN_UNLESS_OK(range_list_apply(all, none, buf_slice(retired), &needed));
+    RETURN_UNLESS_OK(tombstone_list_apply(all, none, buf_slice(retired), &needed));
     version->ranges = needed;
-    range_list_unref(all);
+    tombstone_list_unref(all);
     return VARVE_OK;
 }
 
@@ -533,7 +534,7 @@ enum varve_status version_to_edit(const struct version *version, struct manifest
             for (size_t t = 0; t < run->table_count; t++)
                 RETURN_UNLESS_OK(manifest_edit_add_table(edit, &run->tables[t]->meta));
         }
-    return range_list_encode(version->ranges, &edit->ranges_added);
+    return tombstone_list_encode(version->ranges, &edit->ranges_added);
 }
 
 struct varve_slice version_expected(const struct version *version)
@@ -555,7 +556,7 @@ struct varve_slice version_expected(const struct version *version)
     }
 
     /* Searches compare the 8 bytes after the prefix, so leave the shortest key that many. */
-    return key_prefix_expect(common, shortest);
+    return abbreviated_key_expect(common, shortest);
 }
 
 uint64_t version_level_bytes(const struct version *version, size_t level)

@@ -77,10 +77,11 @@ static inline bool table_is_quarantined(const struct table *table)
 }
 
 /* True if the view hides all entries of the table. */
-static inline bool table_is_hidden(const struct table *table, struct range_view view)
+static inline bool table_is_hidden(const struct table *table, struct tombstone_view view)
 {
-    return view.count > 0 && range_view_hides_all(view, table_first_key(table),
-                                                  table_last_key(table), table->meta.sequence_max);
+    return view.count > 0 &&
+           tombstone_view_hides_all(view, table_first_key(table), table_last_key(table),
+                                    table->meta.sequence_max);
 }
 
 /* True if a table that overlaps the tombstone may have entries that it hides. */
@@ -123,8 +124,8 @@ struct version {
     _Atomic uint32_t references;
     size_t quarantined_count; /* tables in quarantine */
     struct level levels[VARVE_LEVELS_MAX];
-    struct table_list by_id;   /* all tables, by file id */
-    struct range_list *ranges; /* the range tombstones of flushed memtables */
+    struct table_list by_id;       /* all tables, by file id */
+    struct tombstone_list *ranges; /* the range tombstones of flushed memtables */
 };
 
 /* Returns a version without tables. The caller owns the one reference. */
@@ -183,7 +184,7 @@ size_t run_lower_bound(const struct run *run, struct varve_slice internal_key);
 static inline bool version_may_retire_ranges(const struct version *version, uint64_t horizon)
 {
     return version->quarantined_count == 0 &&
-           range_view_newest(range_view_of(&version->ranges, horizon)) != 0;
+           tombstone_view_newest(tombstone_view_of(&version->ranges, horizon)) != 0;
 }
 
 #endif

@@ -53,7 +53,7 @@ void reserve_deinit(struct reserve *reserve)
 static uint64_t reserve_wanted_bytes(const struct reserve *reserve, const struct core_space *space)
 {
     const struct varve_options *options = &reserve->core->options;
-    const uint64_t tables_bytes = atomic_load(&reserve->core->figures.tables_bytes);
+    const uint64_t tables_bytes = atomic_load(&reserve->core->gauges.tables_bytes);
 
     /* Normally it is a small fraction of the store. A tiny store, small memtables and a small disk
      * each cap it. */

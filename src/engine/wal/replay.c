@@ -7,14 +7,14 @@
 #include "format/batch_codec.h"
 #include "format/filename.h"
 
-static bool is_repair(const struct log_replay *replay)
+static bool is_repair(const struct wal_replay *replay)
 {
     return replay->found != NULL;
 }
 
 /* True if the manifest does not list segment `id` yet, which means that the previous one was never
  * sealed. A repair does not rely on the manifest for this. */
-static bool is_unlisted(const struct log_replay *replay, uint64_t id)
+static bool is_unlisted(const struct wal_replay *replay, uint64_t id)
 {
     return !is_repair(replay) && id > replay->state->last_segment;
 }
@@ -31,7 +31,7 @@ static enum varve_status batch_check(struct varve_slice batch)
 
 /* Passes the batches of a frame to `each`, and returns the sequence after the last one. If `each`
  * is NULL, only validates them. */
-static enum varve_status batches_pass(const struct log_replay *replay,
+static enum varve_status batches_pass(const struct wal_replay *replay,
                                       const struct wal_frame *frame, log_batch_fn each,
                                       uint64_t *ret_next_sequence)
 {
@@ -53,7 +53,7 @@ static enum varve_status batches_pass(const struct log_replay *replay,
     return VARVE_OK;
 }
 
-enum varve_status log_frame_check(const struct wal_frame *frame)
+enum varve_status wal_replay_check_frame(const struct wal_frame *frame)
 {
     uint64_t next_sequence = 0;
     RETURN_UNLESS_OK(batches_pass(NULL, frame, /* each */ NULL, &next_sequence));
@@ -65,7 +65,7 @@ enum varve_status log_frame_check(const struct wal_frame *frame)
 /* Passes a frame to the replay's callbacks, and advances the replay past it. VARVE_CORRUPT if its
  * batches are invalid, or if frames are missing before it. `unlisted` says that the manifest does
  * not list the frame's segment yet; sequences then must not jump even at its first frame. */
-static enum varve_status frame_replay(struct log_replay *replay, const struct wal_frame *frame,
+static enum varve_status frame_replay(struct wal_replay *replay, const struct wal_frame *frame,
                                       bool unlisted)
 {
     uint64_t next_sequence = frame->first_sequence + frame->batch_count;
@@ -80,7 +80,7 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
      * partly applied. Also do so if there is no callback for batches (`each`), because nothing else
      * would read them. */
     if (replay->damaged != NULL || replay->each == NULL)
-        RETURN_UNLESS_OK(log_frame_check(frame));
+        RETURN_UNLESS_OK(wal_replay_check_frame(frame));
     if (replay->found != NULL)
         RETURN_UNLESS_OK(replay->found(replay->context, frame));
     if (replay->each != NULL)
@@ -101,7 +101,7 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
  * manifest does not list yet. Such a segment counts only if it begins exactly where the previous
  * one ends. If it does not, this sets *follows_previous to false, and reads its frames without
  * replaying them. */
-static enum varve_status frames_replay(struct log_replay *replay, struct wal_reader *reader,
+static enum varve_status frames_replay(struct wal_replay *replay, struct wal_reader *reader,
                                        bool *follows_previous, struct varve_error *ret_error)
 {
     bool unlisted = is_unlisted(replay, reader->segment_id);
@@ -112,7 +112,7 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
      * instead of a frame: revisions may have been skipped before a previous segment that has no
      * frames. */
     if (unlisted)
-        replay->next_sequence = log_replay_last_sequence(replay) + 1;
+        replay->next_sequence = wal_replay_last_sequence(replay) + 1;
 
     for (;;) {
         status = wal_reader_next(reader, &frame);
@@ -144,8 +144,8 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
  * does not record). Damage returns VARVE_CORRUPT. A clean end, or a torn tail as any crash may
  * leave it, is described in *ret_end. `follows_previous` is false if frames are missing before this
  * segment; all of it is then a torn tail. */
-static enum varve_status end_classify(const struct log_replay *replay, struct wal_reader *reader,
-                                      bool follows_previous, struct log_end *ret_end,
+static enum varve_status end_classify(const struct wal_replay *replay, struct wal_reader *reader,
+                                      bool follows_previous, struct wal_replay_end *ret_end,
                                       struct varve_error *ret_error)
 {
     struct wal_tail tail = {0};
@@ -185,15 +185,15 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
      * delete. The manifest then records the newest such write (needed_sequence), and the WAL must
      * reach it. See "A log that the tables need" in recovery/README.md. */
     if (reader->segment_id == replay->state->last_segment &&
-        log_replay_last_sequence(replay) < replay->state->needed_sequence)
+        wal_replay_last_sequence(replay) < replay->state->needed_sequence)
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
                             "the WAL ends before revision %" PRIu64 ", which had been synced",
                             replay->state->needed_sequence);
 
     /* The end is clean, or torn as after any crash. */
-    *ret_end = (struct log_end){.offset = tail.offset,
-                                .end_offset = tail.end_offset,
-                                .frames_dropped = tail.frames_dropped};
+    *ret_end = (struct wal_replay_end){.offset = tail.offset,
+                                       .end_offset = tail.end_offset,
+                                       .frames_dropped = tail.frames_dropped};
     if (tail.kind == WAL_TAIL_TORN)
         ret_end->torn = "the WAL ends in an unfinished frame";
     if (!follows_previous) {
@@ -207,12 +207,12 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
 
 /* Replays the segment from the reader's offset on, and examines its end. VARVE_CORRUPT at the first
  * damage. */
-static enum varve_status segment_read(struct log_replay *replay, struct wal_reader *reader,
-                                      bool *follows_previous, struct log_end *ret_end,
+static enum varve_status segment_read(struct wal_replay *replay, struct wal_reader *reader,
+                                      bool *follows_previous, struct wal_replay_end *ret_end,
                                       struct varve_error *ret_error)
 {
     enum varve_status status = frames_replay(replay, reader, follows_previous, ret_error);
-    *ret_end = (struct log_end){.offset = reader->offset, .end_offset = reader->offset};
+    *ret_end = (struct wal_replay_end){.offset = reader->offset, .end_offset = reader->offset};
     if (status == VARVE_OK && !reader->sealed)
         status = end_classify(replay, reader, *follows_previous, ret_end, ret_error);
     return status;
@@ -221,13 +221,14 @@ static enum varve_status segment_read(struct log_replay *replay, struct wal_read
 /* Moves the reader past the damage that `what` describes, and reports the damage to
  * replay->damaged. Returns that callback's decision, or VARVE_CORRUPT if there is no callback. Sets
  * *ret_more if the replay continues at a later frame of this segment. */
-static enum varve_status damage_skip(struct log_replay *replay, struct wal_reader *reader,
+static enum varve_status damage_skip(struct wal_replay *replay, struct wal_reader *reader,
                                      uint64_t id, const struct varve_error *what, bool *ret_more)
 {
-    struct log_damage damage = {.what = what,
-                                .segment_id = id,
-                                .offset = what->offset != STATUS_NO_OFFSET ? what->offset : 0,
-                                .end_offset = reader->file_bytes};
+    struct wal_replay_damage damage = {.what = what,
+                                       .segment_id = id,
+                                       .offset =
+                                           what->offset != STATUS_NO_OFFSET ? what->offset : 0,
+                                       .end_offset = reader->file_bytes};
     bool has_next_frame = false;
     *ret_more = false;
     replay->has_gap = true;
@@ -254,7 +255,7 @@ static enum varve_status damage_skip(struct log_replay *replay, struct wal_reade
     return VARVE_OK;
 }
 
-static enum varve_status segment_open(const struct log_replay *replay, uint64_t id,
+static enum varve_status segment_open(const struct wal_replay *replay, uint64_t id,
                                       struct wal_reader *reader, struct varve_error *ret_error)
 {
     char path[FILENAME_BYTES_MAX];
@@ -265,14 +266,14 @@ static enum varve_status segment_open(const struct log_replay *replay, uint64_t 
     return wal_reader_open(reader, replay->env, path, id, sealed_length, ret_error);
 }
 
-enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
-                                     struct log_end *ret_end, struct varve_error *ret_error)
+enum varve_status wal_replay_segment(struct wal_replay *replay, uint64_t id,
+                                     struct wal_replay_end *ret_end, struct varve_error *ret_error)
 {
     struct wal_reader reader = {0};
     struct varve_error what = {0};
     bool follows_previous = true; /* no frames are missing before this segment */
 
-    *ret_end = (struct log_end){0};
+    *ret_end = (struct wal_replay_end){0};
     replay->segments++;
     replay->first_sequence = 0;
     enum varve_status status = segment_open(replay, id, &reader, &what);
@@ -297,16 +298,16 @@ enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
 /* Replays segment `id` if it is part of the WAL, as opposed to a spare or preallocated file. A
  * missing or unexpected segment goes to replay->damaged, or returns VARVE_CORRUPT without that
  * callback. */
-static enum varve_status segment_check_and_replay(struct log_replay *replay,
+static enum varve_status segment_check_and_replay(struct wal_replay *replay,
                                                   const struct store_files *files, uint64_t id,
-                                                  struct log_end *ret_end,
+                                                  struct wal_replay_end *ret_end,
                                                   struct varve_error *ret_error)
 {
     struct varve_error what = {0};
     bool in_log = id_list_has(&files->scan.segments, id);
     enum varve_status status = store_check_segment(files, replay->state, id, &in_log, &what);
     if (status == VARVE_CORRUPT && replay->damaged != NULL) {
-        const struct log_damage damage = {.what = &what, .segment_id = id};
+        const struct wal_replay_damage damage = {.what = &what, .segment_id = id};
         replay->has_gap = true;
         status = replay->damaged(replay->context, &damage);
     } else if (status != VARVE_OK && ret_error != NULL) {
@@ -314,14 +315,14 @@ static enum varve_status segment_check_and_replay(struct log_replay *replay,
     }
     if (status != VARVE_OK || !in_log)
         return status;
-    return log_replay_segment(replay, id, ret_end, ret_error);
+    return wal_replay_segment(replay, id, ret_end, ret_error);
 }
 
-/* Calls log_replay_segment for each file of the live WAL, and compares their ids with those that
+/* Calls wal_replay_segment for each file of the live WAL, and compares their ids with those that
  * the manifest expects. */
-enum varve_status log_replay_all(struct log_replay *replay, const struct store_files *files,
+enum varve_status wal_replay_all(struct wal_replay *replay, const struct store_files *files,
                                  void (*ended)(void *context, uint64_t id,
-                                               const struct log_end *end),
+                                               const struct wal_replay_end *end),
                                  struct varve_error *ret_error)
 {
     const struct id_list *segments = &files->scan.segments;
@@ -331,7 +332,7 @@ enum varve_status log_replay_all(struct log_replay *replay, const struct store_f
     /* An extra round after the last file, with the id UINT64_MAX, finds segments that are missing
      * at the end. */
     for (size_t i = 0; i <= segments->count; i++) {
-        struct log_end end = {0};
+        struct wal_replay_end end = {0};
         const uint64_t id = i < segments->count ? segments->ids[i] : UINT64_MAX;
         if (id < expected) /* flushed already */
             continue;

@@ -441,7 +441,7 @@ enum varve_status wal_seal(struct wal_set *wal)
     if (status == VARVE_OK) {
         sealed = wal->full.writer;
         wal->full.writer = (struct wal_writer){0};
-        atomic_store_explicit(&wal->core->figures.full_bytes, 0, memory_order_relaxed);
+        atomic_store_explicit(&wal->core->gauges.full_bytes, 0, memory_order_relaxed);
     }
     mutex_unlock(&wal->full.lock);
     wal_writer_close(&sealed); /* without the lock, which writers may be waiting for */
@@ -530,10 +530,10 @@ enum varve_status wal_finish(struct wal_set *wal)
  * rotated without stalling writes. */
 static bool active_segment_is_long(const struct wal_set *wal, uint64_t bytes_min)
 {
-    const struct figures *figures = &wal->core->figures;
-    uint64_t bytes = atomic_load_explicit(&figures->active_bytes, memory_order_relaxed);
-    return bytes >= bytes_min && atomic_load(&figures->waiting_memtables) == 0 &&
-           bytes >= atomic_load(&figures->tables_bytes) / LONG_TABLES_FRACTION;
+    const struct gauges *gauges = &wal->core->gauges;
+    uint64_t bytes = atomic_load_explicit(&gauges->active_bytes, memory_order_relaxed);
+    return bytes >= bytes_min && atomic_load(&gauges->waiting_memtables) == 0 &&
+           bytes >= atomic_load(&gauges->tables_bytes) / LONG_TABLES_FRACTION;
 }
 
 bool wal_is_long(const struct wal_set *wal, uint64_t now_us)
@@ -547,7 +547,7 @@ bool wal_is_long_at_rest(const struct wal_set *wal)
     /* A trickle of writes would reach the small size every few seconds. So flush only a segment
      * that dates from a period of load, or one that remains when writes have stopped. */
     const bool has_seen_load =
-        atomic_load(&wal->begun_us) <= atomic_load(&wal->core->figures.last_busy_us);
+        atomic_load(&wal->begun_us) <= atomic_load(&wal->core->gauges.last_busy_us);
     return active_segment_is_long(wal, LONG_AT_REST_BYTES_MIN) && core_is_at_rest(wal->core) &&
            (has_seen_load || core_is_idle(wal->core));
 }
@@ -557,7 +557,7 @@ void wal_flush_early(struct wal_set *wal, uint64_t segment_id)
     enum varve_status status = VARVE_OK;
     mutex_lock(&wal->lock);
     if (wal->writer.segment_id == segment_id &&
-        atomic_load(&wal->core->figures.waiting_memtables) == 0)
+        atomic_load(&wal->core->gauges.waiting_memtables) == 0)
         status = wal_rotate_locked(wal); /* also schedules the flush */
     mutex_unlock(&wal->lock);
     if (status != VARVE_OK)
@@ -565,21 +565,21 @@ void wal_flush_early(struct wal_set *wal, uint64_t segment_id)
                   status_reason(status));
 }
 
-static void next_figures_update_locked(struct wal_set *wal)
+static void next_gauges_update_locked(struct wal_set *wal)
 {
     assert(mutex_is_held(&wal->next.lock));
-    atomic_store_explicit(&wal->core->figures.next_allocated_bytes, wal->next.writer.written_until,
+    atomic_store_explicit(&wal->core->gauges.next_allocated_bytes, wal->next.writer.written_until,
                           memory_order_relaxed);
 }
 
 bool wal_can_trim(const struct wal_set *wal)
 {
-    const struct figures *figures = &wal->core->figures;
-    const uint64_t used = atomic_load(&figures->active_bytes);
+    const struct gauges *gauges = &wal->core->gauges;
+    const uint64_t used = atomic_load(&gauges->active_bytes);
     const uint64_t step = min_u64((WAL_GROWTH_FACTOR - 1) * used, ZERO_STEP_BYTES_MAX);
     return atomic_load(&wal->spares.bytes) > 0 ||
-           atomic_load(&figures->next_allocated_bytes) > WAL_BYTES_MIN ||
-           atomic_load(&figures->active_allocated_bytes) > used + step + WAL_BYTES_MIN;
+           atomic_load(&gauges->next_allocated_bytes) > WAL_BYTES_MIN ||
+           atomic_load(&gauges->active_allocated_bytes) > used + step + WAL_BYTES_MIN;
 }
 
 void wal_trim(struct wal_set *wal)
@@ -587,12 +587,12 @@ void wal_trim(struct wal_set *wal)
     (void)wal_spares_drop(&wal->spares);
     mutex_lock(&wal->lock);
     wal_writer_trim(&wal->writer);
-    atomic_store_explicit(&wal->core->figures.active_allocated_bytes, wal->writer.written_until,
+    atomic_store_explicit(&wal->core->gauges.active_allocated_bytes, wal->writer.written_until,
                           memory_order_relaxed);
     mutex_unlock(&wal->lock);
     mutex_lock(&wal->next.lock);
     wal_writer_trim(&wal->next.writer);
-    next_figures_update_locked(wal);
+    next_gauges_update_locked(wal);
     mutex_unlock(&wal->next.lock);
 }
 
@@ -606,7 +606,7 @@ void wal_maintain(struct wal_set *wal)
     mutex_lock(&wal->next.lock);
     if (status == VARVE_OK && wal->next.id != 0 && wal->next.writer.file == NULL)
         status = wal_create_segment(wal, wal->next.id, &wal->next.writer);
-    next_figures_update_locked(wal);
+    next_gauges_update_locked(wal);
     mutex_unlock(&wal->next.lock);
 
     if (status == VARVE_IO)
@@ -631,7 +631,7 @@ static enum varve_status next_take(struct wal_set *wal, uint64_t id, struct wal_
         wal->next.writer = (struct wal_writer){0};
         wal->next.id = id + 1;
     }
-    next_figures_update_locked(wal);
+    next_gauges_update_locked(wal);
     mutex_unlock(&wal->next.lock);
     return status;
 }
@@ -644,7 +644,7 @@ static void next_put_back(struct wal_set *wal, const struct wal_writer *writer)
     wal_writer_close(&wal->next.writer);
     wal->next.writer = *writer;
     wal->next.id = writer->segment_id;
-    next_figures_update_locked(wal);
+    next_gauges_update_locked(wal);
     mutex_unlock(&wal->next.lock);
 }
 
@@ -669,7 +669,7 @@ static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable 
         /* List the new segment for subscribers before the flush, which waits only for this lock,
          * can retire the old one. */
         wal_segments_begin(&wal->segments, memtable_segment_id(memtable), wal->last_sequence);
-        atomic_store_explicit(&wal->core->figures.full_bytes, wal->writer.offset,
+        atomic_store_explicit(&wal->core->gauges.full_bytes, wal->writer.offset,
                               memory_order_relaxed);
     }
     mutex_unlock(&wal->full.lock);
@@ -694,9 +694,9 @@ static void active_set_locked(struct wal_set *wal, const struct wal_writer *writ
     wal->writer = *writer;
     wal->memtable = memtable;
     wal->marked_offset = writer->synced_offset;
-    atomic_store(&wal->core->figures.active_segment, writer->segment_id);
-    atomic_store_explicit(&wal->core->figures.active_bytes, writer->offset, memory_order_relaxed);
-    atomic_store_explicit(&wal->core->figures.active_allocated_bytes, writer->written_until,
+    atomic_store(&wal->core->gauges.active_segment, writer->segment_id);
+    atomic_store_explicit(&wal->core->gauges.active_bytes, writer->offset, memory_order_relaxed);
+    atomic_store_explicit(&wal->core->gauges.active_allocated_bytes, writer->written_until,
                           memory_order_relaxed);
 }
 
@@ -756,7 +756,7 @@ static void wal_retire(struct wal_set *wal, uint64_t id)
 
 enum varve_status wal_to_keep(struct wal_set *wal, uint64_t id, struct manifest_edit *edit)
 {
-    if (!wal->core->figures.feed_in_use)
+    if (!wal->core->gauges.feed_in_use)
         return VARVE_OK;
     return wal_segments_to_edit(&wal->segments, id, core_store_time_ms(wal->core), edit);
 }
@@ -764,7 +764,7 @@ enum varve_status wal_to_keep(struct wal_set *wal, uint64_t id, struct manifest_
 uint64_t wal_kept_bytes_max(struct wal_set *wal)
 {
     const struct core *core = wal->core;
-    if (!core->figures.feed_in_use || core_state(core) == VARVE_STATE_NO_SPACE)
+    if (!core->gauges.feed_in_use || core_state(core) == VARVE_STATE_NO_SPACE)
         return 0;
     /* Kept segments may take an eighth of the free space. Dropping one frees its space, so the
      * limit is a ninth of both together. */
@@ -794,7 +794,7 @@ void wal_keep(struct wal_set *wal, uint64_t id)
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
 
-    if (wal->core->figures.feed_in_use &&
+    if (wal->core->gauges.feed_in_use &&
         (filename_path(path, wal->core->dir, FILE_WAL, id) != VARVE_OK ||
          env_info(wal->core->env, path, &info) != VARVE_OK))
         info.size_bytes = 0; /* unknown, so the length of its frames counts instead */

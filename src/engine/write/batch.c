@@ -58,7 +58,7 @@ void varve_batch_clear(struct varve_batch *batch)
     batch->conditions.check_fn = NULL;
     batch->metadata.required = 0;
     buf_clear(&batch->metadata.bytes);
-    batch->sum.is_set = false;
+    batch->increment.is_set = false;
 }
 
 size_t varve_batch_count(const struct varve_batch *batch)

@@ -40,8 +40,8 @@ struct varve_batch {
     struct { /* for a replica */
         bool is_set;
         int64_t amount;
-        struct varve_sum result;
-    } sum;
+        struct varve_increment_result result;
+    } increment;
     struct buf scratch; /* space for batch_seal and varve_batch_encode, kept for reuse */
 };
 

@@ -165,7 +165,7 @@ void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
     assert(mutex_is_held(env->lock));
     if (group->requests.first == NULL)
         return;
-    atomic_store_explicit(&core->figures.last_commit_us, group->began_us, memory_order_relaxed);
+    atomic_store_explicit(&core->gauges.last_commit_us, group->began_us, memory_order_relaxed);
     enum varve_status status = group_find_room_locked(env, group);
 
     /* A member's conditions may fail, or its range deletions may exceed the store's limit. */

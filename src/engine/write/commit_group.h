@@ -36,7 +36,7 @@ struct commit_env {
 
     /* The following are called with `lock` held. */
 
-    /* Makes room for a group, as write_room_find_locked. */
+    /* Makes room for a group, as write_controller_find_locked. */
     enum varve_status (*find_room)(struct commit_env *env, const struct write_size *size);
     /* Writes the accepted members to the WAL as one frame, and makes it durable if
      * `group->size.sync`. VARVE_OUTCOME_UNKNOWN: the members may or may not be committed after

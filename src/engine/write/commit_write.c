@@ -38,7 +38,7 @@ static enum varve_status keys_observe(struct commit_env *env, struct varve_batch
 
 static enum varve_status room_find(struct commit_env *env, const struct write_size *size)
 {
-    return write_room_find_locked(write_of(env)->room, size);
+    return write_controller_find_locked(write_of(env)->controller, size);
 }
 
 /* Brings the WAL into a safe state after an append has failed with `cause`, and returns the status
@@ -107,8 +107,8 @@ static enum varve_status frame_append(struct commit_write *write, const struct c
         return handle_append_failure(write, status);
 
     wal->marked_offset = writer->synced_offset; /* the frame records this, like a sync marker */
-    atomic_store_explicit(&core->figures.active_bytes, writer->offset, memory_order_relaxed);
-    atomic_store_explicit(&core->figures.active_allocated_bytes, writer->written_until,
+    atomic_store_explicit(&core->gauges.active_bytes, writer->offset, memory_order_relaxed);
+    atomic_store_explicit(&core->gauges.active_allocated_bytes, writer->written_until,
                           memory_order_relaxed);
     leader_count(&core->counters.wal_bytes, writer->offset - offset);
     if (group->size.count > 0) /* not a marker, which has no batches */
@@ -141,8 +141,8 @@ static enum varve_status ranges_prepare(struct commit_write *write,
      * the previous group with range deletions, whose sequences are above `ranges_since`, do. */
     const struct snapshots_keep keep = version_set_keep(write->wal->versions);
     if (status == VARVE_OK)
-        status = range_list_add_pruned(memtable_ranges(write->wal->memtable), buf_slice(&added),
-                                       write->ranges_since, &keep, &write->ranges);
+        status = tombstone_list_add_pruned(memtable_ranges(write->wal->memtable), buf_slice(&added),
+                                           write->ranges_since, &keep, &write->ranges);
     write->ranges_since = write->wal->last_sequence;
     buf_deinit(&added);
     return status;
@@ -168,7 +168,7 @@ static enum varve_status group_write(struct commit_env *env, const struct commit
     if (status == VARVE_OK && size->sync)
         status = frame_sync(write);
     if (status != VARVE_OK) {
-        range_list_unref(write->ranges);
+        tombstone_list_unref(write->ranges);
         read_state_unref(write->read_state);
     }
     return status;
@@ -287,7 +287,7 @@ static void do_idle_work(struct commit_env *env)
     struct commit_write *write = write_of(env);
     if (sync_marker_is_due(write->wal))
         sync_marker_append(write);
-    write_space_rotate_if_full_locked(write->space);
+    disk_admission_rotate_if_full_locked(write->space);
 }
 
 enum varve_status commit_write_position_locked(struct commit_write *write,
@@ -295,7 +295,7 @@ enum varve_status commit_write_position_locked(struct commit_write *write,
 {
     const struct commit_group marker = {.size = {.bytes = WAL_POSITION_BYTES, .sync = true},
                                         .position = ret_position};
-    RETURN_UNLESS_OK(write_room_find_locked(write->room, &marker.size));
+    RETURN_UNLESS_OK(write_controller_find_locked(write->controller, &marker.size));
 
     /* Read the position only now, because entries may have been applied during a wait for room. */
     *ret_position = core_position(write->env.core);

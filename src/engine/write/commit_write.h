@@ -10,22 +10,22 @@
 
 struct lookup_env;
 struct reserve;
-struct range_list;
+struct tombstone_list;
 struct read_state;
 struct wal_set;
-struct write_room;
-struct write_space;
+struct write_controller;
+struct disk_admission;
 
 struct commit_write {
     struct commit_env env;
     const struct lookup_env *lookups;
     struct wal_set *wal;
     struct reserve *reserve;
-    struct write_room *room;
-    struct write_space *space;
+    struct write_controller *controller;
+    struct disk_admission *space;
     /* For a group with range deletions, from its `write` to its `publish`: the active memtable's
      * new list, and the read state that will have it. */
-    struct range_list *ranges;
+    struct tombstone_list *ranges;
     struct read_state *read_state;
     struct commit_time time; /* of the last frame; guarded by wal.lock */
     uint64_t ranges_since;   /* the sequence before the last group that had range deletions */

@@ -113,10 +113,10 @@ bool key_index_get(const struct key_index *index, struct varve_slice key,
 #define NON_BLOCKING_BYTES_MAX (1u << 20)
 
 /* The first byte of an encoded condition. The last two kinds occur only in a replica's batches. */
-#define KIND_IS 0u       /* the key has one of the revisions */
-#define KIND_IS_NOT 1u   /* it has none of them */
-#define KIND_METADATA 2u /* the store's replica metadata has this revision */
-#define KIND_SUM 3u      /* no condition, but an amount that the batch adds to a counter */
+#define KIND_IS 0u        /* the key has one of the revisions */
+#define KIND_IS_NOT 1u    /* it has none of them */
+#define KIND_METADATA 2u  /* the store's replica metadata has this revision */
+#define KIND_INCREMENT 3u /* no condition, but an amount that the batch adds to a counter */
 
 static struct varve_slice condition_key(const struct varve_batch *batch,
                                         const struct condition *condition)
@@ -158,13 +158,13 @@ enum varve_status conditions_encode(const struct varve_batch *batch, struct buf 
 {
     const bool has_metadata = batch->metadata.required != 0;
     RETURN_UNLESS_OK(
-        buf_append_varint(out, batch->conditions.count + has_metadata + batch->sum.is_set));
+        buf_append_varint(out, batch->conditions.count + has_metadata + batch->increment.is_set));
 
     /* Two kinds have no key: the amount that the batch adds to a counter, and the revision of the
      * replica metadata that it requires. */
-    if (batch->sum.is_set) {
-        RETURN_UNLESS_OK(buf_append_byte(out, KIND_SUM));
-        RETURN_UNLESS_OK(buf_append_fixed64(out, (uint64_t)batch->sum.amount));
+    if (batch->increment.is_set) {
+        RETURN_UNLESS_OK(buf_append_byte(out, KIND_INCREMENT));
+        RETURN_UNLESS_OK(buf_append_fixed64(out, (uint64_t)batch->increment.amount));
     }
     if (has_metadata) {
         RETURN_UNLESS_OK(buf_append_byte(out, KIND_METADATA));
@@ -187,10 +187,10 @@ enum varve_status conditions_encode(const struct varve_batch *batch, struct buf 
 static enum varve_status amount_decode(struct varve_batch *batch, struct varve_slice *in)
 {
     uint64_t amount = 0;
-    if (batch->sum.is_set || !slice_take_fixed64(in, &amount))
+    if (batch->increment.is_set || !slice_take_fixed64(in, &amount))
         return status_raise(VARVE_CORRUPT);
-    batch->sum.is_set = true;
-    batch->sum.amount = (int64_t)amount;
+    batch->increment.is_set = true;
+    batch->increment.amount = (int64_t)amount;
     return VARVE_OK;
 }
 
@@ -212,7 +212,7 @@ static enum varve_status condition_decode(struct varve_batch *batch, struct varv
     uint8_t kind = 0;
     if (!slice_take_byte(in, &kind))
         return status_raise(VARVE_CORRUPT);
-    if (kind == KIND_SUM)
+    if (kind == KIND_INCREMENT)
         return amount_decode(batch, in);
     if (kind == KIND_METADATA)
         return metadata_revision_decode(batch, in);
@@ -399,7 +399,7 @@ static enum varve_status key_state_find(const struct varve_batch *batch,
     /* VARVE_NOT_FOUND: the key has no later write. A range deletion may still have deleted it. */
     enum varve_status status =
         lookup_memtables_state(read_state, key, batch->conditions.sequence, ret_state);
-    if (range_view_hides(read_state_ranges(read_state, UINT64_MAX), key, ret_state->revision))
+    if (tombstone_view_hides(read_state_ranges(read_state, UINT64_MAX), key, ret_state->revision))
         *ret_state = (struct key_state){0};
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }

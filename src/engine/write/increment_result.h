@@ -7,9 +7,13 @@
 
 #include <stdint.h>
 
-enum varve_sum_outcome { VARVE_SUM_WRITTEN, VARVE_SUM_NOT_A_NUMBER, VARVE_SUM_OVERFLOWS };
-struct varve_sum {
-    enum varve_sum_outcome outcome; /* the others follow only if it is written */
+enum varve_increment_outcome {
+    VARVE_INCREMENT_WRITTEN,
+    VARVE_INCREMENT_NOT_A_NUMBER,
+    VARVE_INCREMENT_OVERFLOWS
+};
+struct varve_increment_result {
+    enum varve_increment_outcome outcome; /* the others follow only if it is written */
     int64_t number;
     uint64_t same_expiry; /* as in struct varve_value */
 };

@@ -38,7 +38,7 @@ void stall_deinit(struct stall *stall)
  * can be used, and sweeps remove the garbage. */
 static bool level0_stops_writes(struct stall *stall)
 {
-    return atomic_load(&stall->core->figures.level0_runs) >= stall->core->options.level0_stop &&
+    return atomic_load(&stall->core->gauges.level0_runs) >= stall->core->options.level0_stop &&
            !(stall_failure(stall, VARVE_STALL_BY_LEVEL0) == VARVE_NO_SPACE &&
              core_space(stall->core).is_crowded);
 }
@@ -52,7 +52,7 @@ enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate)
 
 enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_rotate)
 {
-    bool crowded = atomic_load(&stall->core->figures.waiting_memtables) + 1 >=
+    bool crowded = atomic_load(&stall->core->gauges.waiting_memtables) + 1 >=
                    stall->core->options.max_memtables;
     return must_rotate && crowded ? VARVE_STALL_BY_MEMTABLES : VARVE_STALL_BY_NOTHING;
 }

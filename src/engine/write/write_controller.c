@@ -44,21 +44,21 @@
 /* True if the active memtable's range tombstones take half of the room that the flushed ones leave
  * below RANGE_TOMBSTONES_MAX. Their flush makes room. It is due only while no other memtable waits,
  * so that it stalls no write. */
-static bool ranges_need_flush(const struct write_room *room)
+static bool ranges_need_flush(const struct write_controller *controller)
 {
-    const struct figures *figures = &room->core->figures;
-    const size_t count = range_list_count(memtable_ranges(room->wal->memtable));
-    return count > 0 && atomic_load(&figures->waiting_memtables) == 0 &&
-           2 * count + atomic_load(&figures->flushed_ranges) >= RANGE_TOMBSTONES_MAX;
+    const struct gauges *gauges = &controller->core->gauges;
+    const size_t count = tombstone_list_count(memtable_ranges(controller->wal->memtable));
+    return count > 0 && atomic_load(&gauges->waiting_memtables) == 0 &&
+           2 * count + atomic_load(&gauges->flushed_ranges) >= RANGE_TOMBSTONES_MAX;
 }
 
 /* True if the active memtable must be rotated before the next write. */
-static bool memtable_is_full(const struct write_room *room)
+static bool memtable_is_full(const struct write_controller *controller)
 {
-    const struct wal_set *wal = room->wal;
-    const struct varve_options *options = &room->core->options;
+    const struct wal_set *wal = controller->wal;
+    const struct varve_options *options = &controller->core->options;
     const uint64_t last_us =
-        atomic_load_explicit(&room->core->figures.last_commit_us, memory_order_relaxed);
+        atomic_load_explicit(&controller->core->gauges.last_commit_us, memory_order_relaxed);
     if (wal->must_rotate) /* the WAL segment is damaged, or cannot grow */
         return true;
     if (memtable_used_bytes(wal->memtable) >= options->memtable_bytes ||
@@ -72,49 +72,50 @@ static bool memtable_is_full(const struct write_room *room)
 
     /* Also rotate to keep the WAL short in a store with few writes, and to limit the number of
      * range tombstones. */
-    return wal_is_long(wal, last_us) || ranges_need_flush(room) ||
+    return wal_is_long(wal, last_us) || ranges_need_flush(controller) ||
            wal->range_deletes >= MEMTABLE_RANGE_DELETES_MAX;
 }
 
 /* True if the active memtable may be rotated before it is full, to free memory. It must be large
  * enough, and at least as large as each memtable that already awaits its flush. */
-static bool early_flush_is_worthwhile(const struct write_room *room)
+static bool early_flush_is_worthwhile(const struct write_controller *controller)
 {
-    const struct varve_options *options = &room->core->options;
-    const size_t bytes = memtable_used_bytes(room->wal->memtable);
-    return atomic_load(&room->core->figures.waiting_memtables) + 1 < options->max_memtables &&
+    const struct varve_options *options = &controller->core->options;
+    const size_t bytes = memtable_used_bytes(controller->wal->memtable);
+    return atomic_load(&controller->core->gauges.waiting_memtables) + 1 < options->max_memtables &&
            bytes >= options->memtable_bytes / EARLY_FLUSH_FRACTION_MIN &&
-           bytes >= read_state_slot_largest_waiting_bytes(room->read_state);
+           bytes >= read_state_slot_largest_waiting_bytes(controller->read_state);
 }
 
 /* Trims the caches if `needed` more bytes would come near the memory budget. Returns true if those
  * bytes then stay well below it. See "Memory" in engine/core/README.md. */
-static bool memory_make_room(struct write_room *room, size_t needed)
+static bool memory_make_room(struct write_controller *controller, size_t needed)
 {
-    struct memory_budget *memory = &room->core->memory;
+    struct memory_budget *memory = &controller->core->memory;
     if (needed == 0 || !memory_budget_is_near(memory, needed))
         return true;
 
-    iterators_reclaim(room->iterators, /* all */ true);
-    memtable_pool_trim(room->memtables);
-    table_cache_trim(room->tables, needed);
-    block_cache_trim(room->blocks, needed);
+    iterators_reclaim(controller->iterators, /* all */ true);
+    memtable_pool_trim(controller->memtables);
+    table_cache_trim(controller->tables, needed);
+    block_cache_trim(controller->blocks, needed);
     return !memory_budget_is_near(memory, needed);
 }
 
 /* Rotates the memtable, or stalls the write, until the active memtable has room for it. This is the
  * policy for write stalls. wal.lock is released during a wait, so each round checks everything
  * again. */
-static enum varve_status memtable_make_room_locked(struct write_room *room,
+static enum varve_status memtable_make_room_locked(struct write_controller *controller,
                                                    const struct write_size *size)
 {
-    struct core *core = room->core;
-    struct wal_set *wal = room->wal;
+    struct core *core = controller->core;
+    struct wal_set *wal = controller->wal;
     enum varve_status status = VARVE_OK;
 
     while (status == VARVE_OK) {
-        const bool full = memtable_is_full(room) || write_space_deletes_are_due(room->space, size);
-        const enum varve_stall_cause cause = stall_cause_now(room->stall, full);
+        const bool full =
+            memtable_is_full(controller) || disk_admission_deletes_are_due(controller->space, size);
+        const enum varve_stall_cause cause = stall_cause_now(controller->stall, full);
         const size_t needed =
             memtable_bytes_needed(wal->memtable, size->entries, size->entry_bytes);
 
@@ -124,7 +125,7 @@ static enum varve_status memtable_make_room_locked(struct write_room *room,
         } else if (cause != VARVE_STALL_BY_NOTHING) {
             /* Level 0 has too many runs, or the memtable is full while too many others await their
              * flush. Wait for the compaction or the flush. */
-            status = stall_wait_locked(room->stall, cause);
+            status = stall_wait_locked(controller->stall, cause);
 
             /* That job has no disk space. Only deletes and their flushes can free some, so a group
              * without puts may exceed both limits. */
@@ -136,18 +137,18 @@ static enum varve_status memtable_make_room_locked(struct write_room *room,
         } else if (full) {
             /* Start a new memtable and WAL segment, and schedule the flush of the old one. */
             status = wal_rotate_locked(wal);
-        } else if (memory_make_room(room, needed)) {
+        } else if (memory_make_room(controller, needed)) {
             /* The usual case: the memtable has room, or may grow. */
             return VARVE_OK;
-        } else if (early_flush_is_worthwhile(room)) {
+        } else if (early_flush_is_worthwhile(controller)) {
             /* Memory is short, and this memtable holds much of it. Flush it before it is full. */
             status = wal_rotate_locked(wal);
             if (status == VARVE_OK)
                 COUNT(core->counters.early_flushes, 1);
-        } else if (atomic_load(&core->figures.waiting_memtables) > 0 &&
+        } else if (atomic_load(&core->gauges.waiting_memtables) > 0 &&
                    memory_budget_is_over(&core->memory, needed)) {
             /* The write would exceed the budget, and a pending flush will free memory. */
-            status = stall_wait_locked(room->stall, VARVE_STALL_BY_MEMORY);
+            status = stall_wait_locked(controller->stall, VARVE_STALL_BY_MEMORY);
         } else {
             /* The write still fits. Or readers hold the memory, and waiting would not free it. */
             return VARVE_OK;
@@ -157,62 +158,64 @@ static enum varve_status memtable_make_room_locked(struct write_room *room,
 }
 
 /* Makes one attempt to find room for a group, in the memtable and in the WAL segment. */
-static enum varve_status room_try_locked(struct write_room *room, const struct write_size *size)
+static enum varve_status room_try_locked(struct write_controller *controller,
+                                         const struct write_size *size)
 {
     if (size->puts)
-        RETURN_UNLESS_OK(write_space_admit_puts_locked(room->space));
-    RETURN_UNLESS_OK(memtable_make_room_locked(room, size));
+        RETURN_UNLESS_OK(disk_admission_admit_puts_locked(controller->space));
+    RETURN_UNLESS_OK(memtable_make_room_locked(controller, size));
 
     /* A synced write makes all earlier ones durable, also those in the previous segment. */
-    if (size->sync || room->wal->must_seal)
-        RETURN_UNLESS_OK(wal_seal_locked(room->wal));
-    return write_space_extend_segment_locked(room->space, size);
+    if (size->sync || controller->wal->must_seal)
+        RETURN_UNLESS_OK(wal_seal_locked(controller->wal));
+    return disk_admission_extend_segment_locked(controller->space, size);
 }
 
 /* Finds room for a commit group in the memtable and the WAL. While the disk is full, frees space
  * and tries again, until nothing is left that may help. */
-static enum varve_status room_retry_locked(struct write_room *room, const struct write_size *size)
+static enum varve_status room_retry_locked(struct write_controller *controller,
+                                           const struct write_size *size)
 {
     unsigned waits = 0;
     if (!size->puts) /* for a group with puts, each attempt makes the corresponding check */
-        RETURN_UNLESS_OK(write_space_admit_deletes_locked(room->space, size));
+        RETURN_UNLESS_OK(disk_admission_admit_deletes_locked(controller->space, size));
 
     for (;;) {
-        const bool had_to_rotate = room->wal->must_rotate;
-        const enum varve_status status = room_try_locked(room, size);
+        const bool had_to_rotate = controller->wal->must_rotate;
+        const enum varve_status status = room_try_locked(controller, size);
         if (status != VARVE_NO_SPACE)
             return status;
 
         /* The attempt sets `must_rotate` if the WAL segment cannot grow although the disk has
          * space. The next attempt then starts a new segment. Otherwise space has to be freed
          * first. */
-        const bool asks_for_rotation = !had_to_rotate && room->wal->must_rotate;
+        const bool asks_for_rotation = !had_to_rotate && controller->wal->must_rotate;
         if (asks_for_rotation)
             continue;
-        if (!write_space_free_locked(room->space, size, &waits))
+        if (!disk_admission_free_locked(controller->space, size, &waits))
             return VARVE_NO_SPACE;
     }
 }
 
 /* Returns the delay that the compaction debt now demands for `bytes`, at most a slice. */
-static uint64_t slowdown_us(struct write_room *room, size_t bytes)
+static uint64_t slowdown_us(struct write_controller *controller, size_t bytes)
 {
-    const double debt = atomic_load(&room->stall->debt_percent) / 100.0;
+    const double debt = atomic_load(&controller->stall->debt_percent) / 100.0;
     double slice_us = SLOWDOWN_GENTLE_US * debt;
 
     /* The cube spans the speeds of all disks, so writers settle at what compactions can follow well
      * before a limit is reached. It would gain nothing while none can run, as on a full disk. */
-    if (background_is_compacting(room->background))
+    if (background_is_compacting(controller->background))
         slice_us = max_double(slice_us, SLOWDOWN_STEEP_US * debt * debt * debt);
     return (uint64_t)(SLOWDOWN_FIXED_US * debt + slice_us * (double)bytes / SLOWDOWN_SLICE_BYTES);
 }
 
 /* Backpressure: delays a commit group of `bytes` by the compaction debt, so that writes slow down
  * gradually instead of stopping. Releases wal.lock meanwhile, which flushes and backups need. */
-static void slow_down_locked(struct write_room *room, size_t bytes)
+static void slow_down_locked(struct write_controller *controller, size_t bytes)
 {
-    struct core *core = room->core;
-    if (atomic_load_explicit(&room->stall->debt_percent, memory_order_relaxed) == 0)
+    struct core *core = controller->core;
+    if (atomic_load_explicit(&controller->stall->debt_percent, memory_order_relaxed) == 0)
         return;
     /* Puts are refused then. They must not hold up the deletes that would free a full disk. */
     if (core_state(core) != VARVE_STATE_OK)
@@ -220,54 +223,56 @@ static void slow_down_locked(struct write_room *room, size_t bytes)
     COUNT(core->counters.slowdowns, 1);
 
     /* Sleep slice by slice, so that a large batch notices when the debt falls. */
-    uint64_t waited_us = stall_writes_wait_ms(room->stall) * 1000;
-    mutex_unlock(&room->wal->lock);
+    uint64_t waited_us = stall_writes_wait_ms(controller->stall) * 1000;
+    mutex_unlock(&controller->wal->lock);
     for (size_t left = bytes; left > 0; left = left_of(left, SLOWDOWN_SLICE_BYTES)) {
         if (waited_us >= SLOWDOWN_WAIT_US_MAX || atomic_load(&core->interrupted))
             break;
-        const uint64_t delay_us = slowdown_us(room, min_u64(left, SLOWDOWN_SLICE_BYTES));
+        const uint64_t delay_us = slowdown_us(controller, min_u64(left, SLOWDOWN_SLICE_BYTES));
         if (!core->stepped) /* without threads, the simulation lets the counted time pass */
             sleep_us(delay_us);
         COUNT(core->counters.slowdown_us, delay_us);
         waited_us += delay_us;
     }
-    mutex_lock(&room->wal->lock);
+    mutex_lock(&controller->wal->lock);
 }
 
-enum varve_status write_room_find_locked(struct write_room *room, const struct write_size *size)
+enum varve_status write_controller_find_locked(struct write_controller *controller,
+                                               const struct write_size *size)
 {
-    assert(mutex_is_held(&room->wal->lock));
-    slow_down_locked(room, size->bytes);
-    room->stall->causes = 0; /* this group has not stalled yet */
+    assert(mutex_is_held(&controller->wal->lock));
+    slow_down_locked(controller, size->bytes);
+    controller->stall->causes = 0; /* this group has not stalled yet */
 
     /* The list of range tombstones is full, so the group's range deletions will be refused. But the
      * snapshot that kept the list long may be gone, and then a compaction makes room for the next
      * attempt. */
     if (size->ranges > 0 &&
-        atomic_load(&room->core->figures.flushed_ranges) + size->ranges > RANGE_TOMBSTONES_MAX)
-        background_schedule_compaction(room->background);
+        atomic_load(&controller->core->gauges.flushed_ranges) + size->ranges > RANGE_TOMBSTONES_MAX)
+        background_schedule_compaction(controller->background);
 
-    const enum varve_status status = room_retry_locked(room, size);
+    const enum varve_status status = room_retry_locked(controller, size);
     if (status == VARVE_NO_SPACE)
-        core_no_space(room->core, CORE_NO_SPACE_LOG, "writing to the WAL");
+        core_no_space(controller->core, CORE_NO_SPACE_LOG, "writing to the WAL");
     return status;
 }
 
 /* True if a job is queued or running that may shorten the list of range tombstones. */
-static bool ranges_may_shrink(struct write_room *room, const struct read_state *read_state,
-                              bool is_flushing, bool is_compacting)
+static bool ranges_may_shrink(struct write_controller *controller,
+                              const struct read_state *read_state, bool is_flushing,
+                              bool is_compacting)
 {
     for (size_t i = 0; is_flushing && i < read_state->waiting_count; i++)
         if (memtable_ranges(read_state->waiting[i]) != NULL)
             return true;
 
-    const uint64_t horizon = snapshots_horizon(&room->wal->versions->snapshots);
+    const uint64_t horizon = snapshots_horizon(&controller->wal->versions->snapshots);
     return is_compacting && version_may_retire_ranges(read_state->version, horizon);
 }
 
-enum varve_status write_room_await_ranges(struct write_room *room, size_t ranges)
+enum varve_status write_controller_await_ranges(struct write_controller *controller, size_t ranges)
 {
-    struct background *background = room->background;
+    struct background *background = controller->background;
     uint64_t seen = 0;
 
     for (;;) {
@@ -277,20 +282,21 @@ enum varve_status write_room_await_ranges(struct write_room *room, size_t ranges
         const bool is_compacting =
             background_is_compacting(background) || background_is_sweeping(background);
         uint64_t sequence = 0;
-        struct read_state *read_state = read_state_slot_acquire(room->read_state, &sequence);
+        struct read_state *read_state = read_state_slot_acquire(controller->read_state, &sequence);
         const bool fits = read_state_range_count(read_state) + ranges <= RANGE_TOMBSTONES_MAX;
-        const bool may_shrink = ranges_may_shrink(room, read_state, is_flushing, is_compacting);
+        const bool may_shrink =
+            ranges_may_shrink(controller, read_state, is_flushing, is_compacting);
 
         /* Tombstones that only the active memtable has are not flushed by any job yet. Waiting does
          * not help then, but the caller's next attempt may rotate that memtable. */
         const bool may_rotate =
             read_state->waiting_count == 0 &&
-            read_state_range_count(read_state) > range_list_count(read_state->version->ranges);
+            read_state_range_count(read_state) > tombstone_list_count(read_state->version->ranges);
         read_state_unref(read_state);
 
         if (fits || (may_rotate && !may_shrink))
             return VARVE_OK;
-        RETURN_UNLESS_OK(core_check_interrupted(room->core));
+        RETURN_UNLESS_OK(core_check_interrupted(controller->core));
         if (!may_shrink) /* no job is at work that could make room */
             return status_raise(VARVE_BUSY);
         if (!background_wait(background, &seen, RANGES_CHECK_MS))
@@ -300,55 +306,56 @@ enum varve_status write_room_await_ranges(struct write_room *room, size_t ranges
 
 /* Rotates the memtable if it is full or `force` is set. Stalls while too many memtables await a
  * flush. Does not stall on level 0, because a rotation adds no data. */
-static enum varve_status rotate_locked(struct write_room *room, bool force)
+static enum varve_status rotate_locked(struct write_controller *controller, bool force)
 {
     enum varve_status status = VARVE_OK;
-    room->stall->causes = 0; /* this rotation has not stalled yet */
+    controller->stall->causes = 0; /* this rotation has not stalled yet */
     while (status == VARVE_OK) {
-        if (core_state(room->core) == VARVE_STATE_READ_ONLY)
+        if (core_state(controller->core) == VARVE_STATE_READ_ONLY)
             return status_raise(VARVE_READ_ONLY);
-        if (!force && !memtable_is_full(room))
+        if (!force && !memtable_is_full(controller))
             return VARVE_OK;
-        enum varve_stall_cause cause = stall_cause_of_rotation(room->stall, /* must_rotate */ true);
+        enum varve_stall_cause cause =
+            stall_cause_of_rotation(controller->stall, /* must_rotate */ true);
         if (cause == VARVE_STALL_BY_NOTHING)
-            return wal_rotate_locked(room->wal);
-        status = stall_wait_locked(room->stall, cause);
+            return wal_rotate_locked(controller->wal);
+        status = stall_wait_locked(controller->stall, cause);
     }
 
     /* The wait has failed. On a full disk, rotate although that exceeds max_memtables, because the
      * flush may free space. */
     if (status == VARVE_NO_SPACE)
-        return wal_rotate_locked(room->wal);
+        return wal_rotate_locked(controller->wal);
     return status;
 }
 
-enum varve_status write_room_rotate_locked(struct write_room *room)
+enum varve_status write_controller_rotate_locked(struct write_controller *controller)
 {
     enum varve_status status = VARVE_OK;
     do
-        status = rotate_locked(room, /* force */ true);
-    while (status == VARVE_NO_SPACE && reserve_free_space(room->reserve));
+        status = rotate_locked(controller, /* force */ true);
+    while (status == VARVE_NO_SPACE && reserve_free_space(controller->reserve));
     if (status == VARVE_NO_SPACE)
-        core_no_space(room->core, CORE_NO_SPACE_LOG, "starting a new WAL segment");
-    reserve_check(room->reserve);
+        core_no_space(controller->core, CORE_NO_SPACE_LOG, "starting a new WAL segment");
+    reserve_check(controller->reserve);
     return status;
 }
 
-bool write_room_log_grows(struct write_room *room)
+bool write_controller_log_grows(struct write_controller *controller)
 {
-    uint64_t now_us = env_mono_us(room->core->env);
-    mutex_lock(&room->wal->lock);
-    struct wal_writer *writer = &room->wal->writer;
+    uint64_t now_us = env_mono_us(controller->core->env);
+    mutex_lock(&controller->wal->lock);
+    struct wal_writer *writer = &controller->wal->writer;
     enum varve_status status = VARVE_NO_SPACE; /* the last test's result, until a retry is due */
-    if (now_us >= room->grow_at_us) {
+    if (now_us >= controller->grow_at_us) {
         /* Do what the next write would do: rotate if the memtable or its segment is full. */
-        status = rotate_locked(room, /* force */ false);
+        status = rotate_locked(controller, /* force */ false);
 
         /* Ask for one byte more than is allocated already. */
-        if (status == VARVE_OK && !room->wal->must_rotate)
+        if (status == VARVE_OK && !controller->wal->must_rotate)
             status = wal_writer_extend(writer, writer->written_until - writer->offset + 1);
-        room->grow_at_us = status == VARVE_OK ? 0 : now_us + GROW_RETRY_US;
+        controller->grow_at_us = status == VARVE_OK ? 0 : now_us + GROW_RETRY_US;
     }
-    mutex_unlock(&room->wal->lock);
+    mutex_unlock(&controller->wal->lock);
     return status == VARVE_OK;
 }

@@ -23,21 +23,21 @@ struct table_cache;
 struct read_state_slot;
 struct wal_set;
 struct write_size;
-struct write_space;
+struct disk_admission;
 
-struct write_room {
+struct write_controller {
     struct core *core;
     struct wal_set *wal;
     struct read_state_slot *read_state;
     struct background *background;
     struct stall *stall;
     struct reserve *reserve;
-    struct write_space *space;
+    struct disk_admission *space;
     struct iterators *iterators;
     struct memtable_pool *memtables;
     struct table_cache *tables;
     struct block_cache *blocks;
-    uint64_t grow_at_us; /* earliest retry of write_room_log_grows; guarded by wal.lock */
+    uint64_t grow_at_us; /* earliest retry of write_controller_log_grows; guarded by wal.lock */
 };
 
 /* The *_locked functions below need wal.lock. They release it while they wait for a flush or a
@@ -47,22 +47,23 @@ struct write_room {
  * if that is necessary. Sleeps first if compactions are behind. VARVE_READ_ONLY, VARVE_NO_SPACE,
  * VARVE_BUSY, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_CANCELLED (see varve_interrupt): nothing was
  * written. After VARVE_NO_SPACE, a group with only deletes may still succeed. */
-MUST_CHECK enum varve_status write_room_find_locked(struct write_room *room,
-                                                    const struct write_size *size);
+MUST_CHECK enum varve_status write_controller_find_locked(struct write_controller *controller,
+                                                          const struct write_size *size);
 
 /* Waits until the store can take `ranges` more range tombstones, as long as a background job is at
  * work that can remove some. Call it without a lock, after a range deletion was refused; the
  * refusal has scheduled such a job. VARVE_OK: another attempt may succeed. VARVE_BUSY: there is no
  * such job. VARVE_CANCELLED. */
-MUST_CHECK enum varve_status write_room_await_ranges(struct write_room *room, size_t ranges);
+MUST_CHECK enum varve_status write_controller_await_ranges(struct write_controller *controller,
+                                                           size_t ranges);
 
 /* Rotates the memtable, even an empty one, for a flush or a checkpoint. Uses the reserve on a full
  * disk. Returns the errors of wal_rotate_locked. */
-MUST_CHECK enum varve_status write_room_rotate_locked(struct write_room *room);
+MUST_CHECK enum varve_status write_controller_rotate_locked(struct write_controller *controller);
 
 /* Tests whether the WAL can grow by actually extending it, because the reported free space ignores
  * some limits and quotas. After a failure, returns false for a while without testing again. Do not
  * hold wal.lock. */
-bool write_room_log_grows(struct write_room *room);
+bool write_controller_log_grows(struct write_controller *controller);
 
 #endif

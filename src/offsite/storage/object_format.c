@@ -75,7 +75,7 @@ static bool history_object_name_parse(const char *name, struct object *object)
     /* sscanf is lenient, so accept only the exact spelling that varve would write. */
     object_name_write(object);
     return strcmp(object->name, name) == 0 && object->history != 0 &&
-           object->since <= object->last && object->last < LINEAGE_REVISION_LIMIT;
+           object->since <= object->last && object->last < REVISION_BUMP_LIMIT;
 }
 
 bool object_name_parse(const char *name, struct object *ret_object)

@@ -47,7 +47,7 @@ static enum cli_exit health(struct cli *cli, int count, char **operands)
     return result;
 }
 
-const struct command command_health = {
+const struct cli_command command_health = {
     .name = "health",
     .operands = "",
     .summary = "print whether the store is ready, or why not",
@@ -104,7 +104,7 @@ static enum cli_exit stats(struct cli *cli, int count, char **operands)
     return CLI_OK;
 }
 
-const struct command command_stats = {
+const struct cli_command command_stats = {
     .name = "stats",
     .operands = "",
     .summary = "print all statistics",
@@ -117,7 +117,7 @@ static enum cli_exit flush(struct cli *cli, int count, char **operands)
     return cli_report(cli, STORE_CALL(cli->store, flush));
 }
 
-const struct command command_flush = {
+const struct cli_command command_flush = {
     .name = "flush",
     .operands = "",
     .summary = "flush the memtable to a table file",
@@ -133,7 +133,7 @@ static enum cli_exit compact(struct cli *cli, int count, char **operands)
     return cli_report(cli, STORE_CALL(cli->store, compact, range.start, range.end));
 }
 
-const struct command command_compact = {
+const struct cli_command command_compact = {
     .name = "compact",
     .operands = "",
     .summary = "compact the store or a range, and wait until that is done",
@@ -194,7 +194,7 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
     return CLI_OK;
 }
 
-const struct command command_discard = {
+const struct cli_command command_discard = {
     .name = "discard-damaged",
     .operands = "",
     .summary = "discard the unreadable parts of damaged tables, and print what is lost",
@@ -210,7 +210,7 @@ static enum cli_exit version(struct cli *cli, int count, char **operands)
                                             varve_format_version(), build_commit));
 }
 
-const struct command command_version = {
+const struct cli_command command_version = {
     .name = "version",
     .operands = "",
     .summary = "print the version of this program",
@@ -383,7 +383,7 @@ static enum cli_exit top(struct cli *cli, int count, char **operands)
     return result;
 }
 
-const struct command command_top = {
+const struct cli_command command_top = {
     .name = "top",
     .operands = "",
     .summary = "show the activity of the server, updated every second; q quits",
@@ -408,7 +408,7 @@ static enum cli_exit serve(struct cli *cli, int count, char **arguments)
     return cli_fail(CLI_OTHER, "cannot start " PROGRAM ": %s", strerror(errno));
 }
 
-const struct command command_serve = {
+const struct cli_command command_serve = {
     .name = "serve",
     .operands = "[--SETTING=VALUE ...]",
     .summary = "run a server in this terminal, with the options of varved",

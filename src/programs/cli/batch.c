@@ -170,7 +170,7 @@ static enum cli_exit run_batch(struct cli *cli, int count, char **operands)
     return result;
 }
 
-const struct command command_batch = {
+const struct cli_command command_batch = {
     .name = "batch",
     .operands = "[FILE]",
     .summary = "apply operations atomically, one JSON object per line",
@@ -205,7 +205,7 @@ static enum cli_exit incr(struct cli *cli, int count, char **operands)
     return output_exit_status(status);
 }
 
-const struct command command_incr = {
+const struct cli_command command_incr = {
     .name = "incr",
     .operands = "KEY",
     .summary = "add to a counter and print the sum; --ttl applies only to a new counter",
@@ -236,7 +236,7 @@ static enum cli_exit touch(struct cli *cli, int count, char **operands)
     return output_exit_status(status);
 }
 
-const struct command command_touch = {
+const struct cli_command command_touch = {
     .name = "touch",
     .operands = "KEY",
     .summary = "set a key's expiry with --ttl, or clear its expiry; keeps the value",

@@ -24,7 +24,7 @@ const struct command_synonym command_synonyms[] = {
     {"keys", "ls"}, {"status", "health"}, {"info", "stats"}, {NULL},
 };
 
-const struct command *command_find(const struct cli *cli, const char *name)
+const struct cli_command *command_find(const struct cli *cli, const char *name)
 {
     for (size_t i = 0; command_synonyms[i].name != NULL; i++)
         if (strcasecmp(command_synonyms[i].name, name) == 0)
@@ -47,7 +47,7 @@ void cli_print_options(uint64_t options)
 /* Subcommands */
 
 /* Returns the mask of the options that any subcommand takes; 0 if the command has none. */
-static uint64_t subcommand_all_options(const struct command *command)
+static uint64_t subcommand_all_options(const struct cli_command *command)
 {
     uint64_t options = 0;
     for (size_t i = 0; command->subcommands != NULL && command->subcommands[i].name != NULL; i++)
@@ -56,14 +56,14 @@ static uint64_t subcommand_all_options(const struct command *command)
 }
 
 /* Prints `label`, and then the line "varve COMMAND SUBCOMMAND ARGUMENTS". */
-static void print_call(FILE *file, const char *label, const struct command *command,
+static void print_call(FILE *file, const char *label, const struct cli_command *command,
                        const struct subcommand *subcommand, const char *arguments)
 {
     fprintf(file, "%svarve %s %s%s%s\n", label, command->name, subcommand->name,
             arguments[0] != '\0' ? " " : "", arguments);
 }
 
-static void print_subcommands(FILE *file, const struct command *command)
+static void print_subcommands(FILE *file, const struct cli_command *command)
 {
     fprintf(file, "usage: varve %s %s\n%s\n\n", command->name, command->operands, command->summary);
     for (const struct subcommand *each = command->subcommands; each->name != NULL; each++) {
@@ -75,7 +75,7 @@ static void print_subcommands(FILE *file, const struct command *command)
 
 /* Returns the subcommand `name`. If there is none, suggests a similar one or lists all, and returns
  * NULL. */
-static const struct subcommand *subcommand_find_or_report(const struct command *command,
+static const struct subcommand *subcommand_find_or_report(const struct cli_command *command,
                                                           const char *name)
 {
     struct similar similar = {.typed = name};
@@ -101,7 +101,7 @@ static const struct subcommand *subcommand_find_or_report(const struct command *
 
 /* Prints the usage, the options and an example of the subcommand `name`. With NULL, lists all
  * subcommands. If there is none of that name, reports that and returns CLI_USAGE. */
-static enum cli_exit subcommand_print_help(const struct command *command, const char *name)
+static enum cli_exit subcommand_print_help(const struct cli_command *command, const char *name)
 {
     if (name == NULL) {
         print_subcommands(stdout, command);
@@ -120,7 +120,7 @@ static enum cli_exit subcommand_print_help(const struct command *command, const 
     return CLI_OK;
 }
 
-static enum cli_exit subcommand_fail_usage(const struct command *command,
+static enum cli_exit subcommand_fail_usage(const struct cli_command *command,
                                            const struct subcommand *subcommand)
 {
     print_call(stderr, "varve: usage: ", command, subcommand, subcommand->operands);
@@ -129,8 +129,8 @@ static enum cli_exit subcommand_fail_usage(const struct command *command,
 
 /* Sets cli->subcommand to the one that the first operand names. If there is none, or the other
  * operands or cli->options do not fit it, reports that and returns CLI_USAGE. */
-static enum cli_exit subcommand_choose(struct cli *cli, const struct command *command, int count,
-                                       char **operands)
+static enum cli_exit subcommand_choose(struct cli *cli, const struct cli_command *command,
+                                       int count, char **operands)
 {
     if (count == 0) {
         cli_note("a subcommand is missing");
@@ -161,7 +161,7 @@ static enum cli_exit subcommand_choose(struct cli *cli, const struct command *co
 
 /* Commands */
 
-enum cli_exit command_print_help(const struct command *command, const char *word)
+enum cli_exit command_print_help(const struct cli_command *command, const char *word)
 {
     if (command->subcommands != NULL)
         return subcommand_print_help(command, word);
@@ -181,7 +181,7 @@ enum cli_exit command_print_help(const struct command *command, const char *word
 /* Returns whether the command may be suggested for a typed word that is similar to its name. One
  * that destroys data must also begin with the same three letters. Otherwise a question, such as
  * "match", could lead to a write, such as "batch". */
-static bool is_safe_suggestion(const struct command *command, const char *typed)
+static bool is_safe_suggestion(const struct cli_command *command, const char *typed)
 {
     return !command->destroys_data || strncasecmp(typed, command->name, 3) == 0;
 }
@@ -323,7 +323,7 @@ static enum cli_exit open_store(struct cli *cli, enum cli_needs needs)
     if (status == VARVE_OK && url != NULL)
         status = store_open(&options, engine, &cli->store, &error);
     else if (status == VARVE_OK)
-        status = local_open(options, &cli->store, &error);
+        status = local_server_open(options, &cli->store, &error);
     if (status == VARVE_OK)
         return CLI_OK;
 
@@ -386,7 +386,8 @@ int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int coun
     return line.operand_count;
 }
 
-enum cli_exit cli_run(struct cli *cli, const struct command *command, int count, char **arguments)
+enum cli_exit cli_run(struct cli *cli, const struct cli_command *command, int count,
+                      char **arguments)
 {
     /* Such a command parses its arguments itself, and would never see an option that stood before
      * its name. Parsing only the name, with no option allowed, refuses those. */

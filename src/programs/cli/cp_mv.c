@@ -270,7 +270,7 @@ static enum cli_exit run_mv(struct cli *cli, int count, char **operands)
     return copy_or_move(cli, count, operands, /* is_move */ true);
 }
 
-const struct command command_cp = {
+const struct cli_command command_cp = {
     .name = "cp",
     .operands = "[--prefix] KEY NEW_KEY",
     .summary = "copy a key, or all keys with a prefix",
@@ -281,7 +281,7 @@ const struct command command_cp = {
     .run = run_cp,
 };
 
-const struct command command_mv = {
+const struct cli_command command_mv = {
     .name = "mv",
     .operands = "[--prefix] KEY NEW_KEY",
     .summary = "rename a key, or all keys with a prefix",

@@ -132,7 +132,7 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     return cli_report(cli, status);
 }
 
-const struct command command_export = {
+const struct cli_command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
     .summary = "print keys and values as lines of JSON, which import reads",

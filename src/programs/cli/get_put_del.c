@@ -76,7 +76,7 @@ static enum cli_exit get(struct cli *cli, int count, char **operands)
     return output_exit_status(status);
 }
 
-const struct command command_get = {
+const struct cli_command command_get = {
     .name = "get",
     .operands = "KEY",
     .summary = "print a value: its exact bytes, escaped on a terminal",
@@ -124,7 +124,7 @@ static enum cli_exit ttl(struct cli *cli, int count, char **operands)
     return output_exit_status(output_format("%" PRIu64 "\n", left_s));
 }
 
-const struct command command_ttl = {
+const struct cli_command command_ttl = {
     .name = "ttl",
     .operands = "KEY",
     .summary = "print the seconds until a key expires, or -1 if it never does",
@@ -234,7 +234,7 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
     return result;
 }
 
-const struct command command_put = {
+const struct cli_command command_put = {
     .name = "put",
     .operands = "KEY [VALUE]",
     .summary = "write a value; without VALUE, the bytes of --file or of standard input",
@@ -281,7 +281,7 @@ static enum cli_exit confirm_deletion(struct cli *cli, struct varve_slice prefix
 static enum varve_status delete_range(struct cli *cli, struct varve_client_op op)
 {
     if (cli->store->client == NULL)
-        return directory_batch(cli->store->directory, &op, 1, cli_sync(cli), NULL);
+        return embedded_store_batch(cli->store->directory, &op, 1, cli_sync(cli), NULL);
 
     struct varve_client_range range = {.start = op.key, .end = op.end};
     if (op.kind == VARVE_CLIENT_DELETE_PREFIX)
@@ -382,7 +382,7 @@ static enum cli_exit del(struct cli *cli, int count, char **operands)
     return CLI_OK;
 }
 
-const struct command command_del = {
+const struct cli_command command_del = {
     .name = "del",
     .operands = "[KEY...]",
     .summary = "delete keys, or all keys with a prefix",

@@ -10,7 +10,7 @@
 static enum cli_exit help(struct cli *cli, int count, char **operands)
 {
     if (count > 0) {
-        const struct command *command = command_find(cli, operands[0]);
+        const struct cli_command *command = command_find(cli, operands[0]);
         if (command == NULL)
             return cli_fail_unknown_command(cli, operands[0]);
         return command_print_help(command, count > 1 ? operands[1] : NULL);
@@ -18,7 +18,7 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
 
     printf("usage: varve [OPTION...] COMMAND [ARGUMENT...]\n\n");
     for (size_t i = 0; cli->commands[i] != NULL; i++) {
-        const struct command *command = cli->commands[i];
+        const struct cli_command *command = cli->commands[i];
         const int width = printf("  %-10s %s", command->name, command->operands);
         printf("%*s%s\n", SUMMARY_COLUMN - width, "", command->summary);
     }
@@ -37,7 +37,7 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
     return CLI_OK;
 }
 
-const struct command command_help = {
+const struct cli_command command_help = {
     .name = "help",
     .operands = "[COMMAND [SUBCOMMAND]]",
     .summary = "print this help, or the options of a command",
@@ -68,7 +68,7 @@ static void print_subcommand_rules(const struct cli *cli, const char *before, co
     }
 }
 
-static bool takes_keys(const struct command *command)
+static bool takes_keys(const struct cli_command *command)
 {
     return strstr(command->operands, "KEY") != NULL || strstr(command->operands, "PREFIX") != NULL;
 }
@@ -182,7 +182,7 @@ static enum cli_exit completion(struct cli *cli, int count, char **operands)
                     operands[0]);
 }
 
-const struct command command_completion = {
+const struct cli_command command_completion = {
     .name = "completion",
     .operands = "bash|zsh|fish",
     .summary = "print a completion script; to load it: . <(varve completion bash)",

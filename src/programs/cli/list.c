@@ -206,7 +206,7 @@ static enum cli_exit ls(struct cli *cli, int count, char **operands)
     return cli_report(cli, status);
 }
 
-const struct command command_ls = {
+const struct cli_command command_ls = {
     .name = "ls",
     .operands = "[PREFIX]",
     .summary = "print keys in order, one per line; with -v also their values",
@@ -230,7 +230,7 @@ static enum cli_exit count_keys(struct cli *cli, int count, char **operands)
     return output_exit_status(output_format("%" PRIu64 "\n", keys));
 }
 
-const struct command command_count = {
+const struct cli_command command_count = {
     .name = "count",
     .operands = "[PREFIX]",
     .summary = "print the number of keys",
@@ -352,7 +352,7 @@ static enum cli_exit du(struct cli *cli, int count, char **operands)
     return cli_report(cli, status);
 }
 
-const struct command command_du = {
+const struct cli_command command_du = {
     .name = "du",
     .operands = "[PREFIX]",
     .summary = "print the bytes and the number of keys per folder, and the total",

@@ -45,7 +45,7 @@ static bool is_quit(const char *word)
 }
 
 /* Runs a command on the shell's store. Its options do not affect later commands. */
-static enum cli_exit run_command(struct shell *shell, const struct command *command, int count,
+static enum cli_exit run_command(struct shell *shell, const struct cli_command *command, int count,
                                  char **words, bool is_upper_case)
 {
     struct cli own = {.commands = shell->cli->commands,
@@ -65,7 +65,7 @@ static enum cli_exit run_upper_case(struct shell *shell, size_t i, int count, ch
     char name[16];
     snprintf(name, sizeof name, "%s", upper_case_commands[i].command);
     words[0] = name;
-    const struct command *command = command_find(shell->cli, name);
+    const struct cli_command *command = command_find(shell->cli, name);
     assert(command != NULL);
 
     /* Turn PUT KEY VALUE into put KEY -- VALUE, because the value may look like an option. */
@@ -95,7 +95,7 @@ static enum cli_exit run_words(struct shell *shell, int count, char **words)
         return CLI_OK;
 
     /* These three commands take over the process, so the shell does not offer them. */
-    const struct command *command = command_find(shell->cli, words[0]);
+    const struct cli_command *command = command_find(shell->cli, words[0]);
     if (command == NULL || command == &command_shell || command == &command_serve ||
         command == &command_lock)
         return cli_fail_unknown_command(shell->cli, words[0]);
@@ -242,7 +242,7 @@ static enum varve_status add_match(void *context, const struct varve_client_item
     return buf_append_byte(&matches->list, '\n');
 }
 
-static void match_commands(struct matches *matches, const struct command *const *commands,
+static void match_commands(struct matches *matches, const struct cli_command *const *commands,
                            struct varve_slice word)
 {
     for (size_t i = 0; commands[i] != NULL; i++)
@@ -455,7 +455,7 @@ static enum cli_exit run_shell(struct cli *cli, int count, char **operands)
     return shell.result;
 }
 
-const struct command command_shell = {
+const struct cli_command command_shell = {
     .name = "shell",
     .operands = "",
     .summary = "read commands interactively, with history and completion",

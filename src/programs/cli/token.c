@@ -223,7 +223,7 @@ static enum cli_exit run_token(struct cli *cli, int count, char **operands)
     return CLI_OK;
 }
 
-const struct command command_token = {
+const struct cli_command command_token = {
     .name = "token",
     .operands = "SUBCOMMAND ...",
     .summary = "create, list, revoke, export or import tokens",

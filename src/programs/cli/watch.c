@@ -241,7 +241,7 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
     return result;
 }
 
-const struct command command_watch = {
+const struct cli_command command_watch = {
     .name = "watch",
     .operands = "[PREFIX]",
     .summary = "print changes as they happen, or run a command for each commit",

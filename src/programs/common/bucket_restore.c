@@ -55,21 +55,21 @@ static bool parse_until(const char *text, struct restore_request *request)
 
 /* For each store that has several histories in the bucket, as after a rollback, prints where each
  * of these lines ends. Returns whether there is such a store. */
-static bool print_diverged_lines(const struct bucket_restore *job)
+static bool print_diverged_timelines(const struct bucket_restore *job)
 {
     const struct catalog *catalog = &job->catalog;
-    bool has_lines = false;
+    bool has_timelines = false;
     for (size_t i = 0; i < catalog->history_count; i++) {
-        const struct history *line = &catalog->histories[i];
-        if (!lines_has_sibling(catalog, line))
+        const struct history *timeline = &catalog->histories[i];
+        if (!timeline_has_sibling(catalog, timeline))
             continue;
 
         char time[UTC_TEXT_BYTES];
-        SAY(job, "the timeline " HISTORY_FORMAT " ends at %s, with revision %" PRIu64, line->id,
-            utc_format(history_end_ms(line), time), line->highest);
-        has_lines = true;
+        SAY(job, "the timeline " HISTORY_FORMAT " ends at %s, with revision %" PRIu64, timeline->id,
+            utc_format(history_end_ms(timeline), time), timeline->highest);
+        has_timelines = true;
     }
-    return has_lines;
+    return has_timelines;
 }
 
 /* Tells the user why no history (the id of a store) could be chosen, and lists the periods that the
@@ -85,7 +85,7 @@ static enum varve_status ask_for_history(const struct bucket_restore *job, size_
             "%s is not a backup of this server, whose history is " HISTORY_FORMAT
             ". If you do want the values of another store, name it with --history",
             job->address, job->store);
-    else if (print_diverged_lines(job))
+    else if (print_diverged_timelines(job))
         SAY(job,
             "the store was rolled back, or has lost writes; choose one of these timelines with "
             "--history. The newest may be an old snapshot of the machine");
@@ -95,14 +95,14 @@ static enum varve_status ask_for_history(const struct bucket_restore *job, size_
             "empty one that has started in place of the lost one",
             job->address, matches);
 
-    char line[SPAN_TEXT_BYTES];
-    struct spans spans = {0};
+    char line[RECOVERY_WINDOW_TEXT_BYTES];
+    struct recovery_windows windows = {0};
     const enum varve_status status =
-        spans_find(&job->catalog, &job->request.log, &spans, ret_error);
-    print_line(stderr, "%s", SPAN_HEADER);
-    for (size_t i = 0; i < spans.count; i++)
-        print_line(stderr, "%s", span_format(&spans.at[i], line));
-    free(spans.at);
+        recovery_windows_find(&job->catalog, &job->request.log, &windows, ret_error);
+    print_line(stderr, "%s", RECOVERY_WINDOW_HEADER);
+    for (size_t i = 0; i < windows.count; i++)
+        print_line(stderr, "%s", recovery_window_format(&windows.at[i], line));
+    free(windows.at);
     return status == VARVE_OK ? VARVE_END : status;
 }
 
@@ -111,9 +111,9 @@ static enum varve_status ask_for_history(const struct bucket_restore *job, size_
 static enum varve_status use_history(struct bucket_restore *job, const struct history *history,
                                      struct varve_error *ret_error)
 {
-    job->line = *history;
+    job->timeline = *history;
     const enum varve_status status =
-        lines_check(&job->catalog, history, &job->request.log, ret_error);
+        timeline_check(&job->catalog, history, &job->request.log, ret_error);
     if (status != VARVE_CONFLICT)
         return status;
     SAY(job,
@@ -135,8 +135,8 @@ static enum varve_status choose_named_history(struct bucket_restore *job,
     if (history != NULL && *rest == '\0')
         return use_history(job, history, ret_error);
     if (history != NULL && *rest == '.' && digits_read_signed(varve_slice_str(rest + 1), &end))
-        return lines_select(&job->catalog, history, (uint64_t)end, &job->line_memory, &job->line,
-                            ret_error);
+        return timeline_select(&job->catalog, history, (uint64_t)end, &job->timeline_memory,
+                               &job->timeline, ret_error);
     return ask_for_history(job, /* matches */ 0, ret_error);
 }
 
@@ -148,7 +148,7 @@ static enum varve_status choose_only_history(struct bucket_restore *job,
     const struct history *match = NULL;
     size_t matches = 0;
     for (size_t i = 0; i < job->catalog.history_count; i++) {
-        if (job->store == 0 || lines_share_store(job->catalog.histories[i].id, job->store)) {
+        if (job->store == 0 || timeline_share_store(job->catalog.histories[i].id, job->store)) {
             match = &job->catalog.histories[i];
             matches++;
         }
@@ -166,14 +166,14 @@ static bool is_future(const struct history *history, uint64_t time_ms)
     for (size_t i = 0; i < history->base_count + history->changes_count; i++)
         latest_ms =
             max_u64(latest_ms, history->bases[i].time_ms); /* the changes follow the bases */
-    return time_ms != RESTORE_NO_LIMIT && time_ms > latest_ms + UNTIL_SKEW_MS;
+    return time_ms != RESTORE_NO_LIMIT && time_ms > latest_ms + RECOVERY_TARGET_SKEW_MS;
 }
 
 enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_error *ret_error)
 {
     job->request.log = (struct log){.write = log_line, .context = job};
     job->request.catalog = &job->catalog;
-    job->request.history = &job->line;
+    job->request.history = &job->timeline;
     job->request.until_revision = job->request.until_ms = RESTORE_NO_LIMIT;
     if (job->until != NULL && !parse_until(job->until, &job->request)) {
         SAY(job,
@@ -199,7 +199,7 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
 
     /* A local time with a Z would give the newest state, with the very mistake to be undone. */
     char now[UTC_TEXT_BYTES];
-    if (!is_future(&job->line, job->request.until_ms))
+    if (!is_future(&job->timeline, job->request.until_ms))
         return VARVE_OK;
     SAY(job, "%s %s is in the future; it is now %s. Check the date and the time zone",
         job->until_option, job->until, utc_format(env_wall_ms(env_posix()), now));
@@ -208,7 +208,7 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
 
 void bucket_restore_close(struct bucket_restore *job)
 {
-    buf_deinit(&job->line_memory);
+    buf_deinit(&job->timeline_memory);
     catalog_deinit(&job->catalog);
     bucket_close(&job->bucket);
 }

@@ -24,8 +24,8 @@ struct bucket_restore {
     /* What the request borrows from. */
     struct bucket bucket;
     struct catalog catalog;
-    struct history line;
-    struct buf line_memory;
+    struct history timeline;
+    struct buf timeline_memory;
 };
 
 /* Prepares a restore: lists the bucket, and chooses which store's history to restore, and up to

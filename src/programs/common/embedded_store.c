@@ -23,7 +23,7 @@ struct shared {
     atomic_uint users;
 };
 
-struct directory {
+struct embedded_store {
     struct shared *shared;
     struct varve_db *db; /* same as shared->db */
     struct work work;
@@ -35,9 +35,10 @@ struct directory {
     struct varve_client_failure failure;
 };
 
-/* Records a failure for directory_failure, and returns `status`. Without a `text`, it uses a
+/* Records a failure for embedded_store_failure, and returns `status`. Without a `text`, it uses a
  * general one for the status. */
-static enum varve_status fail(struct directory *dir, enum varve_status status, const char *text)
+static enum varve_status fail(struct embedded_store *dir, enum varve_status status,
+                              const char *text)
 {
     if (text == NULL || text[0] == '\0')
         text = status == VARVE_CORRUPT ? "damaged data: run varve-tool verify to locate it"
@@ -47,7 +48,7 @@ static enum varve_status fail(struct directory *dir, enum varve_status status, c
     return status;
 }
 
-static enum varve_status fail_unless_ok(struct directory *dir, enum varve_status status)
+static enum varve_status fail_unless_ok(struct embedded_store *dir, enum varve_status status)
 {
     if (status != VARVE_OK)
         return fail(dir, status, NULL);
@@ -63,7 +64,7 @@ static enum varve_sync sync_of(enum varve_client_sync sync)
 
 /* Begins a new transaction. Releases the values that the last request has returned, and makes room
  * in dir->pinned for `count` new ones. */
-static enum varve_status begin_request(struct directory *dir, size_t count)
+static enum varve_status begin_request(struct embedded_store *dir, size_t count)
 {
     transaction_clear(&dir->transaction, SIZE_MAX);
     dir->transaction.will_write = false;
@@ -82,8 +83,8 @@ static enum varve_status begin_request(struct directory *dir, size_t count)
     return VARVE_OK;
 }
 
-enum varve_status directory_get(struct directory *dir, struct varve_slice key,
-                                struct varve_slice *ret_value, uint64_t *ret_revision)
+enum varve_status embedded_store_get(struct embedded_store *dir, struct varve_slice key,
+                                     struct varve_slice *ret_value, uint64_t *ret_revision)
 {
     enum varve_status status = begin_request(dir, 1);
     struct varve_value *value = dir->pinned;
@@ -99,7 +100,7 @@ enum varve_status directory_get(struct directory *dir, struct varve_slice key,
 }
 
 /* Returns the time at which the key that `op` writes expires, or 0 for never. */
-static uint64_t expiry_of(struct directory *dir, const struct varve_client_op *op)
+static uint64_t expiry_of(struct embedded_store *dir, const struct varve_client_op *op)
 {
     /* Only some operations take an expiry. In others it is a result, maybe of an earlier try. */
     if ((operation_type_of(op->kind)->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0)
@@ -109,7 +110,7 @@ static uint64_t expiry_of(struct directory *dir, const struct varve_client_op *o
 
 /* Executes one operation of a batch in the transaction. If it has a result, stores that in `op`.
  * The value stays pinned until the next request. */
-static enum varve_status execute_op(struct directory *dir, struct varve_client_op *op)
+static enum varve_status execute_op(struct embedded_store *dir, struct varve_client_op *op)
 {
     struct operation_result result;
     enum varve_status status =
@@ -127,7 +128,7 @@ static enum varve_status execute_op(struct directory *dir, struct varve_client_o
 
 /* Executes and commits a batch once. VARVE_CONFLICT: a condition does not hold, or another commit
  * has changed a key that the batch has read. */
-static enum varve_status attempt_batch(struct directory *dir, struct varve_client_op *ops,
+static enum varve_status attempt_batch(struct embedded_store *dir, struct varve_client_op *ops,
                                        size_t count, enum varve_sync sync, uint64_t *ret_revision)
 {
     RETURN_UNLESS_OK(begin_request(dir, count));
@@ -139,7 +140,7 @@ static enum varve_status attempt_batch(struct directory *dir, struct varve_clien
 
 /* Abandons the transaction, and records the failure of a batch in the form that the client library
  * gives it. Returns `status`. */
-static enum varve_status fail_batch(struct directory *dir, enum varve_status status,
+static enum varve_status fail_batch(struct embedded_store *dir, enum varve_status status,
                                     const struct varve_client_op *ops, size_t count)
 {
     transaction_clear(&dir->transaction, SIZE_MAX);
@@ -153,8 +154,9 @@ static enum varve_status fail_batch(struct directory *dir, enum varve_status sta
     return status;
 }
 
-enum varve_status directory_batch(struct directory *dir, struct varve_client_op *ops, size_t count,
-                                  enum varve_client_sync sync, uint64_t *ret_revision)
+enum varve_status embedded_store_batch(struct embedded_store *dir, struct varve_client_op *ops,
+                                       size_t count, enum varve_client_sync sync,
+                                       uint64_t *ret_revision)
 {
     uint64_t revision = 0;
     enum varve_status status = VARVE_OK;
@@ -184,39 +186,42 @@ enum varve_status directory_batch(struct directory *dir, struct varve_client_op 
 
 /* Writes a put or a delete as a batch. `how` may be NULL. If it has a condition, a check of the key
  * comes first in the batch. */
-static enum varve_status write_one(struct directory *dir, struct varve_client_op op,
+static enum varve_status write_one(struct embedded_store *dir, struct varve_client_op op,
                                    const struct varve_client_write *how, uint64_t *ret_revision)
 {
     if (how == NULL)
-        return directory_batch(dir, &op, 1, VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
+        return embedded_store_batch(dir, &op, 1, VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
     op.ttl_ms = how->ttl_ms;
     if (!how->if_absent && how->if_revision == 0)
-        return directory_batch(dir, &op, 1, how->sync, ret_revision);
+        return embedded_store_batch(dir, &op, 1, how->sync, ret_revision);
 
     /* A check for revision 0 demands that the key is absent. */
     struct varve_client_op ops[] = {
         {.kind = VARVE_CLIENT_CHECK, .key = op.key, .revision = how->if_revision}, op};
-    return directory_batch(dir, ops, ARRAY_COUNT(ops), how->sync, ret_revision);
+    return embedded_store_batch(dir, ops, ARRAY_COUNT(ops), how->sync, ret_revision);
 }
 
-enum varve_status directory_put(struct directory *dir, struct varve_slice key,
-                                struct varve_slice value, const struct varve_client_write *how,
-                                uint64_t *ret_revision)
+enum varve_status embedded_store_put(struct embedded_store *dir, struct varve_slice key,
+                                     struct varve_slice value, const struct varve_client_write *how,
+                                     uint64_t *ret_revision)
 {
     return write_one(dir,
                      (struct varve_client_op){.kind = VARVE_CLIENT_PUT, .key = key, .value = value},
                      how, ret_revision);
 }
 
-enum varve_status directory_delete(struct directory *dir, struct varve_slice key,
-                                   const struct varve_client_write *how, uint64_t *ret_revision)
+enum varve_status embedded_store_delete(struct embedded_store *dir, struct varve_slice key,
+                                        const struct varve_client_write *how,
+                                        uint64_t *ret_revision)
 {
     return write_one(dir, (struct varve_client_op){.kind = VARVE_CLIENT_DELETE, .key = key}, how,
                      ret_revision);
 }
 
-enum varve_status directory_range(struct directory *dir, const struct varve_client_range *range,
-                                  varve_client_item_fn each, void *context, uint64_t *ret_revision)
+enum varve_status embedded_store_range(struct embedded_store *dir,
+                                       const struct varve_client_range *range,
+                                       varve_client_item_fn each, void *context,
+                                       uint64_t *ret_revision)
 {
     if (range->end.size > 0 && varve_slice_compare(range->start, range->end) > 0)
         return fail(dir, VARVE_INVALID, "the start is greater than the end");
@@ -277,17 +282,18 @@ static enum varve_status count_item(void *context, const struct varve_client_ite
     return VARVE_OK;
 }
 
-enum varve_status directory_count(struct directory *dir, const struct varve_client_range *range,
-                                  uint64_t *ret_count)
+enum varve_status embedded_store_count(struct embedded_store *dir,
+                                       const struct varve_client_range *range, uint64_t *ret_count)
 {
     struct varve_client_range all = {
         .prefix = range->prefix, .start = range->start, .end = range->end, .keys_only = true};
     *ret_count = 0;
-    return directory_range(dir, &all, count_item, ret_count, NULL);
+    return embedded_store_range(dir, &all, count_item, ret_count, NULL);
 }
 
-enum varve_status directory_follow(struct directory *dir, const struct varve_client_follow *follow,
-                                   varve_client_change_fn each, void *context)
+enum varve_status embedded_store_follow(struct embedded_store *dir,
+                                        const struct varve_client_follow *follow,
+                                        varve_client_change_fn each, void *context)
 {
     return fail(dir, VARVE_INVALID,
                 "only a server can be watched: nobody else can write to an open directory");
@@ -306,8 +312,8 @@ static enum varve_status write_health(struct buf *out, const struct varve_stats 
     return tree_write(health, out);
 }
 
-enum varve_status directory_read(struct directory *dir, enum varve_client_document which,
-                                 struct varve_slice *ret_json)
+enum varve_status embedded_store_read(struct embedded_store *dir, enum varve_client_document which,
+                                      struct varve_slice *ret_json)
 {
     struct metrics *metrics = calloc(1, sizeof *metrics);
     if (metrics == NULL)
@@ -335,27 +341,27 @@ enum varve_status directory_read(struct directory *dir, enum varve_client_docume
     return status;
 }
 
-enum varve_status directory_flush(struct directory *dir)
+enum varve_status embedded_store_flush(struct embedded_store *dir)
 {
     return fail_unless_ok(dir, varve_flush(dir->db, /* wait */ true));
 }
 
-enum varve_status directory_compact(struct directory *dir, struct varve_slice start,
-                                    struct varve_slice end)
+enum varve_status embedded_store_compact(struct embedded_store *dir, struct varve_slice start,
+                                         struct varve_slice end)
 {
     if (start.size == 0 && end.size == 0)
         return fail_unless_ok(dir, varve_compact(dir->db, /* wait */ true));
     return fail_unless_ok(dir, varve_compact_range(dir->db, start, end, /* wait */ true));
 }
 
-enum varve_status directory_discard_damaged(struct directory *dir, bool accept_data_loss,
-                                            varve_loss_fn each, void *context)
+enum varve_status embedded_store_discard_damaged(struct embedded_store *dir, bool accept_data_loss,
+                                                 varve_loss_fn each, void *context)
 {
     return fail_unless_ok(dir, varve_discard_damaged(dir->db, accept_data_loss, each, context));
 }
 
-enum varve_status directory_backup(struct directory *dir, const char *name, unsigned flags,
-                                   struct varve_client_backup *ret_backup)
+enum varve_status embedded_store_backup(struct embedded_store *dir, const char *name,
+                                        unsigned flags, struct varve_client_backup *ret_backup)
 {
     const bool salvage = (flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0;
     struct varve_backup_info info = {0};
@@ -372,12 +378,12 @@ enum varve_status directory_backup(struct directory *dir, const char *name, unsi
     return VARVE_OK;
 }
 
-const struct varve_client_failure *directory_failure(const struct directory *dir)
+const struct varve_client_failure *embedded_store_failure(const struct embedded_store *dir)
 {
     return &dir->failure;
 }
 
-enum varve_status directory_close(struct directory *dir)
+enum varve_status embedded_store_close(struct embedded_store *dir)
 {
     enum varve_status status = VARVE_OK;
     (void)begin_request(dir, 0); /* releases the values of the last request */
@@ -391,9 +397,9 @@ enum varve_status directory_close(struct directory *dir)
     return status;
 }
 
-static struct directory *new_handle(void)
+static struct embedded_store *new_handle(void)
 {
-    struct directory *dir = calloc(1, sizeof *dir);
+    struct embedded_store *dir = calloc(1, sizeof *dir);
     if (dir == NULL)
         return NULL;
     dir->work.place = WORK_UNBOUNDED;
@@ -402,9 +408,9 @@ static struct directory *new_handle(void)
     return dir;
 }
 
-enum varve_status directory_share(struct directory *dir, struct directory **ret_dir)
+enum varve_status embedded_store_share(struct embedded_store *dir, struct embedded_store **ret_dir)
 {
-    struct directory *other = new_handle();
+    struct embedded_store *other = new_handle();
     if (other == NULL)
         return fail(dir, status_raise(VARVE_NO_MEMORY), NULL);
     other->shared = dir->shared;
@@ -414,10 +420,11 @@ enum varve_status directory_share(struct directory *dir, struct directory **ret_
     return VARVE_OK;
 }
 
-enum varve_status directory_open(const char *path, const struct varve_options *options,
-                                 struct directory **ret_dir, struct varve_error *ret_error)
+enum varve_status embedded_store_open(const char *path, const struct varve_options *options,
+                                      struct embedded_store **ret_dir,
+                                      struct varve_error *ret_error)
 {
-    struct directory *dir = new_handle();
+    struct embedded_store *dir = new_handle();
     struct shared *shared = calloc(1, sizeof *shared);
     enum varve_status status;
     if (dir == NULL || shared == NULL)

@@ -94,7 +94,7 @@ static enum varve_status load_from_unit(struct local *local, struct varve_error 
     char dir[CONFIG_TEXT_BYTES], *secret_path = local->config.secret_file;
     if (access(DROP_IN, F_OK) != 0)
         return VARVE_END;
-    const enum varve_status status = unit_load_config(&local->config, dir, ret_error);
+    const enum varve_status status = systemd_unit_load_config(&local->config, dir, ret_error);
 
     /* Only the service can see systemd's copy of the secret, so read the original. */
     if (status == VARVE_OK && strstr(secret_path, "/" UNIT_CREDENTIAL) != NULL) {
@@ -214,8 +214,8 @@ static enum varve_status choose_access(struct local *local, struct varve_client_
     return VARVE_OK;
 }
 
-enum varve_status local_open(struct varve_client_options options, struct store **ret_store,
-                             struct varve_error *ret_error)
+enum varve_status local_server_open(struct varve_client_options options, struct store **ret_store,
+                                    struct varve_error *ret_error)
 {
     static struct local local;
     const struct varve_options no_engine = {0};

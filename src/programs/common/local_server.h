@@ -11,7 +11,8 @@
  * CA and the token, unless the user has given them. Without such settings it uses `options.url`.
  * The store borrows static memory, so open only one at a time. Fails like store_open, config_load
  * and secret_load. */
-MUST_CHECK enum varve_status local_open(struct varve_client_options options,
-                                        struct store **ret_store, struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_server_open(struct varve_client_options options,
+                                               struct store **ret_store,
+                                               struct varve_error *ret_error);
 
 #endif

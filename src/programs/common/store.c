@@ -241,7 +241,7 @@ static bool is_store(const char *directory)
  * clearly a path. A mistyped URL must not create a store, whose keys would never reach the
  * server. */
 static enum varve_status open_directory(const char *name, struct varve_options engine,
-                                        struct directory **ret_directory,
+                                        struct embedded_store **ret_directory,
                                         struct varve_error *ret_error)
 {
     const bool may_be_host = strchr(name, ':') != NULL; /* such as host:7070/ or http:/host */
@@ -258,7 +258,7 @@ static enum varve_status open_directory(const char *name, struct varve_options e
 
     if (may_be_host)
         engine.create_if_missing = false;
-    const enum varve_status status = directory_open(name, &engine, ret_directory, ret_error);
+    const enum varve_status status = embedded_store_open(name, &engine, ret_directory, ret_error);
 
     /* Add a hint to the error: which process has the store open, or how a URL is written. */
     char hint[HINT_BYTES] = "";
@@ -301,7 +301,7 @@ enum varve_status store_share(struct store *store, struct store **ret_store)
     if (store->client != NULL)
         status = client_copy(store->client, &other->client);
     else
-        status = directory_share(store->directory, &other->directory);
+        status = embedded_store_share(store->directory, &other->directory);
     if (status == VARVE_OK)
         *ret_store = other;
     else
@@ -314,7 +314,7 @@ enum varve_status store_close(struct store *store)
     assert((store->client == NULL) != (store->directory == NULL));
     enum varve_status status = VARVE_OK;
     if (store->directory != NULL)
-        status = directory_close(store->directory);
+        status = embedded_store_close(store->directory);
     varve_client_close(store->client);
     free(store);
     return status;

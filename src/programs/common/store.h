@@ -14,14 +14,14 @@
 /* Exactly one of `client` and `directory` is set. */
 struct store {
     struct varve_client *client;
-    struct directory *directory;
+    struct embedded_store *directory;
 };
 
-/* STORE_CALL(store, flush) calls varve_client_flush or directory_flush, and so on for all functions
- * of embedded_store.h. The handle is their first argument, and any others follow. */
+/* STORE_CALL(store, flush) calls varve_client_flush or embedded_store_flush, and so on for all
+ * functions of embedded_store.h. The handle is their first argument, and any others follow. */
 #define STORE_CALL(store, function, ...)                                                           \
     ((store)->client != NULL ? varve_client_##function((store)->client, ##__VA_ARGS__)             \
-                             : directory_##function((store)->directory, ##__VA_ARGS__))
+                             : embedded_store_##function((store)->directory, ##__VA_ARGS__))
 
 static inline const struct varve_client_failure *store_failure(const struct store *store)
 {
@@ -41,7 +41,7 @@ MUST_CHECK enum varve_status store_read_variable(const char *name, const char **
 
 /* Returns a new handle to the same store, for another thread. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status store_share(struct store *store, struct store **ret_store);
-/* Frees the handle. Fails like directory_close. */
+/* Frees the handle. Fails like embedded_store_close. */
 enum varve_status store_close(struct store *store);
 
 #endif

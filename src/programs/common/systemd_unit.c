@@ -9,8 +9,8 @@
 #define CONFIG_FLAG "--config="
 #define VARIABLES_MAX 128u
 
-enum varve_status unit_show(const char *unit, const char *property, struct buf *out,
-                            struct varve_error *ret_error)
+enum varve_status systemd_unit_show(const char *unit, const char *property, struct buf *out,
+                                    struct varve_error *ret_error)
 {
     char flag[64];
     snprintf(flag, sizeof flag, "--property=%s", property);
@@ -51,13 +51,14 @@ static enum varve_status load_config_from(char *command, char *environment,
     return status;
 }
 
-enum varve_status unit_load_config(struct service_config *ret_config,
-                                   char ret_dir[CONFIG_TEXT_BYTES], struct varve_error *ret_error)
+enum varve_status systemd_unit_load_config(struct service_config *ret_config,
+                                           char ret_dir[CONFIG_TEXT_BYTES],
+                                           struct varve_error *ret_error)
 {
     struct buf command = {0}, environment = {0};
-    enum varve_status status = unit_show(UNIT, "ExecStart", &command, ret_error);
+    enum varve_status status = systemd_unit_show(UNIT, "ExecStart", &command, ret_error);
     if (status == VARVE_OK)
-        status = unit_show(UNIT, "Environment", &environment, ret_error);
+        status = systemd_unit_show(UNIT, "Environment", &environment, ret_error);
     if (status == VARVE_OK)
         status = load_config_from((char *)command.data, (char *)environment.data, ret_config,
                                   ret_dir, ret_error);

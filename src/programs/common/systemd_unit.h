@@ -18,13 +18,13 @@
 #define UNIT_CA "varve-ca.pem" /* public */
 
 /* Reads a property of a unit into `out`, as a string. Fails like subprocess_run. */
-MUST_CHECK enum varve_status unit_show(const char *unit, const char *property, struct buf *out,
-                                       struct varve_error *ret_error);
+MUST_CHECK enum varve_status systemd_unit_show(const char *unit, const char *property,
+                                               struct buf *out, struct varve_error *ret_error);
 
 /* Loads the settings with which the unit would start now, and names the folder of their file.
  * VARVE_INVALID: there is no such unit. Also fails like config_load. */
-MUST_CHECK enum varve_status unit_load_config(struct service_config *ret_config,
-                                              char ret_dir[CONFIG_TEXT_BYTES],
-                                              struct varve_error *ret_error);
+MUST_CHECK enum varve_status systemd_unit_load_config(struct service_config *ret_config,
+                                                      char ret_dir[CONFIG_TEXT_BYTES],
+                                                      struct varve_error *ret_error);
 
 #endif

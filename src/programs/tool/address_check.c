@@ -48,7 +48,7 @@ static enum varve_status check_socket_unit(unsigned port, struct buf *text,
                                            struct varve_error *ret_error)
 {
     /* systemctl prints an address like that of `listen`, followed by " (Stream)". */
-    RETURN_UNLESS_OK(unit_show(SOCKET_UNIT, "Listen", text, ret_error));
+    RETURN_UNLESS_OK(systemd_unit_show(SOCKET_UNIT, "Listen", text, ret_error));
     char *address = (char *)text->data, reason[CONFIG_REASON_BYTES];
     address[strcspn(address, " ")] = '\0';
     struct service_config parsed;
@@ -63,10 +63,10 @@ static enum varve_status check_socket_unit(unsigned port, struct buf *text,
                      address, port);
 }
 
-enum varve_status address_check_served(const struct machine *machine, const struct host *own,
+enum varve_status address_check_served(const struct local_service *service, const struct host *own,
                                        bool is_node, struct varve_error *ret_error)
 {
-    if (machine->uses_socket_unit) {
+    if (service->uses_socket_unit) {
         struct buf text = {0};
         const enum varve_status status = check_socket_unit(own->port, &text, ret_error);
         buf_deinit(&text);
@@ -74,8 +74,8 @@ enum varve_status address_check_served(const struct machine *machine, const stru
     }
 
     /* If the operator's `listen` stays in force, its port must be the one that others are told. */
-    const struct service_config *config = &machine->config;
-    if (machine->has_unit && machine_keeps_listen(machine, is_node) &&
+    const struct service_config *config = &service->config;
+    if (service->has_unit && local_service_keeps_listen(service, is_node) &&
         config->listen_port != own->port)
         return error_set(ret_error, VARVE_INVALID,
                          "the setting listen is %s; change its port, or give --address %s:%u",

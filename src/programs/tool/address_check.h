@@ -13,7 +13,7 @@ MUST_CHECK enum varve_status address_check_name(const struct host *own,
 
 /* Checks that varved, as a node or as a single server, will listen on that port, with a certificate
  * for that name. */
-MUST_CHECK enum varve_status address_check_served(const struct machine *machine,
+MUST_CHECK enum varve_status address_check_served(const struct local_service *service,
                                                   const struct host *own, bool is_node,
                                                   struct varve_error *ret_error);
 

@@ -53,14 +53,14 @@ static int print_text(enum varve_status status, struct buf *text, const struct v
 static enum varve_status load_secret(const char *path, struct secret *ret_secret,
                                      struct varve_error *ret_error)
 {
-    static struct machine machine;
+    static struct local_service service;
     if (path != NULL)
         return secret_load(path, ret_secret, ret_error);
 
-    enum varve_status status = machine_read(&machine, NULL, ret_error);
+    enum varve_status status = local_service_read(&service, NULL, ret_error);
     if (status == VARVE_OK)
-        status = secret_load(machine.secret_path, ret_secret, ret_error);
-    machine_deinit(&machine);
+        status = secret_load(service.secret_path, ret_secret, ret_error);
+    local_service_deinit(&service);
     return status;
 }
 
@@ -105,9 +105,9 @@ static int run_leave(const char *path, const struct flag_value *values)
 {
     struct varve_error error = {0};
     if (path == NULL)
-        return join_run_leave(values);
+        return setup_run_leave(values);
 
-    const enum varve_status status = join_leave_store(path, &error);
+    const enum varve_status status = setup_leave_store(path, &error);
     if (status != VARVE_OK)
         return tool_fail("cannot leave the cluster", status, &error);
     print_line(stdout, "%s has left its cluster, and begins a new history when it is opened", path);
@@ -119,7 +119,7 @@ static int run_position(const char *path, const struct flag_value *values)
 {
     struct store_position position = {0};
     struct varve_error error = {0};
-    const enum varve_status status = recovery_read_position(path, &position, &error);
+    const enum varve_status status = cluster_recovery_read_position(path, &position, &error);
     if (status != VARVE_OK)
         return tool_fail("cannot read the position", status, &error);
 
@@ -142,10 +142,10 @@ static const struct action {
     bool takes_operand, needs_operand;
 } actions[] = {
     {"init", "init", "create a cluster from this machine's varved and its data",
-     "init --address a.example", join_run_init,
+     "init --address a.example", setup_run_init,
      WITH_NODE | WITH(CLUSTER) | WITH(FROM) | WITH_RESTORE | WITH_RECOVERY},
     {"join", "join HOST", "add this machine to the cluster of HOST",
-     "join a.example --secret-file secret", join_run_join, WITH_NODE | WITH(YES),
+     "join a.example --secret-file secret", setup_run_join, WITH_NODE | WITH(YES),
      .takes_operand = true, .needs_operand = true},
     {"leave", "leave [STORE]",
      "make this machine a single server; with STORE, convert only that stopped store", "leave",
@@ -267,7 +267,7 @@ static int run_secure(char **operands, const struct flag_value *values)
     const struct flag_value all[CLUSTER_FLAG_COUNT] = {[CLUSTER_FLAG_ADDRESS] = values[0],
                                                        [CLUSTER_FLAG_SECRET_FILE] = values[1],
                                                        [CLUSTER_FLAG_TIMEOUT] = values[2]};
-    return join_run_secure(all);
+    return setup_run_secure(all);
 }
 
 const struct tool_command tool_secure = {

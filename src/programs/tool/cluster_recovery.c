@@ -9,8 +9,9 @@
 
 /* Positions */
 
-enum varve_status recovery_read_position(const char *path, struct store_position *ret_position,
-                                         struct varve_error *ret_error)
+enum varve_status cluster_recovery_read_position(const char *path,
+                                                 struct store_position *ret_position,
+                                                 struct varve_error *ret_error)
 {
     struct varve_options options;
     struct varve_db *db = NULL;
@@ -30,7 +31,7 @@ enum varve_status recovery_read_position(const char *path, struct store_position
     return VARVE_OK;
 }
 
-struct store_position recovery_position_of(const struct host_answer *answer)
+struct store_position cluster_recovery_position_of(const struct host_answer *answer)
 {
     const json_int_t revision = json_integer_value(json_object_get(answer->view, "revision"));
     return (struct store_position){tree_id_at(answer->view, "history"), (uint64_t)revision, true};
@@ -45,7 +46,8 @@ static const json_t *etcd_field(const struct host_answer *answer, const char *na
 
 /* True if the host that gave `answer` is in the cluster that is to be replaced. If this machine has
  * lost etcd's folder, it does not know that cluster's id, so any cluster counts. */
-static bool is_in_old_cluster(const struct recovery *recovery, const struct host_answer *answer)
+static bool is_in_old_cluster(const struct cluster_recovery *recovery,
+                              const struct host_answer *answer)
 {
     const uint64_t cluster_id = recovery->list->cluster_id;
     return answer->cluster_id != 0 && (cluster_id == 0 || answer->cluster_id == cluster_id);
@@ -53,7 +55,7 @@ static bool is_in_old_cluster(const struct recovery *recovery, const struct host
 
 /* Records a member's name, and adds its host to those that will be asked, unless it is this
  * machine. Returns false if memory is short. */
-static bool add_member(struct recovery *recovery, const char *name, const char *peer_url)
+static bool add_member(struct cluster_recovery *recovery, const char *name, const char *peer_url)
 {
     struct cluster_member member = {0};
     struct host host;
@@ -67,7 +69,7 @@ static bool add_member(struct recovery *recovery, const char *name, const char *
 
 /* Asks one host for its view of the cluster, and adds the members that it lists to `recovery`. The
  * answer stays zeroed if the host is off, or turns out to be this machine. */
-static enum varve_status ask_host(struct recovery *recovery, const struct host *host,
+static enum varve_status ask_host(struct cluster_recovery *recovery, const struct host *host,
                                   struct host_answer *ret_answer, struct varve_error *ret_error)
 {
     struct varve_error error = {0};
@@ -101,7 +103,8 @@ static enum varve_status ask_host(struct recovery *recovery, const struct host *
     return VARVE_OK;
 }
 
-enum varve_status recovery_ask(struct recovery *recovery, struct varve_error *ret_error)
+enum varve_status cluster_recovery_ask(struct cluster_recovery *recovery,
+                                       struct varve_error *ret_error)
 {
     const struct member_list *list = recovery->list;
     recovery->names = json_object();
@@ -117,7 +120,7 @@ enum varve_status recovery_ask(struct recovery *recovery, struct varve_error *re
     return VARVE_OK;
 }
 
-void recovery_deinit(struct recovery *recovery)
+void cluster_recovery_deinit(struct cluster_recovery *recovery)
 {
     for (size_t i = 0; i < recovery->hosts.count; i++)
         json_decref(recovery->answers[i].view);
@@ -145,8 +148,8 @@ static bool may_have_quorum(const struct host_answer *answer)
     return voters == 0 || 2 * down < voters || json_is_true(etcd_field(answer, "has_quorum"));
 }
 
-enum varve_status recovery_check_quorum(const struct recovery *recovery, bool must_be_off,
-                                        struct varve_error *ret_error)
+enum varve_status cluster_recovery_check_quorum(const struct cluster_recovery *recovery,
+                                                bool must_be_off, struct varve_error *ret_error)
 {
     for (size_t i = 0; i < recovery->hosts.count; i++) {
         const struct host_answer *answer = &recovery->answers[i];
@@ -171,7 +174,7 @@ enum varve_status recovery_check_quorum(const struct recovery *recovery, bool mu
 
 /* Returns why the store of the node `name` cannot be compared with this machine's, which has the id
  * `history`. Returns NULL if it can: revisions are comparable within one history. */
-static const char *why_incomparable(const struct recovery *recovery, const char *name,
+static const char *why_incomparable(const struct cluster_recovery *recovery, const char *name,
                                     uint64_t history)
 {
     const char *reason = "does not respond";
@@ -180,7 +183,7 @@ static const char *why_incomparable(const struct recovery *recovery, const char 
         if (strcmp(tree_text_at(answer->view, "node"), name) != 0)
             continue;
 
-        const uint64_t found = recovery_position_of(answer).history;
+        const uint64_t found = cluster_recovery_position_of(answer).history;
         if (found == history)
             return NULL;
         reason = found == 0 ? "has no open store"
@@ -190,7 +193,7 @@ static const char *why_incomparable(const struct recovery *recovery, const char 
 }
 
 /* Prints a warning for each store that cannot be compared, and returns whether there is any. */
-static bool warn_of_unknown_stores(const struct recovery *recovery,
+static bool warn_of_unknown_stores(const struct cluster_recovery *recovery,
                                    const struct store_position *own)
 {
     bool has_unknown = json_object_size(recovery->names) == 0;
@@ -209,8 +212,9 @@ static bool warn_of_unknown_stores(const struct recovery *recovery,
     return has_unknown;
 }
 
-enum varve_status recovery_compare(const struct recovery *recovery,
-                                   const struct store_position *own, struct varve_error *ret_error)
+enum varve_status cluster_recovery_compare(const struct cluster_recovery *recovery,
+                                           const struct store_position *own,
+                                           struct varve_error *ret_error)
 {
     const bool has_unknown = warn_of_unknown_stores(recovery, own);
 
@@ -218,7 +222,7 @@ enum varve_status recovery_compare(const struct recovery *recovery,
     uint64_t highest = own->revision;
     size_t newest = 0;
     for (size_t i = 0; i < recovery->hosts.count; i++) {
-        const struct store_position other = recovery_position_of(&recovery->answers[i]);
+        const struct store_position other = cluster_recovery_position_of(&recovery->answers[i]);
         if (other.history == own->history && other.revision > highest) {
             highest = other.revision;
             newest = i;
@@ -249,7 +253,7 @@ enum varve_status recovery_compare(const struct recovery *recovery,
 /* Tokens */
 
 /* True if each other node that any list names has responded. False if no node is known at all. */
-static bool have_all_responded(const struct recovery *recovery)
+static bool have_all_responded(const struct cluster_recovery *recovery)
 {
     for (void *at = json_object_iter(recovery->names); at != NULL;
          at = json_object_iter_next(recovery->names, at)) {
@@ -263,8 +267,9 @@ static bool have_all_responded(const struct recovery *recovery)
     return json_object_size(recovery->names) > 0;
 }
 
-enum varve_status recovery_take_tokens(const struct recovery *recovery, const char *cluster,
-                                       const char *data_dir, struct varve_error *ret_error)
+enum varve_status cluster_recovery_take_tokens(const struct cluster_recovery *recovery,
+                                               const char *cluster, const char *data_dir,
+                                               struct varve_error *ret_error)
 {
     const struct managed_file file = managed_file_locate(data_dir);
     struct buf own = {0};

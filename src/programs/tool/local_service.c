@@ -64,12 +64,12 @@ static enum varve_status read_if_exists(const char *path, struct buf *out,
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* Does the work of machine_read without systemd: loads the settings as varved would, from the
+/* Does the work of local_service_read without systemd: loads the settings as varved would, from the
  * environment and from `config_path`, which may be NULL. Then reads the secret that they name. */
-static enum varve_status read_without_unit(struct machine *machine, const char *config_path,
+static enum varve_status read_without_unit(struct local_service *service, const char *config_path,
                                            struct varve_error *ret_error)
 {
-    struct service_config *config = &machine->config;
+    struct service_config *config = &service->config;
     char *const arguments[] = {"varved", "--config", (char *)config_path};
     const int count = config_path != NULL ? 3 : 1;
     enum config_action action = CONFIG_RUN;
@@ -80,10 +80,10 @@ static enum varve_status read_without_unit(struct machine *machine, const char *
             "the settings in --config and the variables VARVE_* name no secret; to use " UNIT
             ", unset VARVE_DATA_DIR");
 
-    snprintf(machine->secret_path, sizeof machine->secret_path, "%s", config->secret_file);
-    folder_locate(&machine->folder, config->data_dir);
-    return secret_file_read(machine->secret_path, SECRET_FILE_ANY, FILE_BYTES_MAX,
-                            &machine->old_secret, ret_error);
+    snprintf(service->secret_path, sizeof service->secret_path, "%s", config->secret_file);
+    etcd_dir_locate(&service->folder, config->data_dir);
+    return secret_file_read(service->secret_path, SECRET_FILE_ANY, FILE_BYTES_MAX,
+                            &service->old_secret, ret_error);
 }
 
 /* Asks systemd whether a property of `unit` begins with `prefix`. */
@@ -91,61 +91,62 @@ static enum varve_status property_begins(const char *unit, const char *property,
                                          bool *ret_begins, struct varve_error *ret_error)
 {
     struct buf text = {0};
-    const enum varve_status status = unit_show(unit, property, &text, ret_error);
+    const enum varve_status status = systemd_unit_show(unit, property, &text, ret_error);
     *ret_begins = slice_begins(buf_slice(&text), varve_slice_str(prefix));
     buf_deinit(&text);
     return status;
 }
 
 /* Sets `was_running`, which also holds while varved is "activating", and `uses_socket_unit`. */
-static enum varve_status read_unit_states(struct machine *machine, struct varve_error *ret_error)
+static enum varve_status read_unit_states(struct local_service *service,
+                                          struct varve_error *ret_error)
 {
     bool is_active = false, is_enabled = false;
     RETURN_UNLESS_OK(property_begins(SOCKET_UNIT, "ActiveState", "active", &is_active, ret_error));
     RETURN_UNLESS_OK(
         property_begins(SOCKET_UNIT, "UnitFileState", "enabled", &is_enabled, ret_error));
-    machine->uses_socket_unit = is_active || is_enabled;
-    return property_begins(UNIT, "ActiveState", "activ", &machine->was_running, ret_error);
+    service->uses_socket_unit = is_active || is_enabled;
+    return property_begins(UNIT, "ActiveState", "activ", &service->was_running, ret_error);
 }
 
-enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
-                               struct varve_error *ret_error)
+enum varve_status local_service_read(struct local_service *ret_service, const char *config_path,
+                                     struct varve_error *ret_error)
 {
-    *ret_machine =
-        (struct machine){.has_unit = config_path == NULL && getenv("VARVE_DATA_DIR") == NULL};
-    if (!ret_machine->has_unit)
-        return read_without_unit(ret_machine, config_path, ret_error);
+    *ret_service =
+        (struct local_service){.has_unit = config_path == NULL && getenv("VARVE_DATA_DIR") == NULL};
+    if (!ret_service->has_unit)
+        return read_without_unit(ret_service, config_path, ret_error);
     if (geteuid() != 0)
         return error_set(ret_error, VARVE_INVALID, "this needs root; try sudo");
 
     /* The secret, the tokens and the CA are in the folder of the unit's file of settings. */
     char dir[CONFIG_TEXT_BYTES] = "";
-    RETURN_UNLESS_OK(unit_load_config(&ret_machine->config, dir, ret_error));
-    snprintf(ret_machine->secret_path, sizeof ret_machine->secret_path, "%s/" UNIT_SECRET, dir);
-    snprintf(ret_machine->tokens_path, sizeof ret_machine->tokens_path, "%s/tokens", dir);
-    snprintf(ret_machine->ca_path, sizeof ret_machine->ca_path, "%s/" UNIT_CA, dir);
-    folder_locate(&ret_machine->folder, ret_machine->config.data_dir);
+    RETURN_UNLESS_OK(systemd_unit_load_config(&ret_service->config, dir, ret_error));
+    snprintf(ret_service->secret_path, sizeof ret_service->secret_path, "%s/" UNIT_SECRET, dir);
+    snprintf(ret_service->tokens_path, sizeof ret_service->tokens_path, "%s/tokens", dir);
+    snprintf(ret_service->ca_path, sizeof ret_service->ca_path, "%s/" UNIT_CA, dir);
+    etcd_dir_locate(&ret_service->folder, ret_service->config.data_dir);
 
-    /* Remember what machine_revert has to restore. */
-    RETURN_UNLESS_OK(read_unit_states(ret_machine, ret_error));
-    RETURN_UNLESS_OK(read_if_exists(DROP_IN, &ret_machine->old_drop_in, ret_error));
-    RETURN_UNLESS_OK(read_if_exists(ret_machine->secret_path, &ret_machine->old_secret, ret_error));
-    RETURN_UNLESS_OK(read_if_exists(ret_machine->ca_path, &ret_machine->old_ca, ret_error));
+    /* Remember what local_service_revert has to restore. */
+    RETURN_UNLESS_OK(read_unit_states(ret_service, ret_error));
+    RETURN_UNLESS_OK(read_if_exists(DROP_IN, &ret_service->old_drop_in, ret_error));
+    RETURN_UNLESS_OK(read_if_exists(ret_service->secret_path, &ret_service->old_secret, ret_error));
+    RETURN_UNLESS_OK(read_if_exists(ret_service->ca_path, &ret_service->old_ca, ret_error));
 
     /* `secure` leaves its mark in the second line of the drop-in. */
-    ret_machine->is_secured = slice_begins(buf_slice(&ret_machine->old_drop_in),
+    ret_service->is_secured = slice_begins(buf_slice(&ret_service->old_drop_in),
                                            varve_slice_str(DROP_IN_TITLE SECURED_LINE));
     return VARVE_OK;
 }
 
-uint64_t machine_memory_bytes(const struct machine *machine)
+uint64_t local_service_memory_bytes(const struct local_service *service)
 {
     static const char *const limits[] = {"MemoryMax", "MemoryHigh"};
     uint64_t bytes = memory_limit_of_process();
     struct buf text = {0};
-    for (size_t i = 0; machine->has_unit && i < ARRAY_COUNT(limits); i++) {
+    for (size_t i = 0; service->has_unit && i < ARRAY_COUNT(limits); i++) {
         /* A limit that is not set reads "infinity". */
-        const enum varve_status status = unit_show(UNIT, limits[i], &text, NULL);
+        const enum varve_status status = systemd_unit_show(UNIT, limits[i], &text, NULL);
         if (status == VARVE_OK && isdigit(text.data[0]))
             bytes = min_u64(bytes, strtoull((const char *)text.data, NULL, 10));
     }
@@ -153,7 +154,7 @@ uint64_t machine_memory_bytes(const struct machine *machine)
     return bytes;
 }
 
-void machine_find_name(char ret_name[HOST_NAME_BYTES])
+void local_service_find_name(char ret_name[HOST_NAME_BYTES])
 {
     const struct addrinfo hints = {.ai_flags = AI_CANONNAME};
     struct addrinfo *found = NULL;
@@ -170,11 +171,11 @@ void machine_find_name(char ret_name[HOST_NAME_BYTES])
         *at = (char)tolower((unsigned char)*at);
 }
 
-void machine_deinit(struct machine *machine)
+void local_service_deinit(struct local_service *service)
 {
-    buf_deinit(&machine->old_drop_in);
-    buf_deinit(&machine->old_secret);
-    buf_deinit(&machine->old_ca);
+    buf_deinit(&service->old_drop_in);
+    buf_deinit(&service->old_secret);
+    buf_deinit(&service->old_ca);
 }
 
 /* Writing */
@@ -207,29 +208,29 @@ static enum varve_status put_file(const char *path, const struct buf *content, m
 
 /* Saves the secret that is about to be replaced or removed, with the suffix .old. It may be the
  * only copy, and other machines or backups may still need it. */
-static enum varve_status keep_old_secret(const struct machine *machine,
+static enum varve_status keep_old_secret(const struct local_service *service,
                                          struct varve_error *ret_error)
 {
     char path[PATH_MAX];
-    if (machine->old_secret.size == 0)
+    if (service->old_secret.size == 0)
         return VARVE_OK;
-    snprintf(path, sizeof path, "%s.old", machine->secret_path);
-    return put_file(path, &machine->old_secret, 0600, ret_error);
+    snprintf(path, sizeof path, "%s.old", service->secret_path);
+    return put_file(path, &service->old_secret, 0600, ret_error);
 }
 
 /* True if the operator has set token_file to a file of their own. */
-static bool uses_own_tokens(const struct machine *machine)
+static bool uses_own_tokens(const struct local_service *service)
 {
-    const char *path = machine->config.token_file;
-    return path[0] != '\0' && strcmp(path, machine->tokens_path) != 0;
+    const char *path = service->config.token_file;
+    return path[0] != '\0' && strcmp(path, service->tokens_path) != 0;
 }
 
 /* Creates the file of tokens if it is missing, and lets a group read it. systemd gives varved a new
  * user at each start, so the file cannot belong to that user. */
-static enum varve_status prepare_tokens(const struct machine *machine,
+static enum varve_status prepare_tokens(const struct local_service *service,
                                         struct varve_error *ret_error)
 {
-    const char *path = machine->tokens_path;
+    const char *path = service->tokens_path;
     RETURN_UNLESS_OK(RUN(ret_error, "groupadd", "--system", "--force", TOKENS_GROUP));
 
     const int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
@@ -264,15 +265,15 @@ static enum varve_status grant_folder(const char *data_dir, const char *path, st
     return VARVE_OK;
 }
 
-bool machine_keeps_listen(const struct machine *machine, bool is_node)
+bool local_service_keeps_listen(const struct local_service *service, bool is_node)
 {
-    const struct service_config *config = &machine->config;
+    const struct service_config *config = &service->config;
     const char *host = config->listen_host;
 
     /* A loopback address is replaced, so that others can connect. The exception is a single server
      * that this tool has opened before: the operator has then closed it again on purpose. */
     if (config_host_is_loopback(host))
-        return !is_node && machine->old_drop_in.size > 0 && config->file_sets_listen;
+        return !is_node && service->old_drop_in.size > 0 && config->file_sets_listen;
 
     /* A wildcard address may come from this tool's drop-in. It is the operator's choice only if the
      * file of settings has it too. */
@@ -297,13 +298,13 @@ static enum varve_status format_node_lines(const struct node_settings *settings,
 }
 
 /* Appends the text of the systemd drop-in that gives varved these settings. VARVE_NO_MEMORY. */
-static enum varve_status format_drop_in(const struct machine *machine,
+static enum varve_status format_drop_in(const struct local_service *service,
                                         const struct node_settings *settings, struct buf *out)
 {
-    const struct service_config *config = &machine->config;
+    const struct service_config *config = &service->config;
     const struct host *own = &settings->own;
     const bool is_node = settings->cluster[0] != '\0';
-    const char *secured_mark = !is_node || machine->is_secured ? SECURED_LINE : "";
+    const char *secured_mark = !is_node || service->is_secured ? SECURED_LINE : "";
 
     /* The secret's path is spelled out, because systemd's specifier for that folder, %d, needs
      * version 251. IPAddressAllow is for a downgrade: the unit of 0.4.0 filters addresses. */
@@ -315,35 +316,36 @@ static enum varve_status format_drop_in(const struct machine *machine,
                       "LoadCredential=" UNIT_CREDENTIAL ":%s\n"
                       "Environment=VARVE_SECRET_FILE=" CONFIG_UNIT_SECRET_PATH "\n"
                       "Environment=VARVE_PEER_URL=https://%s:%u\n",
-        secured_mark, machine->secret_path, own->name, own->port));
+        secured_mark, service->secret_path, own->name, own->port));
     if (is_node)
         RETURN_UNLESS_OK(format_node_lines(settings, out));
 
     /* Listen on all networks. If the file of settings has no `listen` now, one that the operator
      * adds later is to win over this, even one on loopback. */
-    if (!machine_keeps_listen(machine, is_node)) {
+    if (!local_service_keeps_listen(service, is_node)) {
         const bool is_ipv6 = own->name[0] == '[' || strcmp(config->listen_host, "::") == 0;
         const char *file_wins = config->file_sets_listen ? "" : " " CONFIG_ANY_LISTEN_WINS "=1";
         RETURN_UNLESS_OK(buf_append_format(out, "Environment=VARVE_LISTEN=%s:%u%s\n",
                                            is_ipv6 ? "[::]" : "0.0.0.0", own->port, file_wins));
     }
 
-    if (uses_own_tokens(machine))
+    if (uses_own_tokens(service))
         return VARVE_OK;
     return buf_append_format(
         out, "SupplementaryGroups=" TOKENS_GROUP "\nEnvironment=VARVE_TOKEN_FILE=%s\n",
-        machine->tokens_path);
+        service->tokens_path);
 }
 
-enum varve_status machine_stop(const struct machine *machine, struct varve_error *ret_error)
+enum varve_status local_service_stop(const struct local_service *service,
+                                     struct varve_error *ret_error)
 {
-    if (machine->has_unit)
+    if (service->has_unit)
         return RUN(ret_error, "systemctl", "stop", UNIT);
 
     /* Try the lock of etcd's folder, which a running node holds even if it has no store. */
-    struct folder folder = machine->folder;
-    const enum varve_status status = folder_open(&folder, ret_error);
-    folder_close(&folder);
+    struct etcd_dir folder = service->folder;
+    const enum varve_status status = etcd_dir_open(&folder, ret_error);
+    etcd_dir_close(&folder);
     if (status == VARVE_LOCKED)
         return error_set(ret_error, status,
                          "varved is running; stop it first, as containers.md shows");
@@ -362,66 +364,68 @@ static enum varve_status start_unit(struct varve_error *ret_error)
 
 /* Writes the secret and the drop-in, and stops varved, so that its next start uses them. An empty
  * text removes its file. */
-static enum varve_status install_and_stop(const struct machine *machine, const struct buf *secret,
-                                          const struct buf *drop_in, struct varve_error *ret_error)
+static enum varve_status install_and_stop(const struct local_service *service,
+                                          const struct buf *secret, const struct buf *drop_in,
+                                          struct varve_error *ret_error)
 {
-    assert(machine->has_unit);
-    RETURN_UNLESS_OK(put_file(machine->secret_path, secret, 0600, ret_error));
+    assert(service->has_unit);
+    RETURN_UNLESS_OK(put_file(service->secret_path, secret, 0600, ret_error));
     if (mkdir(DROP_IN_DIR, 0755) != 0 && errno != EEXIST)
         return fail_errno(DROP_IN_DIR, "create it", ret_error);
     RETURN_UNLESS_OK(put_file(DROP_IN, drop_in, 0644, ret_error));
     RETURN_UNLESS_OK(RUN(ret_error, "systemctl", "daemon-reload"));
-    return machine_stop(machine, ret_error);
+    return local_service_stop(service, ret_error);
 }
 
 /* Creates the files and folders that varved needs for these settings. If the secret or the drop-in
  * changes, installs both and stops varved. Builds their texts in the empty buffers `secret` and
  * `drop_in`, which the caller frees. */
-static enum varve_status apply_settings(const struct machine *machine,
+static enum varve_status apply_settings(const struct local_service *service,
                                         const struct node_settings *settings, struct buf *secret,
                                         struct buf *drop_in, struct varve_error *ret_error)
 {
     if (secret_append_text(&settings->secret, secret) != VARVE_OK ||
-        format_drop_in(machine, settings, drop_in) != VARVE_OK)
+        format_drop_in(service, settings, drop_in) != VARVE_OK)
         return error_no_memory(ret_error);
-    if (!uses_own_tokens(machine))
-        RETURN_UNLESS_OK(prepare_tokens(machine, ret_error));
+    if (!uses_own_tokens(service))
+        RETURN_UNLESS_OK(prepare_tokens(service, ret_error));
 
     /* Beside the store lie the folder of managed tokens, and on a node that of etcd. */
-    const char *data_dir = machine->config.data_dir;
+    const char *data_dir = service->config.data_dir;
     const struct managed_file tokens = managed_file_locate(data_dir);
     RETURN_UNLESS_OK(grant_folder(data_dir, tokens.dir, drop_in, ret_error));
     if (settings->cluster[0] != '\0')
-        RETURN_UNLESS_OK(grant_folder(data_dir, machine->folder.path, drop_in, ret_error));
+        RETURN_UNLESS_OK(grant_folder(data_dir, service->folder.path, drop_in, ret_error));
 
-    if (varve_slice_compare(buf_slice(secret), buf_slice(&machine->old_secret)) != 0)
-        RETURN_UNLESS_OK(keep_old_secret(machine, ret_error));
-    else if (varve_slice_compare(buf_slice(drop_in), buf_slice(&machine->old_drop_in)) == 0)
+    if (varve_slice_compare(buf_slice(secret), buf_slice(&service->old_secret)) != 0)
+        RETURN_UNLESS_OK(keep_old_secret(service, ret_error));
+    else if (varve_slice_compare(buf_slice(drop_in), buf_slice(&service->old_drop_in)) == 0)
         return VARVE_OK; /* neither has changed, so varved can keep running */
-    return install_and_stop(machine, secret, drop_in, ret_error);
+    return install_and_stop(service, secret, drop_in, ret_error);
 }
 
 /* Writes the secret's CA to `ca_path`, for everybody to read. */
-static enum varve_status publish_ca(const struct machine *machine, const struct secret *secret,
-                                    struct varve_error *ret_error)
+static enum varve_status publish_ca(const struct local_service *service,
+                                    const struct secret *secret, struct varve_error *ret_error)
 {
     struct buf text = {0};
     enum varve_status status = secret_append_cas(secret, NULL, &text, ret_error);
     if (status == VARVE_OK)
-        status = put_file(machine->ca_path, &text, 0644, ret_error);
+        status = put_file(service->ca_path, &text, 0644, ret_error);
     buf_deinit(&text);
     return status;
 }
 
-enum varve_status machine_configure(struct machine *machine, const struct node_settings *settings,
-                                    struct varve_error *ret_error)
+enum varve_status local_service_configure(struct local_service *service,
+                                          const struct node_settings *settings,
+                                          struct varve_error *ret_error)
 {
-    assert(machine->has_unit);
+    assert(service->has_unit);
     struct buf secret = {0}, drop_in = {0};
-    enum varve_status status = apply_settings(machine, settings, &secret, &drop_in, ret_error);
+    enum varve_status status = apply_settings(service, settings, &secret, &drop_in, ret_error);
     if (status == VARVE_OK)
-        status = publish_ca(machine, &settings->secret, ret_error);
-    machine->started_at = time(NULL);
+        status = publish_ca(service, &settings->secret, ret_error);
+    service->started_at = time(NULL);
     if (status == VARVE_OK)
         status = start_unit(ret_error);
     buf_deinit(&secret);
@@ -429,43 +433,44 @@ enum varve_status machine_configure(struct machine *machine, const struct node_s
     return status;
 }
 
-enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error)
+enum varve_status local_service_revert(struct local_service *service, struct varve_error *ret_error)
 {
     RETURN_UNLESS_OK(
-        install_and_stop(machine, &machine->old_secret, &machine->old_drop_in, ret_error));
-    RETURN_UNLESS_OK(put_file(machine->ca_path, &machine->old_ca, 0644, ret_error));
-    if (!machine->was_running)
+        install_and_stop(service, &service->old_secret, &service->old_drop_in, ret_error));
+    RETURN_UNLESS_OK(put_file(service->ca_path, &service->old_ca, 0644, ret_error));
+    if (!service->was_running)
         return VARVE_OK;
     return start_unit(ret_error);
 }
 
-enum varve_status machine_unconfigure(const struct machine *machine, struct varve_error *ret_error)
+enum varve_status local_service_unconfigure(const struct local_service *service,
+                                            struct varve_error *ret_error)
 {
     /* The secret goes too, or a later init would make a twin of the cluster that was left. */
     const struct buf no_file = {0};
-    RETURN_UNLESS_OK(keep_old_secret(machine, ret_error));
-    RETURN_UNLESS_OK(put_file(machine->ca_path, &no_file, 0, ret_error));
-    RETURN_UNLESS_OK(install_and_stop(machine, &no_file, &no_file, ret_error));
+    RETURN_UNLESS_OK(keep_old_secret(service, ret_error));
+    RETURN_UNLESS_OK(put_file(service->ca_path, &no_file, 0, ret_error));
+    RETURN_UNLESS_OK(install_and_stop(service, &no_file, &no_file, ret_error));
     return RUN(ret_error, "systemctl", "start", UNIT);
 }
 
-/* Does the work of machine_check_unit. Reads each property of the unit into `text`. */
+/* Does the work of local_service_check_unit. Reads each property of the unit into `text`. */
 static enum varve_status check_unit(struct buf *text, struct varve_error *ret_error)
 {
     /* After most failures systemd restarts varved for ever, so the unit never counts as failed. */
-    RETURN_UNLESS_OK(unit_show(UNIT, "NRestarts", text, ret_error));
+    RETURN_UNLESS_OK(systemd_unit_show(UNIT, "NRestarts", text, ret_error));
     const bool keeps_failing = strtoul((const char *)text->data, NULL, 10) > RESTARTS_MAX;
-    RETURN_UNLESS_OK(unit_show(UNIT, "ActiveState", text, ret_error));
+    RETURN_UNLESS_OK(systemd_unit_show(UNIT, "ActiveState", text, ret_error));
     if (!keeps_failing && strcmp((const char *)text->data, "failed") != 0)
         return VARVE_OK;
 
-    RETURN_UNLESS_OK(unit_show(UNIT, "StatusText", text, ret_error));
+    RETURN_UNLESS_OK(systemd_unit_show(UNIT, "StatusText", text, ret_error));
     const bool has_reason = text->size > sizeof "\n"; /* more than an empty line */
     return error_set(ret_error, VARVE_INVALID, "%s",
                      has_reason ? (const char *)text->data : "varved does not start");
 }
 
-enum varve_status machine_check_unit(struct varve_error *ret_error)
+enum varve_status local_service_check_unit(struct varve_error *ret_error)
 {
     struct buf text = {0};
     const enum varve_status status = check_unit(&text, ret_error);
@@ -473,16 +478,16 @@ enum varve_status machine_check_unit(struct varve_error *ret_error)
     return status;
 }
 
-void machine_print_log(const struct machine *machine)
+void local_service_print_log(const struct local_service *service)
 {
     char since[32];
     struct buf text = {0};
-    snprintf(since, sizeof since, "--since=@%lld", (long long)machine->started_at);
+    snprintf(since, sizeof since, "--since=@%lld", (long long)service->started_at);
     char *const arguments[] = {"journalctl", "--unit",       UNIT,      since, "--priority=warning",
                                "--lines=6",  "--output=cat", "--quiet", NULL};
 
     /* The log only adds to the caller's own error, so it is left out if it cannot be read. */
-    if (machine->started_at != 0 &&
+    if (service->started_at != 0 &&
         subprocess_run(arguments, SUBPROCESS_NO_TIMEOUT, &text, NULL) == VARVE_OK) {
         char *rest = NULL;
         for (char *line = strtok_r((char *)text.data, "\n", &rest); line != NULL;
@@ -494,38 +499,38 @@ void machine_print_log(const struct machine *machine)
 
 /* Folders */
 
-enum varve_status machine_check_etcd(const char *data_dir, struct varve_error *ret_error)
+enum varve_status local_service_check_etcd(const char *data_dir, struct varve_error *ret_error)
 {
-    struct folder folder;
-    folder_locate(&folder, data_dir);
+    struct etcd_dir folder;
+    etcd_dir_locate(&folder, data_dir);
     folder.fd = env_posix_open_dir(folder.path);
     if (folder.fd < 0 && errno == ELOOP)
         return error_set_path(
             ret_error, VARVE_IO, folder.path,
             "a user's link leads to a folder that is not theirs, so root does not follow it");
-    folder_close(&folder);
+    etcd_dir_close(&folder);
     return VARVE_OK;
 }
 
-enum varve_status machine_clear_etcd(const char *data_dir, struct varve_error *ret_error)
+enum varve_status local_service_clear_etcd(const char *data_dir, struct varve_error *ret_error)
 {
-    struct folder folder;
-    folder_locate(&folder, data_dir);
+    struct etcd_dir folder;
+    etcd_dir_locate(&folder, data_dir);
     if (access(folder.path, F_OK) != 0 && errno == ENOENT)
         return VARVE_OK;
 
-    enum varve_status status = folder_open(&folder, ret_error);
+    enum varve_status status = etcd_dir_open(&folder, ret_error);
     if (status == VARVE_OK)
-        status = folder_clear(&folder, ret_error);
-    folder_close(&folder);
+        status = etcd_dir_clear(&folder, ret_error);
+    etcd_dir_close(&folder);
     return status;
 }
 
-enum varve_status machine_request_cluster(const struct machine *machine,
-                                          struct varve_error *ret_error)
+enum varve_status local_service_request_cluster(const struct local_service *service,
+                                                struct varve_error *ret_error)
 {
-    assert(!machine->has_unit); /* under systemd, the running varved is asked instead */
-    return folder_write(&machine->folder, &(struct membership){.must_create = true}, ret_error);
+    assert(!service->has_unit); /* under systemd, the running varved is asked instead */
+    return etcd_dir_write(&service->folder, &(struct membership){.must_create = true}, ret_error);
 }
 
 /* Finds the real path of the store, because systemd makes `data_dir` a symbolic link. The path
@@ -540,8 +545,8 @@ static enum varve_status find_store(const char *data_dir, char ret_path[PATH_MAX
     return VARVE_OK;
 }
 
-enum varve_status machine_make_store(const char *data_dir, const char *advice,
-                                     char ret_path[PATH_MAX], struct varve_error *ret_error)
+enum varve_status local_service_make_store(const char *data_dir, const char *advice,
+                                           char ret_path[PATH_MAX], struct varve_error *ret_error)
 {
     struct stat store;
     RETURN_UNLESS_OK(find_store(data_dir, ret_path, ret_error));
@@ -557,8 +562,8 @@ enum varve_status machine_make_store(const char *data_dir, const char *advice,
     return VARVE_OK;
 }
 
-enum varve_status machine_replace_store(const char *data_dir, const char *path,
-                                        struct varve_error *ret_error)
+enum varve_status local_service_replace_store(const char *data_dir, const char *path,
+                                              struct varve_error *ret_error)
 {
     char store[PATH_MAX], old[PATH_MAX];
     RETURN_UNLESS_OK(find_store(data_dir, store, ret_error));

@@ -13,13 +13,13 @@
 #include "secret/root_secret.h"
 #include "service/config/config.h"
 
-struct machine {
+struct local_service {
     struct service_config config; /* as the unit would start with it now */
     char secret_path[CONFIG_TEXT_BYTES + 16], tokens_path[CONFIG_TEXT_BYTES + 16];
     char ca_path[CONFIG_TEXT_BYTES + 16];
-    struct folder folder;                       /* of its etcd; not open */
+    struct etcd_dir folder;                     /* of its etcd; not open */
     struct buf old_drop_in, old_secret, old_ca; /* as they were found; empty: there was none */
-    time_t started_at; /* when machine_configure has started varved; 0: it has not */
+    time_t started_at; /* when local_service_configure has started varved; 0: it has not */
     bool was_running;
     bool uses_socket_unit; /* now, or after a reboot; its address replaces `listen` */
     bool is_secured;       /* by `secure`, even if it has become a node since */
@@ -29,17 +29,18 @@ struct machine {
 /* Reads how varved is set up on this machine. Its settings are those of the systemd unit. But with
  * `config_path`, or with VARVE_DATA_DIR as in the container image, systemd is not used, and they
  * come from that file and the environment. VARVE_INVALID: the caller is not root, or there is no
- * such unit. Call machine_deinit in any case. */
-MUST_CHECK enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
-                                          struct varve_error *ret_error);
-void machine_deinit(struct machine *machine);
+ * such unit. Call local_service_deinit in any case. */
+MUST_CHECK enum varve_status local_service_read(struct local_service *ret_service,
+                                                const char *config_path,
+                                                struct varve_error *ret_error);
+void local_service_deinit(struct local_service *service);
 
 /* Returns the memory that varved and its etcd may use: that of the machine or the container, or the
  * unit's limit if that is lower. UINT64_MAX: not known. */
-uint64_t machine_memory_bytes(const struct machine *machine);
+uint64_t local_service_memory_bytes(const struct local_service *service);
 
 /* Writes the host name in lower case; the fully qualified one, if the machine knows that. */
-void machine_find_name(char ret_name[HOST_NAME_BYTES]);
+void local_service_find_name(char ret_name[HOST_NAME_BYTES]);
 
 /* What makes the machine a node. With an empty `cluster` it is a secure single server, which needs
  * only `secret` and `own`. */
@@ -50,56 +51,58 @@ struct node_settings {
     struct hosts hosts;
 };
 
-/* Returns whether machine_configure leaves the setting `listen` alone, because the operator has
- * chosen it. Otherwise it makes varved listen on all networks. `is_node` says whether varved
- * is to be a node or a single server. */
-bool machine_keeps_listen(const struct machine *machine, bool is_node);
+/* Returns whether local_service_configure leaves the setting `listen` alone, because the operator
+ * has chosen it. Otherwise it makes varved listen on all networks. `is_node` says whether varved is
+ * to be a node or a single server. */
+bool local_service_keeps_listen(const struct local_service *service, bool is_node);
 
 /* Writes the secret, its CA and the drop-in, and restarts varved. Does not wait until it serves. If
  * they are as before, it only starts varved. A secret that is replaced stays as cluster.secret.old.
  * Beside a store that is not in the usual place, it creates the folders for tokens and etcd. */
-MUST_CHECK enum varve_status machine_configure(struct machine *machine,
-                                               const struct node_settings *settings,
-                                               struct varve_error *ret_error);
-/* Undoes machine_configure and machine_stop. varved then runs only if it did at machine_read. */
-MUST_CHECK enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_service_configure(struct local_service *service,
+                                                     const struct node_settings *settings,
+                                                     struct varve_error *ret_error);
+/* Undoes local_service_configure and local_service_stop. varved then runs only if it did at
+ * local_service_read. */
+MUST_CHECK enum varve_status local_service_revert(struct local_service *service,
+                                                  struct varve_error *ret_error);
 /* Removes the drop-in, puts the secret aside, and starts varved as a single server. */
-MUST_CHECK enum varve_status machine_unconfigure(const struct machine *machine,
-                                                 struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_service_unconfigure(const struct local_service *service,
+                                                       struct varve_error *ret_error);
 
 /* Stops varved. Without a unit it cannot, and returns VARVE_LOCKED if varved is running. */
-MUST_CHECK enum varve_status machine_stop(const struct machine *machine,
-                                          struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_service_stop(const struct local_service *service,
+                                                struct varve_error *ret_error);
 
 /* Asks systemd whether varved has failed. VARVE_INVALID: it has exited permanently, or exits after
  * each restart. The error has varved's own reason, if systemd knows one. */
-MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_service_check_unit(struct varve_error *ret_error);
 /* Prints the unit's last warnings and errors since `started_at`, from the journal to stderr. */
-void machine_print_log(const struct machine *machine);
+void local_service_print_log(const struct local_service *service);
 
 /* These need a stopped varved. */
 
 /* Checks the path of etcd's folder beside this store. VARVE_IO: it has a symbolic link that root
  * must not follow. */
-MUST_CHECK enum varve_status machine_check_etcd(const char *data_dir,
-                                                struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_service_check_etcd(const char *data_dir,
+                                                      struct varve_error *ret_error);
 
 /* Puts the data of the etcd beside this store aside, if there is any. */
-MUST_CHECK enum varve_status machine_clear_etcd(const char *data_dir,
-                                                struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_service_clear_etcd(const char *data_dir,
+                                                      struct varve_error *ret_error);
 
 /* Makes the next start of varved create a cluster. etcd's data has been put aside. */
-MUST_CHECK enum varve_status machine_request_cluster(const struct machine *machine,
-                                                     struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_service_request_cluster(const struct local_service *service,
+                                                           struct varve_error *ret_error);
 
 /* Creates an empty folder beside the store, with the same owner. VARVE_INVALID: the store is a
- * mount point, so machine_replace_store would fail. The message then ends with `advice`. */
-MUST_CHECK enum varve_status machine_make_store(const char *data_dir, const char *advice,
-                                                char ret_path[PATH_MAX],
-                                                struct varve_error *ret_error);
+ * mount point, so local_service_replace_store would fail. The message then ends with `advice`. */
+MUST_CHECK enum varve_status local_service_make_store(const char *data_dir, const char *advice,
+                                                      char ret_path[PATH_MAX],
+                                                      struct varve_error *ret_error);
 /* Renames the store to STORE.old-N, and the folder `path` to the store's name. Tells the user where
  * the earlier store is. */
-MUST_CHECK enum varve_status machine_replace_store(const char *data_dir, const char *path,
-                                                   struct varve_error *ret_error);
+MUST_CHECK enum varve_status local_service_replace_store(const char *data_dir, const char *path,
+                                                         struct varve_error *ret_error);
 
 #endif

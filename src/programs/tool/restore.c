@@ -223,7 +223,7 @@ static int restore_and_swap(struct restoration *job)
              "move its files elsewhere, and restore without --replace. Add --above %" PRIu64
              ", so that revisions keep growing",
              job->above);
-    if (machine_make_store(store, mount_advice, path, &error) != VARVE_OK)
+    if (local_service_make_store(store, mount_advice, path, &error) != VARVE_OK)
         return tool_fail("the restore failed", error.status, &error);
 
     job->store = path;
@@ -234,7 +234,7 @@ static int restore_and_swap(struct restoration *job)
         return result;
     }
 
-    if (machine_replace_store(store, path, &error) != VARVE_OK)
+    if (local_service_replace_store(store, path, &error) != VARVE_OK)
         return tool_fail("the restore failed", error.status, &error);
     return TOOL_OK;
 }
@@ -244,9 +244,9 @@ static int restore_and_swap(struct restoration *job)
 static int replace_store(struct restoration *job)
 {
     /* Beside a node's store lies the data of its etcd, which would not fit the restored store. */
-    struct folder etcd;
-    folder_locate(&etcd, job->store);
-    if (folder_has_data(&etcd))
+    struct etcd_dir etcd;
+    etcd_dir_locate(&etcd, job->store);
+    if (etcd_dir_has_data(&etcd))
         return tool_refuse(job->command, "this is the store of a cluster's node; restore that with "
                                          "`varve-tool cluster init --again --from`");
 

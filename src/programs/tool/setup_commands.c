@@ -21,7 +21,7 @@
 
 /* Data */
 
-enum varve_status join_leave_store(const char *path, struct varve_error *ret_error)
+enum varve_status setup_leave_store(const char *path, struct varve_error *ret_error)
 {
     /* etcd's folder has the store's name with a suffix, so the path must end with that name. */
     char copy[PATH_MAX];
@@ -31,27 +31,27 @@ enum varve_status join_leave_store(const char *path, struct varve_error *ret_err
                               "give a path that ends with the name of the store's folder");
 
     /* Check etcd's folder first, so that the store stays unchanged if that cannot be cleared. */
-    RETURN_UNLESS_OK(machine_check_etcd(path, ret_error));
+    RETURN_UNLESS_OK(local_service_check_etcd(path, ret_error));
     RETURN_UNLESS_OK(varve_replica_leave(path, ret_error));
 
     const enum varve_status status = checkpoints_clear(path);
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, path,
                               "cannot remove its folder of checkpoints: %s", status_reason(status));
-    return machine_clear_etcd(path, ret_error);
+    return local_service_clear_etcd(path, ret_error);
 }
 
 /* Stops varved, turns its store into one that belongs to no cluster, and puts etcd's data aside. */
 static enum varve_status stop_and_leave(struct setup_job *job)
 {
-    const char *path = job->machine.config.data_dir;
-    RETURN_UNLESS_OK(machine_stop(&job->machine, &job->error));
-    const enum varve_status status = join_leave_store(path, &job->error);
+    const char *path = job->service.config.data_dir;
+    RETURN_UNLESS_OK(local_service_stop(&job->service, &job->error));
+    const enum varve_status status = setup_leave_store(path, &job->error);
     job->has_changed_store = true;
 
     /* The store belongs to no cluster, as after an earlier run, or there is no store. */
     if (status == VARVE_INVALID || status == VARVE_NOT_FOUND)
-        return machine_clear_etcd(path, &job->error);
+        return local_service_clear_etcd(path, &job->error);
     return status;
 }
 
@@ -60,7 +60,7 @@ static enum varve_status stop_and_leave(struct setup_job *job)
 /* Puts the store of the stopped varved aside, and moves the folder `path` into its place. */
 static enum varve_status replace_store(struct setup_job *job, const char *path)
 {
-    RETURN_UNLESS_OK(machine_replace_store(job->machine.config.data_dir, path, &job->error));
+    RETURN_UNLESS_OK(local_service_replace_store(job->service.config.data_dir, path, &job->error));
     job->has_changed_store = true;
     return VARVE_OK;
 }
@@ -120,7 +120,7 @@ static enum varve_status restore_store(struct setup_job *job)
 {
     char path[PATH_MAX];
     RETURN_UNLESS_OK(
-        machine_make_store(job->machine.config.data_dir, MOUNT_ADVICE, path, &job->error));
+        local_service_make_store(job->service.config.data_dir, MOUNT_ADVICE, path, &job->error));
     print_line(stdout, "The new cluster has only what is restored, so later writes are lost. Nodes "
                        "that do not respond must stay off until they have joined it.");
 
@@ -131,15 +131,15 @@ static enum varve_status restore_store(struct setup_job *job)
     struct flag_value values[TOOL_FLAGS_MAX];
     memcpy(values, job->values, sizeof values);
     struct flag_value *above = &values[CLUSTER_FLAG_ABOVE];
-    above->number = replace_choose_above(job->machine.config.data_dir, above->number);
+    above->number = replace_choose_above(job->service.config.data_dir, above->number);
     if (tool_restore.run(operands, &values[CLUSTER_FLAG_UNTIL]) != TOOL_OK) {
         (void)rmdir(path); /* a restore that fails leaves it empty */
         return REFUSE(job, "nothing was changed");
     }
 
-    RETURN_UNLESS_OK(machine_stop(&job->machine, &job->error));
+    RETURN_UNLESS_OK(local_service_stop(&job->service, &job->error));
     RETURN_UNLESS_OK(replace_store(job, path));
-    return machine_clear_etcd(job->machine.config.data_dir, &job->error);
+    return local_service_clear_etcd(job->service.config.data_dir, &job->error);
 }
 
 /* Finds the history and the revision of this machine's store. If varved has the store open, this
@@ -148,7 +148,7 @@ static enum varve_status read_own_position(struct setup_job *job,
                                            struct store_position *ret_position)
 {
     enum varve_status status =
-        recovery_read_position(job->machine.config.data_dir, ret_position, &job->error);
+        cluster_recovery_read_position(job->service.config.data_dir, ret_position, &job->error);
     if (status == VARVE_NOT_FOUND)
         return REFUSE(job, "this machine has no store, so the new cluster would be empty; run this "
                            "on a machine that has one, or restore a backup with --from");
@@ -157,14 +157,14 @@ static enum varve_status read_own_position(struct setup_job *job,
 
     /* varved is running. If it is a single server, the caller's zeroed position is right: its store
      * is no replica. */
-    if (!config_is_node(&job->machine.config))
+    if (!config_is_node(&job->service.config))
         return VARVE_OK;
 
     struct host host = setup_local_host(job);
     struct host_answer answer;
-    host.port = job->machine.config.listen_port; /* it still runs with the old settings */
+    host.port = job->service.config.listen_port; /* it still runs with the old settings */
     status = host_ask(&job->options, &host, NULL, &answer, NULL);
-    *ret_position = recovery_position_of(&answer);
+    *ret_position = cluster_recovery_position_of(&answer);
     json_decref(answer.view);
     if (status != VARVE_OK || ret_position->history == 0)
         return REFUSE(job, "varved does not say how new its store is; stop it, and run this again");
@@ -173,7 +173,8 @@ static enum varve_status read_own_position(struct setup_job *job,
 
 /* Checks that no other node has a newer store than this machine, since a new cluster from this
  * store would lose writes otherwise. The operator can accept that loss. */
-static enum varve_status check_is_newest(struct setup_job *job, const struct recovery *recovery)
+static enum varve_status check_is_newest(struct setup_job *job,
+                                         const struct cluster_recovery *recovery)
 {
     struct store_position own = {0};
     RETURN_UNLESS_OK(read_own_position(job, &own));
@@ -183,7 +184,7 @@ static enum varve_status check_is_newest(struct setup_job *job, const struct rec
         return VARVE_OK;
 
     struct varve_error loss = {0};
-    const enum varve_status status = recovery_compare(recovery, &own, &loss);
+    const enum varve_status status = cluster_recovery_compare(recovery, &own, &loss);
     if (status == VARVE_OK)
         return VARVE_OK;
 
@@ -206,21 +207,23 @@ static enum varve_status check_is_newest(struct setup_job *job, const struct rec
 /* Checks that the old cluster cannot continue on the other machines, and then prepares the store
  * and the tokens with which the new one begins. The store is this machine's own, or is restored
  * from the backup that --from names. */
-static enum varve_status prepare_first_store(struct setup_job *job, struct recovery *recovery)
+static enum varve_status prepare_first_store(struct setup_job *job,
+                                             struct cluster_recovery *recovery)
 {
-    const struct service_config *config = &job->machine.config;
-    RETURN_UNLESS_OK(recovery_ask(recovery, &job->error));
+    const struct service_config *config = &job->service.config;
+    RETURN_UNLESS_OK(cluster_recovery_ask(recovery, &job->error));
 
     /* A restore goes back on purpose, so it compares no stores. All other nodes must be off. */
     const bool restores = GIVEN(job, FROM);
-    RETURN_UNLESS_OK(recovery_check_quorum(recovery, /* must_be_off */ restores, &job->error));
+    RETURN_UNLESS_OK(
+        cluster_recovery_check_quorum(recovery, /* must_be_off */ restores, &job->error));
     if (restores) {
         RETURN_UNLESS_OK(restore_store(job));
     } else {
         RETURN_UNLESS_OK(check_is_newest(job, recovery));
         RETURN_UNLESS_OK(stop_and_leave(job));
     }
-    return recovery_take_tokens(recovery, config->cluster, config->data_dir, &job->error);
+    return cluster_recovery_take_tokens(recovery, config->cluster, config->data_dir, &job->error);
 }
 
 /* For `init --again`: gives up the old cluster, so that varved can create a new one. First asks the
@@ -228,7 +231,8 @@ static enum varve_status prepare_first_store(struct setup_job *job, struct recov
 static enum varve_status abandon_old_cluster(struct setup_job *job)
 {
     const struct hosts *hosts = &job->settings.hosts;
-    struct recovery recovery = {&job->options, &job->last_list, job->machine.config.node_name};
+    struct cluster_recovery recovery = {&job->options, &job->last_list,
+                                        job->service.config.node_name};
     for (size_t i = 0; i < hosts->count; i++) {
         if (!host_equals(&hosts->at[i], &job->settings.own))
             hosts_add(&recovery.hosts, &hosts->at[i]);
@@ -237,15 +241,15 @@ static enum varve_status abandon_old_cluster(struct setup_job *job)
         return REFUSE(job, "--hosts takes HOST or HOST:PORT, separated by commas");
 
     const enum varve_status status = prepare_first_store(job, &recovery);
-    recovery_deinit(&recovery);
+    cluster_recovery_deinit(&recovery);
     return status;
 }
 
-static bool machine_has_store(const struct machine *machine)
+static bool machine_has_store(const struct local_service *service)
 {
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
-    return filename_path(path, machine->config.data_dir, FILE_CURRENT, 0) == VARVE_OK &&
+    return filename_path(path, service->config.data_dir, FILE_CURRENT, 0) == VARVE_OK &&
            env_info(env_posix(), path, &info) == VARVE_OK;
 }
 
@@ -253,24 +257,24 @@ static bool machine_has_store(const struct machine *machine)
  * create a second cluster beside the one that this machine has been in. */
 static enum varve_status check_may_init(struct setup_job *job)
 {
-    const struct machine *machine = &job->machine;
-    if (!machine->has_unit)
+    const struct local_service *service = &job->service;
+    if (!service->has_unit)
         return REFUSE(job, "without systemd, start all nodes and run `varve cluster init`; to "
                            "replace a cluster, add --again");
-    if (!setup_has_made_node(machine))
+    if (!setup_has_made_node(service))
         return VARVE_OK;
 
     /* With etcd's data, the node simply stays in its cluster. */
-    if (folder_has_data(&machine->folder)) {
-        if (strcmp(job->settings.cluster, machine->config.cluster) == 0)
+    if (etcd_dir_has_data(&service->folder)) {
+        if (strcmp(job->settings.cluster, service->config.cluster) == 0)
             return VARVE_OK;
         return REFUSE(job, "this machine is in the cluster %s; another name needs --again",
-                      machine->config.cluster);
+                      service->config.cluster);
     }
 
     /* A wiped node's cluster may still be running. varved cannot always find that out, because the
      * machine that has created a cluster has no other hosts in its settings. */
-    if (!machine_has_store(machine))
+    if (!machine_has_store(service))
         return REFUSE(job, "this machine has been a node, and has lost its data; to take its place "
                            "again, run `varve-tool cluster join` with another node; for a new, "
                            "empty cluster, first run `varve-tool cluster leave`");
@@ -281,7 +285,7 @@ static enum varve_status check_may_init(struct setup_job *job)
 static void print_next_steps(const struct setup_job *job)
 {
     const struct host *own = &job->settings.own;
-    if (!job->machine.has_unit) {
+    if (!job->service.has_unit) {
         print_line(
             stdout,
             "Start varved, which then creates the cluster. On each other machine, stop varved, "
@@ -299,7 +303,7 @@ static void print_next_steps(const struct setup_job *job)
         printf("It asks for this secret. Whoever has it owns the cluster, so keep it safe:\n\n"
                "    %s\n",
                (const char *)text.data);
-    print_line(stdout, "The secret is in %s.", job->machine.secret_path);
+    print_line(stdout, "The secret is in %s.", job->service.secret_path);
     print_line(
         stdout,
         "Set up a firewall, so that only the cluster's machines reach etcd's ports %u and %u.",
@@ -314,7 +318,7 @@ static enum varve_status create_cluster(struct setup_job *job)
     RETURN_UNLESS_OK(setup_begin(job, /* is_joining */ false));
     RETURN_UNLESS_OK(setup_check_address(job));
     RETURN_UNLESS_OK(setup_check_etcd(job, NULL));
-    if (!hosts_parse(&settings->hosts, job->machine.config.cluster_join))
+    if (!hosts_parse(&settings->hosts, job->service.config.cluster_join))
         return REFUSE(job, "the setting cluster_join is malformed");
     if (GIVEN(job, AGAIN))
         RETURN_UNLESS_OK(abandon_old_cluster(job));
@@ -331,7 +335,7 @@ static enum varve_status create_cluster(struct setup_job *job)
     return VARVE_OK;
 }
 
-int join_run_init(const char *host, const struct flag_value *values)
+int setup_run_init(const char *host, const struct flag_value *values)
 {
     static struct setup_job job;
     job.values = values;
@@ -351,7 +355,7 @@ static const char *advice_for(const struct setup_job *job, const struct varve_er
         return "check the name, and that init or join has run there";
 
     /* A certificate was refused. The operator may not know that the machine's secret was used. */
-    if (setup_has_cluster_secret(&job->machine) && !GIVEN(job, SECRET_FILE))
+    if (setup_has_cluster_secret(&job->service) && !GIVEN(job, SECRET_FILE))
         return "either it has another secret than this machine, so give that with "
                "--secret-file, " OTHER_CAUSES_OF_DISTRUST;
     return "either the secret is wrong, " OTHER_CAUSES_OF_DISTRUST;
@@ -434,11 +438,11 @@ static enum varve_status put_data_aside(struct setup_job *job, const struct host
 {
     char path[PATH_MAX];
     RETURN_UNLESS_OK(
-        machine_make_store(job->machine.config.data_dir, MOUNT_ADVICE, path, &job->error));
+        local_service_make_store(job->service.config.data_dir, MOUNT_ADVICE, path, &job->error));
 
     /* Ask the host only after varved has stopped here. Otherwise two machines could each see the
      * other's store, and both give up their own. */
-    enum varve_status status = machine_stop(&job->machine, &job->error);
+    enum varve_status status = local_service_stop(&job->service, &job->error);
     if (status == VARVE_OK && !host_has_store(job, host))
         status = REFUSE(job, "%s has no store now, so this machine keeps its own", host->name);
     if (status != VARVE_OK) {
@@ -450,7 +454,7 @@ static enum varve_status put_data_aside(struct setup_job *job, const struct host
     const bool is_vote_needed = is_member && !host_has_quorum(job, host);
     RETURN_UNLESS_OK(replace_store(job, path));
     if (!is_vote_needed)
-        return machine_clear_etcd(job->machine.config.data_dir, &job->error);
+        return local_service_clear_etcd(job->service.config.data_dir, &job->error);
     print_line(stdout, "etcd's data stays, because the others have no quorum without it.");
     return VARVE_OK;
 }
@@ -466,12 +470,12 @@ static enum varve_status put_data_aside_if_needed(struct setup_job *job, const s
 
     /* The clusters of a sharded store share their secret. So if the operator has named a host of
      * the wrong one, that would accept this machine, although its own cluster still needs it. */
-    const bool changes_cluster = strcmp(job->settings.cluster, job->machine.config.cluster) != 0;
+    const bool changes_cluster = strcmp(job->settings.cluster, job->service.config.cluster) != 0;
     if (changes_cluster && check_may_leave(job) != VARVE_OK)
         return REFUSE(job,
                       "%s is in the cluster %s, but the cluster %s still counts on this machine; "
                       "name a node of that one, or first run `varve cluster remove-node` there",
-                      host->name, job->settings.cluster, job->machine.config.cluster);
+                      host->name, job->settings.cluster, job->service.config.cluster);
 
     if (strcmp(tree_text_at(answer->view, "state"), "ready") != 0)
         return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host->name,
@@ -488,7 +492,7 @@ static enum varve_status put_data_aside_if_needed(struct setup_job *job, const s
                       "or a restore; with --yes, its data is put aside",
                       host->name);
 
-    const bool is_member = !has_foreign_data && folder_has_data(&job->machine.folder);
+    const bool is_member = !has_foreign_data && etcd_dir_has_data(&job->service.folder);
     return put_data_aside(job, host, is_member);
 }
 
@@ -513,7 +517,7 @@ static enum varve_status join_cluster(struct setup_job *job, const char *host_te
         return status;
 
     RETURN_UNLESS_OK(setup_start_varved(job, /* creates_cluster */ false));
-    if (job->machine.has_unit)
+    if (job->service.has_unit)
         print_line(stdout, "The node %s of the cluster %s is ready.", job->settings.name,
                    job->settings.cluster);
     else
@@ -521,7 +525,7 @@ static enum varve_status join_cluster(struct setup_job *job, const char *host_te
     return VARVE_OK;
 }
 
-int join_run_join(const char *host, const struct flag_value *values)
+int setup_run_join(const char *host, const struct flag_value *values)
 {
     static struct setup_job job;
     job.values = values;
@@ -533,14 +537,14 @@ int join_run_join(const char *host, const struct flag_value *values)
 static void print_client_settings(const struct setup_job *job)
 {
     char url[CLUSTER_URL_BYTES];
-    const struct machine *machine = &job->machine;
-    const bool has_own_certificate = machine->config.tls_cert_file[0] != '\0';
+    const struct local_service *service = &job->service;
+    const bool has_own_certificate = service->config.tls_cert_file[0] != '\0';
     printf("varved serves the network, with TLS and tokens. A client needs:\n\n");
     print_line(stdout, "    the URL   %s", host_url(&job->settings.own, HOST_VARVED, url));
     print_line(stdout, "    the CA    %s",
-               has_own_certificate ? machine->config.peer_ca_file : machine->ca_path);
+               has_own_certificate ? service->config.peer_ca_file : service->ca_path);
     printf("    a token   sudo varve token create NAME --scopes read,write\n\n");
-    print_line(stdout, "Whoever has the secret in %s owns this server.", machine->secret_path);
+    print_line(stdout, "Whoever has the secret in %s owns this server.", service->secret_path);
 }
 
 static enum varve_status secure_server(struct setup_job *job)
@@ -553,13 +557,13 @@ static enum varve_status secure_server(struct setup_job *job)
     const struct host host = setup_local_host(job);
     if (setup_send_request(job, &host, "GET", "/stats") != 200)
         return VARVE_INVALID;
-    struct service_config *config = &job->machine.config;
+    struct service_config *config = &job->service.config;
     const char *listen = tree_text_at(json_object_get(job->response, "config"), "listen");
     char reason[CONFIG_REASON_BYTES];
     if (!config_field_set(&config_fields[CONFIG_AT_listen], config, listen, reason))
         return REFUSE(job, "varved does not report its address: %s", reason);
 
-    if (config_host_is_loopback(config->listen_host) && !job->machine.uses_socket_unit)
+    if (config_host_is_loopback(config->listen_host) && !job->service.uses_socket_unit)
         print_line(stdout,
                    "varved has TLS and tokens, but only this machine can connect by HTTP, because "
                    "you have set listen to %s.",
@@ -569,7 +573,7 @@ static enum varve_status secure_server(struct setup_job *job)
     return VARVE_OK;
 }
 
-int join_run_secure(const struct flag_value *values)
+int setup_run_secure(const struct flag_value *values)
 {
     static struct setup_job job = {.is_single = true};
     job.values = values;
@@ -584,10 +588,10 @@ static enum varve_status start_single_server(struct setup_job *job, bool was_las
 {
     /* A machine that was secured, or that has managed tokens, keeps TLS and tokens. Any other one
      * returns to the settings that it had before it joined. */
-    const struct managed_file tokens = managed_file_locate(job->machine.config.data_dir);
-    const bool stays_secure = job->machine.is_secured || access(tokens.path, F_OK) == 0;
+    const struct managed_file tokens = managed_file_locate(job->service.config.data_dir);
+    const bool stays_secure = job->service.is_secured || access(tokens.path, F_OK) == 0;
     if (!stays_secure)
-        return machine_unconfigure(&job->machine, &job->error);
+        return local_service_unconfigure(&job->service, &job->error);
     job->is_single = true;
     job->settings.cluster[0] = '\0';
 
@@ -613,7 +617,7 @@ static void print_backup_advice(const struct setup_job *job, bool was_last)
         return;
     }
     printf("If you use `varve backup to`, edit its backup.env:\n\n");
-    if (job->is_single || !job->machine.has_unit)
+    if (job->is_single || !job->service.has_unit)
         printf("  1. Leave only this server in VARVE_URL.\n");
     else
         printf("  1. Set VARVE_URL, VARVE_CACERT and VARVE_CLIENT_TOKEN as before the cluster.\n");
@@ -626,7 +630,7 @@ static void print_backup_advice(const struct setup_job *job, bool was_last)
 static enum varve_status leave_cluster(struct setup_job *job)
 {
     RETURN_UNLESS_OK(setup_begin(job, /* is_joining */ false));
-    if (job->machine.has_unit && !setup_has_made_node(&job->machine))
+    if (job->service.has_unit && !setup_has_made_node(&job->service))
         return REFUSE(job, "neither init nor join has run on this machine");
     RETURN_UNLESS_OK(check_may_leave(job));
 
@@ -635,7 +639,7 @@ static enum varve_status leave_cluster(struct setup_job *job)
     const struct host own = setup_local_host(job);
     const bool was_last = job->membership.list.count == 1 || host_has_quorum(job, &own);
     RETURN_UNLESS_OK(stop_and_leave(job));
-    if (!job->machine.has_unit) {
+    if (!job->service.has_unit) {
         print_line(stdout,
                    "The store has a new history. Start varved without the cluster's settings.");
         print_backup_advice(job, was_last);
@@ -653,7 +657,7 @@ static enum varve_status leave_cluster(struct setup_job *job)
     return VARVE_OK;
 }
 
-int join_run_leave(const struct flag_value *values)
+int setup_run_leave(const struct flag_value *values)
 {
     static struct setup_job job;
     job.values = values;

@@ -37,39 +37,39 @@ static enum varve_status ask_for_secret(struct setup_job *job)
 }
 
 /* True for a single server that `secure` has set up. */
-static bool is_secured_alone(const struct machine *machine)
+static bool is_secured_alone(const struct local_service *service)
 {
-    return machine->is_secured && !config_is_node(&machine->config);
+    return service->is_secured && !config_is_node(&service->config);
 }
 
-bool setup_has_made_node(const struct machine *machine)
+bool setup_has_made_node(const struct local_service *service)
 {
-    return machine->old_drop_in.size > 0 && !is_secured_alone(machine);
+    return service->old_drop_in.size > 0 && !is_secured_alone(service);
 }
 
-bool setup_has_cluster_secret(const struct machine *machine)
+bool setup_has_cluster_secret(const struct local_service *service)
 {
-    return machine->old_secret.size > 0 && !is_secured_alone(machine);
+    return service->old_secret.size > 0 && !is_secured_alone(service);
 }
 
 /* Sets the secret that varved is to use: the one in --secret-file, or else the machine's own. If
  * there is neither, join asks the operator, and the other commands generate one. */
 static enum varve_status choose_secret(struct setup_job *job, bool is_joining)
 {
-    const struct machine *machine = &job->machine;
+    const struct local_service *service = &job->service;
     struct secret *secret = &job->settings.secret;
     if (GIVEN(job, SECRET_FILE))
         return secret_load(TEXT_OF(job, SECRET_FILE), secret, &job->error);
 
     /* A single server keeps its secret, and so its CA, unless it joins another's cluster. */
-    if (is_joining && !setup_has_cluster_secret(machine))
+    if (is_joining && !setup_has_cluster_secret(service))
         return ask_for_secret(job);
-    if (machine->old_secret.size > 0)
-        return secret_load(machine->secret_path, secret, &job->error);
+    if (service->old_secret.size > 0)
+        return secret_load(service->secret_path, secret, &job->error);
 
     /* This tool has not configured the machine, but the operator has set secret_file by hand. */
-    if (machine->old_drop_in.size == 0 && machine->config.secret_file[0] != '\0')
-        return secret_load(machine->config.secret_file, secret, &job->error);
+    if (service->old_drop_in.size == 0 && service->config.secret_file[0] != '\0')
+        return secret_load(service->config.secret_file, secret, &job->error);
 
     job->has_new_secret = true;
     return secret_generate(secret, &job->error);
@@ -87,7 +87,7 @@ static const char *flag_or_setting(const struct setup_job *job, enum cluster_fla
 enum varve_status setup_copy_name(struct setup_job *job, const char *text, const char *option,
                                   char ret_name[CLUSTER_NAME_BYTES])
 {
-    if (!log_name_is_valid(varve_slice_str(text)))
+    if (!replicated_log_name_is_valid(varve_slice_str(text)))
         return REFUSE(job, "the name \"%s\" is not 1 to 32 of a-z, 0-9 and -; give one with %s",
                       text, option);
     memcpy(ret_name, text, strlen(text) + 1);
@@ -97,12 +97,12 @@ enum varve_status setup_copy_name(struct setup_job *job, const char *text, const
 /* Sets this machine's address in job->settings, and for a node also its name and its cluster's. */
 static enum varve_status choose_address_and_names(struct setup_job *job)
 {
-    const struct service_config *config = &job->machine.config;
+    const struct service_config *config = &job->service.config;
     struct node_settings *settings = &job->settings;
 
     /* By default the address has the full host name, and the node is named after its first part. */
     char host[HOST_NAME_BYTES], address[CLUSTER_URL_BYTES];
-    machine_find_name(host);
+    local_service_find_name(host);
     snprintf(address, sizeof address, "%s:%u", host, config->listen_port);
     host[strcspn(host, ".")] = '\0';
 
@@ -122,7 +122,7 @@ static enum varve_status choose_address_and_names(struct setup_job *job)
  * varved, and the operator writes the settings. */
 static enum varve_status check_without_unit(struct setup_job *job)
 {
-    if (!config_is_node(&job->machine.config))
+    if (!config_is_node(&job->service.config))
         return REFUSE(job, "these settings are not those of a node; see containers.md");
     if (GIVEN(job, NAME) || GIVEN(job, ADDRESS) || GIVEN(job, CLUSTER) || GIVEN(job, SECRET_FILE))
         return REFUSE(job, "without systemd, change node_name, peer_url, cluster and the secret in "
@@ -130,16 +130,16 @@ static enum varve_status check_without_unit(struct setup_job *job)
 
     /* Folders that root creates would stay root's, since no systemd corrects their owner. */
     struct stat folder;
-    if (stat(job->machine.config.data_dir, &folder) == 0 && geteuid() == 0 && folder.st_uid != 0)
+    if (stat(job->service.config.data_dir, &folder) == 0 && geteuid() == 0 && folder.st_uid != 0)
         return REFUSE(job, "run this as the user %u, who owns the store", (unsigned)folder.st_uid);
-    return machine_stop(&job->machine, &job->error); /* only checks that varved is stopped */
+    return local_service_stop(&job->service, &job->error); /* only checks that varved is stopped */
 }
 
 /* Refuses a machine whose current settings this command cannot handle. */
 static enum varve_status check_settings(struct setup_job *job)
 {
-    const struct service_config *config = &job->machine.config;
-    if (job->is_single && !job->machine.has_unit)
+    const struct service_config *config = &job->service.config;
+    if (job->is_single && !job->service.has_unit)
         return REFUSE(job, "without systemd, the setting secret_file does this; see access.md");
     if (job->is_single && config_is_node(config))
         return REFUSE(job, "this machine is a node of a cluster, which has set up its access");
@@ -157,9 +157,9 @@ static enum varve_status check_settings(struct setup_job *job)
 static enum varve_status read_membership(struct setup_job *job)
 {
     struct membership saved;
-    const enum varve_status status = folder_read(&job->machine.folder, &saved, &job->error);
+    const enum varve_status status = etcd_dir_read(&job->service.folder, &saved, &job->error);
     job->last_list = saved.list;
-    if (folder_has_data(&job->machine.folder) || saved.must_create)
+    if (etcd_dir_has_data(&job->service.folder) || saved.must_create)
         job->membership = saved;
 
     /* As in varved, a damaged file counts as a lost one. */
@@ -168,7 +168,7 @@ static enum varve_status read_membership(struct setup_job *job)
 
 enum varve_status setup_derive_credentials(struct setup_job *job)
 {
-    const struct service_config *config = &job->machine.config;
+    const struct service_config *config = &job->service.config;
     credentials_free(job->credentials);
     job->credentials = NULL;
 
@@ -178,7 +178,7 @@ enum varve_status setup_derive_credentials(struct setup_job *job)
 
     /* Only the scheme of peer_url is used. The settings that this tool writes always have TLS. */
     job->options =
-        (struct cluster_options){.peer_url = job->machine.has_unit ? "https:" : config->peer_url,
+        (struct cluster_options){.peer_url = job->service.has_unit ? "https:" : config->peer_url,
                                  .insecure = config->insecure,
                                  .peer_ca_file = job->credentials->paths[CREDENTIAL_PEER_CA],
                                  .peer_token_file = job->credentials->paths[CREDENTIAL_PEER_TOKEN]};
@@ -188,9 +188,9 @@ enum varve_status setup_derive_credentials(struct setup_job *job)
 enum varve_status setup_begin(struct setup_job *job, bool is_joining)
 {
     const char *config_path = GIVEN(job, CONFIG) ? TEXT_OF(job, CONFIG) : NULL;
-    RETURN_UNLESS_OK(machine_read(&job->machine, config_path, &job->error));
+    RETURN_UNLESS_OK(local_service_read(&job->service, config_path, &job->error));
     RETURN_UNLESS_OK(check_settings(job));
-    if (!job->machine.has_unit)
+    if (!job->service.has_unit)
         RETURN_UNLESS_OK(check_without_unit(job));
     RETURN_UNLESS_OK(read_membership(job));
 
@@ -203,19 +203,19 @@ enum varve_status setup_begin(struct setup_job *job, bool is_joining)
 
 enum varve_status setup_check_address(struct setup_job *job)
 {
-    return address_check_served(&job->machine, &job->settings.own, !job->is_single, &job->error);
+    return address_check_served(&job->service, &job->settings.own, !job->is_single, &job->error);
 }
 
 enum varve_status setup_check_etcd(struct setup_job *job, const json_t *view)
 {
-    const bool needs_new_member = GIVEN(job, AGAIN) || !folder_has_data(&job->machine.folder);
+    const bool needs_new_member = GIVEN(job, AGAIN) || !etcd_dir_has_data(&job->service.folder);
     if (needs_new_member)
-        RETURN_UNLESS_OK(space_check_for_etcd(job->machine.config.data_dir, &job->error));
+        RETURN_UNLESS_OK(space_check_for_etcd(job->service.config.data_dir, &job->error));
     RETURN_UNLESS_OK(etcd_check_version(view, &job->error));
 
-    const uint64_t memory = machine_memory_bytes(&job->machine);
+    const uint64_t memory = local_service_memory_bytes(&job->service);
     const enum varve_status status =
-        machine_check_node_memory(&job->machine.config, memory, &job->error);
+        machine_check_node_memory(&job->service.config, memory, &job->error);
     const bool is_init_again = view == NULL && GIVEN(job, AGAIN);
     if (status == VARVE_OK || !is_init_again)
         return status;
@@ -230,7 +230,7 @@ enum varve_status setup_check_etcd(struct setup_job *job, const json_t *view)
 
 struct host setup_local_host(const struct setup_job *job)
 {
-    const struct service_config *config = &job->machine.config;
+    const struct service_config *config = &job->service.config;
     struct host host = job->settings.own;
 
     /* The operator's certificate is only known to be valid for the machine's public address. */
@@ -338,7 +338,7 @@ static enum varve_status wait_until_ready(struct setup_job *job, bool creates_cl
     const uint64_t deadline_ms = monotonic_ms() + job->values[CLUSTER_FLAG_TIMEOUT].number;
     uint64_t reported_ms = monotonic_ms();
     for (;;) {
-        enum varve_status status = machine_check_unit(&job->error);
+        enum varve_status status = local_service_check_unit(&job->error);
         if (status == VARVE_OK)
             status = poll_varved(job, creates_cluster);
         if (status != VARVE_BUSY || monotonic_ms() >= deadline_ms)
@@ -358,21 +358,21 @@ static enum varve_status wait_until_ready(struct setup_job *job, bool creates_cl
 static bool stop_and_detect_conversion(struct setup_job *job)
 {
     /* The machine is not to become a node, or it was one before. */
-    if (job->is_single || config_is_node(&job->machine.config))
+    if (job->is_single || config_is_node(&job->service.config))
         return false;
 
     struct store_position position = {0};
     struct varve_error error = {0};
-    if (machine_stop(&job->machine, &error) != VARVE_OK)
+    if (local_service_stop(&job->service, &error) != VARVE_OK)
         return false;
-    if (recovery_read_position(job->machine.config.data_dir, &position, &error) != VARVE_OK)
+    if (cluster_recovery_read_position(job->service.config.data_dir, &position, &error) != VARVE_OK)
         return false;
     return position.is_replica;
 }
 
 void setup_revert(struct setup_job *job)
 {
-    if (!job->machine.has_unit)
+    if (!job->service.has_unit)
         return; /* without systemd, this tool writes no settings */
 
     if (!job->has_changed_store)
@@ -384,7 +384,7 @@ void setup_revert(struct setup_job *job)
                    "varve-tool: the store has changed, so the new settings stay; fix the "
                    "cause below, and run this again%s",
                    GIVEN(job, AGAIN) ? ", but without --again" : "");
-    else if (machine_revert(&job->machine, &error) == VARVE_OK)
+    else if (local_service_revert(&job->service, &error) == VARVE_OK)
         print_line(stderr, "varve-tool: the earlier settings are back");
     else
         (void)tool_fail("cannot put the settings back", error.status, &error);
@@ -393,12 +393,12 @@ void setup_revert(struct setup_job *job)
 enum varve_status setup_start_varved(struct setup_job *job, bool creates_cluster)
 {
     /* Without systemd the operator starts varved. A request to create a cluster waits in a file. */
-    if (!job->machine.has_unit && creates_cluster)
-        return machine_request_cluster(&job->machine, &job->error);
-    if (!job->machine.has_unit)
+    if (!job->service.has_unit && creates_cluster)
+        return local_service_request_cluster(&job->service, &job->error);
+    if (!job->service.has_unit)
         return VARVE_OK;
 
-    enum varve_status status = machine_configure(&job->machine, &job->settings, &job->error);
+    enum varve_status status = local_service_configure(&job->service, &job->settings, &job->error);
     const bool has_started = status == VARVE_OK;
     if (has_started)
         status = wait_until_ready(job, creates_cluster);
@@ -407,7 +407,7 @@ enum varve_status setup_start_varved(struct setup_job *job, bool creates_cluster
 
     /* Revert only if varved could not start or has refused (VARVE_INVALID). A node that only takes
      * long, or whose store has failed, may be a voter already, whom the others' quorum needs. */
-    machine_print_log(&job->machine);
+    local_service_print_log(&job->service);
     if (!has_started || status == VARVE_INVALID)
         setup_revert(job);
     return status;
@@ -426,6 +426,6 @@ int setup_finish(struct setup_job *job, const char *what, enum varve_status stat
     }
     json_decref(job->response);
     credentials_free(job->credentials);
-    machine_deinit(&job->machine);
+    local_service_deinit(&job->service);
     return tool_exit_of(status);
 }

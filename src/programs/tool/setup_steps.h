@@ -36,7 +36,7 @@ enum cluster_flag {
 /* One run of init, join, secure or leave. */
 struct setup_job {
     const struct flag_value *values;
-    struct machine machine;
+    struct local_service service;
     struct node_settings settings; /* what the machine is to become */
     struct membership membership;  /* zeroed if the machine has none of etcd's data */
     struct member_list last_list;  /* the saved members, even if etcd's data is gone */
@@ -52,10 +52,10 @@ struct setup_job {
 };
 
 /* True if init or join has written the unit's settings. */
-bool setup_has_made_node(const struct machine *machine);
+bool setup_has_made_node(const struct local_service *service);
 
 /* True if the machine has a secret, other than that of a secure single server. */
-bool setup_has_cluster_secret(const struct machine *machine);
+bool setup_has_cluster_secret(const struct local_service *service);
 
 /* Validates and copies the name of a node or cluster. `option` is where a user can give another. */
 MUST_CHECK enum varve_status setup_copy_name(struct setup_job *job, const char *text,

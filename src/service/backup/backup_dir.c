@@ -112,9 +112,9 @@ static enum varve_status link_or_copy(struct service *service, const char *name,
     return status;
 }
 
-enum varve_status backup_folder_make(struct service *service, const char *name, unsigned flags,
-                                     bool is_stale, struct varve_backup_info *ret_info,
-                                     char ret_note[BACKUP_NOTE_BYTES])
+enum varve_status backup_dir_make(struct service *service, const char *name, unsigned flags,
+                                  bool is_stale, struct varve_backup_info *ret_info,
+                                  char ret_note[BACKUP_NOTE_BYTES])
 {
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
@@ -200,7 +200,7 @@ static enum varve_status find_backup_path(const struct service *service, const c
     return status_of_errno(errno);
 }
 
-enum varve_status backup_folder_remove(const struct service *service, const char *name)
+enum varve_status backup_dir_remove(const struct service *service, const char *name)
 {
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
@@ -238,7 +238,7 @@ static void run_startup_scan(struct thread_job *job)
     atomic_compare_exchange_strong(&service->backups.newest_ms, &none, newest_ms);
 }
 
-void backup_folder_clear_bases(const struct service *service)
+void backup_dir_clear_bases(const struct service *service)
 {
     const enum varve_status status = checkpoints_clear(service->config->data_dir);
     if (status != VARVE_OK)
@@ -246,7 +246,7 @@ void backup_folder_clear_bases(const struct service *service)
                      service->config->data_dir, status_reason(status));
 }
 
-void backup_folder_open(struct service *service)
+void backup_dir_open(struct service *service)
 {
     if (service->config->backup_dir[0] == '\0')
         return;
@@ -320,7 +320,7 @@ static enum varve_status append_folder_json(const struct service *service, const
     return status;
 }
 
-enum varve_status backup_folder_list(const struct service *service, struct buf *out)
+enum varve_status backup_dir_list(const struct service *service, struct buf *out)
 {
     const char *dir = service->config->backup_dir;
     char bases[FILENAME_BYTES_MAX];
@@ -375,8 +375,8 @@ static enum varve_status load_backup(const struct service *service, const char *
     return status;
 }
 
-enum varve_status backup_folder_describe(const struct service *service, const char *name,
-                                         struct buf *out)
+enum varve_status backup_dir_describe(const struct service *service, const char *name,
+                                      struct buf *out)
 {
     struct loaded_backup backup = {0};
     char absolute[PATH_MAX];
@@ -393,8 +393,8 @@ enum varve_status backup_folder_describe(const struct service *service, const ch
     return status;
 }
 
-enum varve_status backup_folder_open_file(const struct service *service, const char *name,
-                                          struct varve_slice file, int *ret_fd, uint64_t *ret_bytes)
+enum varve_status backup_dir_open_file(const struct service *service, const char *name,
+                                       struct varve_slice file, int *ret_fd, uint64_t *ret_bytes)
 {
     struct loaded_backup backup = {0};
     enum varve_status status = load_backup(service, name, &backup);

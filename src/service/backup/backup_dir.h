@@ -40,35 +40,35 @@ bool backup_name_is_base(const char *name);
  * If the store has to be copied, `ret_note` says why, without a path; otherwise it is empty. Such a
  * backup fails with VARVE_NO_SPACE unless a tenth of its disk stays free.
  */
-MUST_CHECK enum varve_status backup_folder_make(struct service *service, const char *name,
-                                                unsigned flags, bool is_stale,
-                                                struct varve_backup_info *ret_info,
-                                                char ret_note[BACKUP_NOTE_BYTES]);
+MUST_CHECK enum varve_status backup_dir_make(struct service *service, const char *name,
+                                             unsigned flags, bool is_stale,
+                                             struct varve_backup_info *ret_info,
+                                             char ret_note[BACKUP_NOTE_BYTES]);
 
 /* These wait for the folder's disk, and log why they fail. `name` is valid. VARVE_NOT_FOUND: there
  * is no such backup, or no such file in it. Thread safe. */
 
 /* Appends {"backups":[{"name",…}]}, in the order of the names, and then the staged bases. */
-MUST_CHECK enum varve_status backup_folder_list(const struct service *service, struct buf *json);
+MUST_CHECK enum varve_status backup_dir_list(const struct service *service, struct buf *json);
 /* Appends {"id","path","files"} for one backup: what client/file_download.h needs to fetch it. */
-MUST_CHECK enum varve_status backup_folder_describe(const struct service *service, const char *name,
-                                                    struct buf *json);
+MUST_CHECK enum varve_status backup_dir_describe(const struct service *service, const char *name,
+                                                 struct buf *json);
 /* Opens one file of a backup for a download. The caller sends its first `*ret_bytes` bytes, and
  * closes `*ret_fd`. */
-MUST_CHECK enum varve_status backup_folder_open_file(const struct service *service,
-                                                     const char *name, struct varve_slice file,
-                                                     int *ret_fd, uint64_t *ret_bytes);
+MUST_CHECK enum varve_status backup_dir_open_file(const struct service *service, const char *name,
+                                                  struct varve_slice file, int *ret_fd,
+                                                  uint64_t *ret_bytes);
 /* Removes a backup. Fails like varve_backup_remove. */
-MUST_CHECK enum varve_status backup_folder_remove(const struct service *service, const char *name);
+MUST_CHECK enum varve_status backup_dir_remove(const struct service *service, const char *name);
 
 /* Removes the bases that an earlier process has left. Call it on a single server, once its store is
  * locked, and before it serves. On a node, cluster_open does it. */
-void backup_folder_clear_bases(const struct service *service);
+void backup_dir_clear_bases(const struct service *service);
 
 /*
  * Submits a job that removes incomplete backups and finds the newest backup. Call it once, when the
  * service is ready.
  */
-void backup_folder_open(struct service *service);
+void backup_dir_open(struct service *service);
 
 #endif

@@ -184,21 +184,21 @@ static void resolve_open_tables(struct service_config *config, size_t files, siz
     *tables = room;
 }
 
-size_t budgets_extra_connections(const struct service_config *config,
-                                 const struct machine_limits *machine)
+size_t auto_settings_extra_connections(const struct service_config *config,
+                                       const struct machine_limits *machine)
 {
     return min_u64(connection_files(config, machine->files) / 2, EXTRA_CONNECTIONS_MAX);
 }
 
 /* All together */
 
-void budgets_resolve_reloadable(struct service_config *config, const struct machine_limits *machine,
-                                const struct log *log)
+void auto_settings_resolve_reloadable(struct service_config *config,
+                                      const struct machine_limits *machine, const struct log *log)
 {
     resolve_client_memory(config, machine->memory_bytes);
 
     const size_t room =
-        connection_files(config, machine->files) - budgets_extra_connections(config, machine);
+        connection_files(config, machine->files) - auto_settings_extra_connections(config, machine);
     if (config->max_connections > room) {
         log_write(log, VARVE_LOG_WARNING,
                   "the process may open only %zu files (ulimit -n), and gave %zu to tables when it "
@@ -209,8 +209,8 @@ void budgets_resolve_reloadable(struct service_config *config, const struct mach
     warn_if_above_memory(config, machine->memory_bytes, log);
 }
 
-void budgets_resolve(struct service_config *config, const struct machine_limits *machine,
-                     const struct log *log)
+void auto_settings_resolve(struct service_config *config, const struct machine_limits *machine,
+                           const struct log *log)
 {
     struct varve_options *store = &config->engine;
     set_if_auto(&config->http_threads, min_u64((machine->cores + 1) / 2, CONFIG_LOOPS_MAX));
@@ -225,5 +225,5 @@ void budgets_resolve(struct service_config *config, const struct machine_limits 
     const size_t eighths = table_eighths(config);
     resolve_client_memory(config, machine->memory_bytes);
     resolve_open_tables(config, machine->files, eighths, log);
-    budgets_resolve_reloadable(config, machine, log);
+    auto_settings_resolve_reloadable(config, machine, log);
 }

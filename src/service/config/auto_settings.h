@@ -26,16 +26,16 @@ struct machine_limits {
 
 /* Gives all settings but etcd_entry_bytes the values that a starting server uses. Warns in `log` if
  * too few descriptors lower a limit, or if what the operator has set exceeds the memory. */
-void budgets_resolve(struct service_config *config, const struct machine_limits *machine,
-                     const struct log *log);
+void auto_settings_resolve(struct service_config *config, const struct machine_limits *machine,
+                           const struct log *log);
 /* The same for the settings that a reload can change. The others must be resolved already. */
-void budgets_resolve_reloadable(struct service_config *config, const struct machine_limits *machine,
-                                const struct log *log);
+void auto_settings_resolve_reloadable(struct service_config *config,
+                                      const struct machine_limits *machine, const struct log *log);
 
 /* Returns how many connections are accepted beyond max_connections of a resolved `config`, only to
  * send them a 503. A reload does not change that. */
-size_t budgets_extra_connections(const struct service_config *config,
-                                 const struct machine_limits *machine);
+size_t auto_settings_extra_connections(const struct service_config *config,
+                                       const struct machine_limits *machine);
 
 /* The numbers of threads that follow the machine, and how their memory is managed. */
 struct machine_defaults {

@@ -57,43 +57,43 @@ static bool parse_port(struct varve_slice text, uint16_t *ret_port)
     return true;
 }
 
-/* Sets `is_address` and `is_loopback` from `authority->host`; both begin as false. `bracketed` says
+/* Sets `is_address` and `is_loopback` from `address->host`; both begin as false. `bracketed` says
  * that the host was in brackets, and so has to be an IPv6 address. */
-static void classify_host(struct authority *authority, bool bracketed)
+static void classify_host(struct host_port *address, bool bracketed)
 {
     char text[ADDRESS_BYTES];
     struct in_addr v4 = {0};
     struct in6_addr v6 = {0};
-    if (authority->host.size >= sizeof text || authority->host.size == 0)
+    if (address->host.size >= sizeof text || address->host.size == 0)
         return; /* too long for an address or localhost, or empty */
 
     /* Without brackets, only what begins with a digit can be an address. */
-    if (!bracketed && (authority->host.data[0] < '0' || authority->host.data[0] > '9')) {
-        authority->is_loopback =
-            same_text(without_last_dot(authority->host), varve_slice_str("localhost"));
+    if (!bracketed && (address->host.data[0] < '0' || address->host.data[0] > '9')) {
+        address->is_loopback =
+            same_text(without_last_dot(address->host), varve_slice_str("localhost"));
         return;
     }
-    if (!bracketed && slice_is(authority->host, "127.0.0.1")) {
-        authority->is_address = authority->is_loopback = true; /* the usual case needs no parser */
+    if (!bracketed && slice_is(address->host, "127.0.0.1")) {
+        address->is_address = address->is_loopback = true; /* the usual case needs no parser */
         return;
     }
 
-    memcpy(text, authority->host.data, authority->host.size);
-    text[authority->host.size] = '\0';
+    memcpy(text, address->host.data, address->host.size);
+    text[address->host.size] = '\0';
     if (bracketed) {
-        authority->is_address = inet_pton(AF_INET6, text, &v6) == 1;
-        authority->is_loopback = authority->is_address &&
-                                 (IN6_IS_ADDR_LOOPBACK(&v6) ||
-                                  (IN6_IS_ADDR_V4MAPPED(&v6) && v6.s6_addr[12] == IN_LOOPBACKNET));
+        address->is_address = inet_pton(AF_INET6, text, &v6) == 1;
+        address->is_loopback = address->is_address &&
+                               (IN6_IS_ADDR_LOOPBACK(&v6) ||
+                                (IN6_IS_ADDR_V4MAPPED(&v6) && v6.s6_addr[12] == IN_LOOPBACKNET));
     } else {
-        authority->is_address = inet_pton(AF_INET, text, &v4) == 1;
-        authority->is_loopback = authority->is_address && ntohl(v4.s_addr) >> 24 == IN_LOOPBACKNET;
+        address->is_address = inet_pton(AF_INET, text, &v4) == 1;
+        address->is_loopback = address->is_address && ntohl(v4.s_addr) >> 24 == IN_LOOPBACKNET;
     }
 }
 
-bool authority_parse(struct varve_slice text, struct authority *ret_authority)
+bool host_port_parse(struct varve_slice text, struct host_port *ret_address)
 {
-    struct authority authority = {0};
+    struct host_port address = {0};
     bool bracketed = text.size > 0 && text.data[0] == '[';
     const char after_host = bracketed ? ']' : ':';
     const uint8_t *end = text.size > 0 ? memchr(text.data, after_host, text.size) : NULL;
@@ -103,27 +103,27 @@ bool authority_parse(struct varve_slice text, struct authority *ret_authority)
 
     /* The brackets around an IPv6 address belong neither to the host nor to the port. */
     const size_t bracket_bytes = bracketed ? 1 : 0;
-    authority.host = varve_slice_of(text.data + bracket_bytes, size - bracket_bytes);
+    address.host = varve_slice_of(text.data + bracket_bytes, size - bracket_bytes);
     size += bracket_bytes;
-    if (!parse_port(varve_slice_of(text.data + size, text.size - size), &authority.port))
+    if (!parse_port(varve_slice_of(text.data + size, text.size - size), &address.port))
         return false;
 
     /* The host has to be an IP address, or a name without brackets. */
-    classify_host(&authority, bracketed);
-    if (!authority.is_address && (bracketed || !is_name(authority.host)))
+    classify_host(&address, bracketed);
+    if (!address.is_address && (bracketed || !is_name(address.host)))
         return false;
-    *ret_authority = authority;
+    *ret_address = address;
     return true;
 }
 
-bool authority_equals(const struct authority *a, const struct authority *b, uint16_t default_port)
+bool host_port_equals(const struct host_port *a, const struct host_port *b, uint16_t default_port)
 {
     uint16_t port_a = a->port != 0 ? a->port : default_port;
     uint16_t port_b = b->port != 0 ? b->port : default_port;
     return port_a == port_b && same_text(a->host, b->host);
 }
 
-bool authority_same_host(const struct authority *a, const struct authority *b)
+bool host_port_same_host(const struct host_port *a, const struct host_port *b)
 {
     return same_text(without_last_dot(a->host), without_last_dot(b->host));
 }
@@ -155,7 +155,7 @@ bool origin_parse(struct varve_slice text, struct origin *ret_origin)
         origin.default_port = 443;
     size += strlen(mark);
     if (!is_scheme(origin.scheme) ||
-        !authority_parse(varve_slice_of(text.data + size, text.size - size), &origin.authority))
+        !host_port_parse(varve_slice_of(text.data + size, text.size - size), &origin.address))
         return false;
     *ret_origin = origin;
     return true;
@@ -164,20 +164,20 @@ bool origin_parse(struct varve_slice text, struct origin *ret_origin)
 bool host_list_is_valid(const char *list)
 {
     struct varve_slice rest = varve_slice_str(list), part = {0};
-    while (slice_take_part(&rest, AUTHORITY_LIST_SEPARATOR, &part)) {
-        struct authority authority = {0};
-        if (!authority_parse(part, &authority) || authority.port != 0)
+    while (slice_take_part(&rest, HOST_PORT_LIST_SEPARATOR, &part)) {
+        struct host_port address = {0};
+        if (!host_port_parse(part, &address) || address.port != 0)
             return false;
     }
     return true;
 }
 
-bool host_list_has(const char *list, const struct authority *authority)
+bool host_list_has(const char *list, const struct host_port *address)
 {
     struct varve_slice rest = varve_slice_str(list), part = {0};
-    while (slice_take_part(&rest, AUTHORITY_LIST_SEPARATOR, &part)) {
-        struct authority listed = {0};
-        if (authority_parse(part, &listed) && authority_same_host(&listed, authority))
+    while (slice_take_part(&rest, HOST_PORT_LIST_SEPARATOR, &part)) {
+        struct host_port listed = {0};
+        if (host_port_parse(part, &listed) && host_port_same_host(&listed, address))
             return true;
     }
     return false;
@@ -188,10 +188,10 @@ bool host_list_has(const char *list, const struct authority *authority)
 bool origin_list_is_valid(const char *list)
 {
     struct varve_slice rest = varve_slice_str(list), part = {0};
-    while (slice_take_part(&rest, AUTHORITY_LIST_SEPARATOR, &part)) {
+    while (slice_take_part(&rest, HOST_PORT_LIST_SEPARATOR, &part)) {
         struct origin origin = {0};
         if (!origin_parse(part, &origin) ||
-            (origin.authority.port != 0 && origin.authority.port == origin.default_port))
+            (origin.address.port != 0 && origin.address.port == origin.default_port))
             return false;
     }
     return true;
@@ -200,7 +200,7 @@ bool origin_list_is_valid(const char *list)
 bool origin_list_has(const char *list, struct varve_slice origin)
 {
     struct varve_slice rest = varve_slice_str(list), part = {0};
-    while (slice_take_part(&rest, AUTHORITY_LIST_SEPARATOR, &part)) {
+    while (slice_take_part(&rest, HOST_PORT_LIST_SEPARATOR, &part)) {
         if (part.size > 0 && same_text(part, origin))
             return true;
     }

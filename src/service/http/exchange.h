@@ -109,7 +109,7 @@ struct stream {
 };
 
 /* The state of a request that may sleep (service/http/long_poll.h). */
-struct sleeper {
+struct long_poll {
     _Atomic int state;
     bool is_asleep; /* the request's next delivery ends a sleep */
     bool is_ended;  /* by http_end_waits */
@@ -185,7 +185,7 @@ struct exchange {
     exchange_task_fn *task; /* what runs before `then` */
     struct work work;
     struct scheduler scheduler;
-    struct sleeper sleeper;
+    struct long_poll long_poll;
     struct forward *forward; /* owned by the proxy; NULL: the request has not been forwarded */
     bool is_proxied;         /* the present attempt was sent to other nodes */
 

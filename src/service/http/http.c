@@ -85,7 +85,7 @@ static uint64_t precise_now_us(struct event_loop *loop)
 static void *on_target(void *context, const char *target, struct MHD_Connection *connection)
 {
     struct event_loop *loop = context;
-    struct http_connection *client = daemon_begin_request(loop, connection);
+    struct http_connection *client = mhd_begin_request(loop, connection);
     http_loop_of(loop)->has_progressed = true;
     if (client == NULL || target == NULL || !skip_cookies(connection))
         return NULL;
@@ -131,9 +131,10 @@ static bool collect_headers(struct exchange *exchange)
     return count > 0 && (size_t)count == header_count(exchange) + 1; /* + 1: the inserted Cookie */
 }
 
-static enum varve_status check_wire(struct exchange *exchange, const char *version, size_t size)
+static enum varve_status check_for_smuggling(struct exchange *exchange, const char *version,
+                                             size_t size)
 {
-    struct wire_header wire = {
+    struct raw_header raw = {
         .method = exchange->method_text,
         .target_at = exchange->raw_target_at,
         .target = buf_slice(&exchange->raw_target),
@@ -141,7 +142,7 @@ static enum varve_status check_wire(struct exchange *exchange, const char *versi
         .fields = &exchange->fields,
         .size = size,
     };
-    return wire_check(&wire, &exchange->problem);
+    return smuggling_check(&raw, &exchange->problem);
 }
 
 /* Checks a request when its header is complete, and finds its route. Returns MHD_YES to continue,
@@ -173,7 +174,7 @@ static enum MHD_Result on_header(struct exchange *exchange, const char *method, 
     uint64_t serial = (uint64_t)loop->index << 48 | http_loop_of(loop)->serial++;
     request_id_choose(&exchange->id, &exchange->fields, loop->service->random, serial);
     if (status == VARVE_OK)
-        status = check_wire(exchange, version, size);
+        status = check_for_smuggling(exchange, version, size);
     if (status == VARVE_OK)
         status = request_admit(exchange);
     if (status == VARVE_OK)
@@ -290,7 +291,7 @@ static void on_completed(void *context, struct MHD_Connection *connection,
         return;
     if (exchange_streams_scan(exchange)) /* other responses were recorded when they were queued */
         response_record(exchange);
-    daemon_flush(exchange->peer);
+    mhd_flush(exchange->peer);
 
     /* Detach the connection. Data that arrives after its idle phase begins counts as the next
      * request. */
@@ -306,8 +307,8 @@ static void on_completed(void *context, struct MHD_Connection *connection,
         cancel_work(exchange);
 
     /* A sleeping request is released only after it wakes, and nothing else may ever wake it. */
-    if (exchange->sleeper.is_asleep)
-        sleep_wake(exchange);
+    if (exchange->long_poll.is_asleep)
+        long_poll_wake(exchange);
 
     /* While another thread has the exchange, its scan must not be looked at. */
     const bool has_scan = !exchange->wait.life.offloaded && has_iterator(exchange);
@@ -353,7 +354,7 @@ static void on_delivered(struct event_loop *loop, struct varve_write_request *re
         request_wait_deliver(loop, &exchange->wait, has_iterator(exchange));
     if (exchange->phase == EXCHANGE_BODY) /* it has waited for the memory of its body */
         request_body_continue(exchange);
-    sleep_on_delivered(exchange);
+    long_poll_on_delivered(exchange);
     if (exchange->wait.life.peer != LIFECYCLE_GONE && exchange_streams_scan(exchange))
         stream_on_delivered(exchange);
     release_if_unused(exchange, action);
@@ -363,7 +364,7 @@ static void on_delivered(struct event_loop *loop, struct varve_write_request *re
 
 static void on_alarm(struct connection *peer)
 {
-    sleep_wake(http_connection_of(peer)->request);
+    long_poll_wake(http_connection_of(peer)->request);
 }
 
 /* Does the regular checks of a connection's request that the event loop cannot do itself. */
@@ -374,7 +375,7 @@ static void on_tick(struct event_loop *loop, struct connection *peer)
         return;
     stream_yield_memory(exchange);
     if (exchange->forward != NULL) /* it checks by itself whether it has to end */
-        sleep_wake(exchange);
+        long_poll_wake(exchange);
 }
 
 /* Handles an event on a socket that the loop watches: a TLS handshake can continue, or the client
@@ -383,11 +384,11 @@ static void on_event(struct event_loop *loop, struct connection *peer, uint32_t 
 {
     struct exchange *exchange = http_connection_of(peer)->request;
     if (exchange == NULL) {
-        daemon_resume_handshake(loop, peer, events);
+        mhd_resume_handshake(loop, peer, events);
         return;
     }
     cancel_set(&exchange->work.cancel, CANCEL_CLIENT_GONE);
-    sleep_wake(exchange);
+    long_poll_wake(exchange);
 }
 
 void http_end_waits(struct event_loop *loop, enum problem_code code)
@@ -402,9 +403,9 @@ static void end_waits(struct event_loop *loop, enum problem_code code)
         struct exchange *exchange = http_connection_of(c)->request;
         if (exchange == NULL)
             continue;
-        exchange->sleeper.is_ended = true;
-        exchange->sleeper.end_code = code;
-        sleep_wake(exchange);
+        exchange->long_poll.is_ended = true;
+        exchange->long_poll.end_code = code;
+        long_poll_wake(exchange);
     }
 }
 
@@ -417,20 +418,20 @@ static bool serve(struct event_loop *loop)
         end_waits(loop, (enum problem_code)(atomic_exchange(end, 0) - 1));
 
     /* The calls run last, so that those which the daemon has just begun or continued go out now. */
-    const bool has_more = daemon_run(loop);
+    const bool has_more = mhd_run(loop);
     return loop->service->proxy->run_calls(loop) || has_more;
 }
 
 static enum varve_status init(struct event_loop *loop)
 {
-    static const struct daemon_calls calls = {
+    static const struct mhd_calls calls = {
         .on_target = on_target, .on_request = on_request, .on_completed = on_completed};
-    return daemon_start(loop, &calls);
+    return mhd_start(loop, &calls);
 }
 
 static void deinit(struct event_loop *loop)
 {
-    daemon_stop(loop);
+    mhd_stop(loop);
     assert(http_loop_of(loop)->exchanges == 0);
     exchange_free_spares(loop);
     loop->service->proxy->close_calls(loop);
@@ -441,7 +442,7 @@ const struct protocol http_protocol = {
     .loop_bytes = sizeof(struct http_loop),
     .init = init,
     .deinit = deinit,
-    .on_accept = daemon_add,
+    .on_accept = mhd_add,
     .on_event = on_event,
     .on_delivered = on_delivered,
     .serve = serve,

@@ -2,9 +2,9 @@
  * To the loop, a sleep is like any other wait: the request is offloaded, and comes back through the
  * mailbox. Whoever changes its state from ASLEEP delivers it, so that happens exactly once.
  *
- *            sleep_until            sleep_wake, which delivers
+ *            long_poll_until            long_poll_wake, which delivers
  *     AWAKE ------------> ASLEEP ----------------------------> WOKEN --> AWAKE, on delivery
- *       '------------------- sleep_wake; sleep_until delivers ---^
+ *       '------------------- long_poll_wake; long_poll_until delivers ---^
  */
 #include "service/http/long_poll.h"
 
@@ -16,27 +16,27 @@
 
 enum { AWAKE, ASLEEP, WOKEN };
 
-enum varve_status sleep_parse_wait_param(struct exchange *exchange)
+enum varve_status long_poll_parse_wait_param(struct exchange *exchange)
 {
     uint64_t wait_s = 0;
     enum varve_status status = query_get_uint(&exchange->target.query, "wait", 0, LIMIT_WAIT_S,
                                               &wait_s, &exchange->problem);
     if (wait_s > 0)
-        exchange->sleeper.until_ms = monotonic_ms() + 1000 * wait_s + 1;
+        exchange->long_poll.until_ms = monotonic_ms() + 1000 * wait_s + 1;
     return status;
 }
 
-bool sleep_time_is_up(const struct exchange *exchange)
+bool long_poll_time_is_up(const struct exchange *exchange)
 {
-    return exchange->loop->now_ms >= exchange->sleeper.until_ms;
+    return exchange->loop->now_ms >= exchange->long_poll.until_ms;
 }
 
-bool sleep_is_interrupted(struct exchange *exchange, enum problem_code *ret_code)
+bool long_poll_is_interrupted(struct exchange *exchange, enum problem_code *ret_code)
 {
     if (cancel_get(&exchange->work.cancel) == CANCEL_REVOKED)
         *ret_code = PROBLEM_INVALID_TOKEN;
-    else if (exchange->sleeper.is_ended)
-        *ret_code = exchange->sleeper.end_code;
+    else if (exchange->long_poll.is_ended)
+        *ret_code = exchange->long_poll.end_code;
     else if (service_state(exchange->loop->service) == SERVICE_DRAINING)
         *ret_code = PROBLEM_DRAINING;
     else
@@ -44,7 +44,7 @@ bool sleep_is_interrupted(struct exchange *exchange, enum problem_code *ret_code
     return true;
 }
 
-enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code code)
+enum exchange_outcome long_poll_refuse(struct exchange *exchange, enum problem_code code)
 {
     if (code == PROBLEM_INVALID_TOKEN)
         (void)access_refuse_token(exchange->access.expires_at_ms, &exchange->problem);
@@ -54,7 +54,7 @@ enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code 
     return exchange_refuse(exchange);
 }
 
-enum varve_status sleep_admit(struct exchange *exchange)
+enum varve_status long_poll_admit(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
     struct reservation *place = &exchange->work.held[RESOURCE_SUBSCRIBERS];
@@ -73,60 +73,60 @@ enum varve_status sleep_admit(struct exchange *exchange)
     return VARVE_OK;
 }
 
-enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
-                                  exchange_then_fn *then)
+enum exchange_outcome long_poll_until(struct exchange *exchange, uint64_t until_ms,
+                                      exchange_then_fn *then)
 {
     int state = AWAKE;
-    exchange->sleeper.since_us = monotonic_us();
-    exchange->sleeper.is_asleep = true;
+    exchange->long_poll.since_us = monotonic_us();
+    exchange->long_poll.is_asleep = true;
     if (until_ms != 0)
         event_loop_set_alarm(exchange->loop, exchange->peer, until_ms);
     exchange_suspend(exchange, then);
 
     /* If it has been woken since its last sleep, this one ends at once. */
-    if (!atomic_compare_exchange_strong(&exchange->sleeper.state, &state, ASLEEP))
+    if (!atomic_compare_exchange_strong(&exchange->long_poll.state, &state, ASLEEP))
         scheduler_deliver(&exchange->scheduler, VARVE_OK);
     return EXCHANGE_WAITS;
 }
 
-void sleep_wake(void *context)
+void long_poll_wake(void *context)
 {
     struct exchange *exchange = context;
-    if (atomic_exchange(&exchange->sleeper.state, WOKEN) == ASLEEP)
+    if (atomic_exchange(&exchange->long_poll.state, WOKEN) == ASLEEP)
         scheduler_deliver(&exchange->scheduler, VARVE_OK);
 }
 
-void sleep_on_delivered(struct exchange *exchange)
+void long_poll_on_delivered(struct exchange *exchange)
 {
     struct connection *peer = exchange->peer;
-    if (peer == NULL || !exchange->sleeper.is_asleep)
+    if (peer == NULL || !exchange->long_poll.is_asleep)
         return;
-    exchange->sleeper.is_asleep = false;
-    (void)atomic_exchange(&exchange->sleeper.state, AWAKE);
+    exchange->long_poll.is_asleep = false;
+    (void)atomic_exchange(&exchange->long_poll.state, AWAKE);
     if (peer->alarm_ms == 0)
         return;
 
     /* The time of a sleep with an alarm counts neither as latency nor towards a deadline. */
     peer->alarm_ms = 0;
     peer->since_ms = exchange->loop->now_ms;
-    exchange->started_us += left_of(exchange->loop->now_us, exchange->sleeper.since_us);
+    exchange->started_us += left_of(exchange->loop->now_us, exchange->long_poll.since_us);
 }
 
 /* Waiting reads */
 
-enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice start,
-                              const struct varve_slice *end)
+enum varve_status long_poll_watch(struct exchange *exchange, struct varve_slice start,
+                                  const struct varve_slice *end)
 {
-    if (sleep_time_is_up(exchange))
+    if (long_poll_time_is_up(exchange))
         return VARVE_OK;
     const struct varve_interest interest = {.start = start,
                                             .end = end != NULL ? *end : (struct varve_slice){0},
                                             .one_key = end == NULL,
-                                            .wake = sleep_wake,
+                                            .wake = long_poll_wake,
                                             .context = exchange};
     struct transaction reader = {.db = exchange->db, .work = &exchange->work};
     const enum varve_status status =
-        transaction_watch(&reader, &interest, &exchange->sleeper.watch);
+        transaction_watch(&reader, &interest, &exchange->long_poll.watch);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
     return VARVE_OK;
@@ -135,33 +135,33 @@ enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice star
 static enum exchange_outcome read_again(struct exchange *exchange, enum varve_status status)
 {
     enum problem_code code;
-    if (sleep_is_interrupted(exchange, &code) && code != PROBLEM_DRAINING)
-        return sleep_refuse(exchange, code);
+    if (long_poll_is_interrupted(exchange, &code) && code != PROBLEM_DRAINING)
+        return long_poll_refuse(exchange, code);
     if (work_is_cancelled(&exchange->work))
         return EXCHANGE_DROPS;
     return exchange_handle(exchange);
 }
 
-enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
+enum exchange_outcome long_poll_or_respond(struct exchange *exchange, bool is_empty)
 {
     const bool has_nothing_new = field_set_has(exchange->fields.set, FIELD_IF_NONE_MATCH)
                                      ? exchange->response.status == HTTP_NOT_MODIFIED
                                      : is_empty;
     enum problem_code code;
-    if (!has_nothing_new || sleep_time_is_up(exchange))
+    if (!has_nothing_new || long_poll_time_is_up(exchange))
         return EXCHANGE_DONE;
-    if (sleep_is_interrupted(exchange, &code)) {
+    if (long_poll_is_interrupted(exchange, &code)) {
         if (code == PROBLEM_DRAINING) /* at a shutdown, respond as if the time were over */
             return EXCHANGE_DONE;
-        return sleep_refuse(exchange, code);
+        return long_poll_refuse(exchange, code);
     }
-    if (sleep_admit(exchange) != VARVE_OK)
+    if (long_poll_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
 
     /* Sleep until the client's deadline, or until a key that the request has read expires, since no
      * commit announces that. */
-    uint64_t until_ms = exchange->sleeper.until_ms;
-    const uint64_t expires_at_ms = exchange->sleeper.expires_at_ms;
+    uint64_t until_ms = exchange->long_poll.until_ms;
+    const uint64_t expires_at_ms = exchange->long_poll.expires_at_ms;
     if (expires_at_ms != 0) {
         const uint64_t left_ms =
             left_of(expires_at_ms, barrier_time_ms(exchange->db, &exchange->work));
@@ -176,5 +176,5 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
     work_release_from(&exchange->work, RESOURCE_STREAMS);
     buf_deinit(&exchange->response.body); /* many requests may sleep, and for long */
     scheduler_forget_waits(&exchange->scheduler);
-    return sleep_until(exchange, until_ms, read_again);
+    return long_poll_until(exchange, until_ms, read_again);
 }

@@ -44,7 +44,7 @@
  * versions may parse every Cookie field, as 1.0.10 does, and have no option against that. */
 static intptr_t connection_memory_bytes(void)
 {
-    const bool parses_cookies = strverscmp(wire_library_version(), "1.0.1") > 0;
+    const bool parses_cookies = strverscmp(smuggling_library_version(), "1.0.1") > 0;
     return CONNECTION_MEMORY_BYTES + (parses_cookies ? COOKIE_MEMORY_BYTES : 0);
 }
 
@@ -161,7 +161,7 @@ static void handshake_suspend(struct event_loop *loop, struct http_connection *c
         MHD_suspend_connection(connection->handle);
 }
 
-void daemon_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events)
+void mhd_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events)
 {
     struct http_connection *connection = http_connection_of(peer);
     event_loop_unwatch(loop, peer);
@@ -173,7 +173,7 @@ void daemon_resume_handshake(struct event_loop *loop, struct connection *peer, u
 
 /* MHD_add_connection closes the socket if it fails. Otherwise on_connection is called, at once or
  * in the next run. */
-void daemon_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size)
+void mhd_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size)
 {
     (void)MHD_add_connection(http_loop_of(loop)->daemon, fd, address, size);
 }
@@ -239,7 +239,7 @@ static void on_connection(void *context, struct MHD_Connection *handle, void **s
         end_connection(http, *socket_context);
 }
 
-struct http_connection *daemon_begin_request(struct event_loop *loop, struct MHD_Connection *handle)
+struct http_connection *mhd_begin_request(struct event_loop *loop, struct MHD_Connection *handle)
 {
     struct http_connection *connection =
         MHD_get_connection_info(handle, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
@@ -253,7 +253,7 @@ struct http_connection *daemon_begin_request(struct event_loop *loop, struct MHD
  * out. Linux's TCP then sends what is corked, and a header shares a packet with its body. Other
  * implementations, such as gVisor's, may hold the data forever. So only a socket that has Linux's
  * TCP counters keeps its cork. The call fails for a Unix socket, which has no cork. */
-void daemon_flush(struct connection *peer)
+void mhd_flush(struct connection *peer)
 {
     const int off = 0;
     if (!peer->has_tcp_counters && http_connection_of(peer)->settings != NULL) /* it uses TLS */
@@ -262,7 +262,7 @@ void daemon_flush(struct connection *peer)
 
 /* The daemon. */
 
-bool daemon_run(struct event_loop *loop)
+bool mhd_run(struct event_loop *loop)
 {
     struct http_loop *http = http_loop_of(loop);
     MHD_UNSIGNED_LONG_LONG timeout_ms = 0;
@@ -324,7 +324,7 @@ static void on_log(void *context, const char *format, va_list args)
     logger_print(loop->service->logger, VARVE_LOG_DEBUG, "http: %s", text);
 }
 
-enum varve_status daemon_start(struct event_loop *loop, const struct daemon_calls *calls)
+enum varve_status mhd_start(struct event_loop *loop, const struct mhd_calls *calls)
 {
     struct http_loop *http = http_loop_of(loop);
 
@@ -334,7 +334,7 @@ enum varve_status daemon_start(struct event_loop *loop, const struct daemon_call
         {MHD_OPTION_CONNECTION_LIMIT,
          CONFIG_CONNECTIONS_MAX + (intptr_t)loop->service->extra_connections, NULL},
         {MHD_OPTION_CONNECTION_MEMORY_LIMIT, connection_memory_bytes(), NULL},
-        {MHD_OPTION_STRICT_FOR_CLIENT, wire_library_is_strict(), NULL},
+        {MHD_OPTION_STRICT_FOR_CLIENT, smuggling_library_is_strict(), NULL},
         {MHD_OPTION_UNESCAPE_CALLBACK, (intptr_t)leave_escaped, NULL},
         {MHD_OPTION_URI_LOG_CALLBACK, (intptr_t)calls->on_target, loop},
         {MHD_OPTION_NOTIFY_COMPLETED, (intptr_t)calls->on_completed, loop},
@@ -365,7 +365,7 @@ enum varve_status daemon_start(struct event_loop *loop, const struct daemon_call
     return VARVE_OK;
 }
 
-void daemon_stop(struct event_loop *loop)
+void mhd_stop(struct event_loop *loop)
 {
     struct http_loop *http = http_loop_of(loop);
     if (http->daemon != NULL)

@@ -23,7 +23,7 @@ struct peer_calls;
 /* libmicrohttpd's callbacks for a request, with the event loop as context. on_target runs when the
  * request line has been received. on_request runs when more of the request has been received, or
  * its wait is over. on_completed runs when the request has ended. */
-struct daemon_calls {
+struct mhd_calls {
     void *(*on_target)(void *loop, const char *target, struct MHD_Connection *connection);
     MHD_AccessHandlerCallback on_request;
     MHD_RequestCompletedCallback on_completed;
@@ -40,7 +40,7 @@ struct http_connection {
 
 struct http_loop {
     struct event_loop loop;
-    const struct daemon_calls *calls;
+    const struct mhd_calls *calls;
     struct MHD_Daemon *daemon;
     struct http_connection *handshakes; /* TLS handshakes for the daemon's current or next run */
     /* The daemon's last run did more than call the handlers of lingering requests. All callbacks
@@ -67,22 +67,20 @@ static inline struct http_connection *http_connection_of(struct connection *peer
 }
 
 /* Starts the loop's libmicrohttpd instance, without a thread or a listener of its own. `calls` must
- * be static. Fails like status_of_errno. Call daemon_stop even after a failure. */
-MUST_CHECK enum varve_status daemon_start(struct event_loop *loop,
-                                          const struct daemon_calls *calls);
-void daemon_stop(struct event_loop *loop);
+ * be static. Fails like status_of_errno. Call mhd_stop even after a failure. */
+MUST_CHECK enum varve_status mhd_start(struct event_loop *loop, const struct mhd_calls *calls);
+void mhd_stop(struct event_loop *loop);
 
 /* Gives libmicrohttpd an accepted socket. */
-void daemon_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size);
+void mhd_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size);
 /* Resumes a connection whose TLS handshake has waited for its socket. */
-void daemon_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events);
+void mhd_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events);
 /* Lets libmicrohttpd serve each ready connection once, and submits the writes of all of them.
  * Returns true if it should run again without waiting for an event. */
-bool daemon_run(struct event_loop *loop);
+bool mhd_run(struct event_loop *loop);
 
 /* Returns the connection on which a request begins, or NULL if it has to be closed. */
-struct http_connection *daemon_begin_request(struct event_loop *loop,
-                                             struct MHD_Connection *handle);
+struct http_connection *mhd_begin_request(struct event_loop *loop, struct MHD_Connection *handle);
 
 /* State of a request that waits for the store, a worker or a scanner. Zeroed means not waiting. */
 struct request_wait {
@@ -113,6 +111,6 @@ enum lifecycle_action request_wait_close(struct event_loop *loop, struct request
 
 /* Makes sure that the kernel sends what libmicrohttpd has written to the connection. Call it at the
  * end of each response. A stream needs no earlier call, because only a small response is corked. */
-void daemon_flush(struct connection *peer);
+void mhd_flush(struct connection *peer);
 
 #endif

@@ -25,8 +25,8 @@ static enum exchange_outcome respond_page(struct exchange *exchange)
     (void)exchange_respond(exchange, is_known ? HTTP_NOT_MODIFIED : HTTP_OK, type);
 
     /* With the parameter `wait`, a known or empty page is not sent until it changes. */
-    exchange->sleeper.expires_at_ms = exchange->scan->expires_at_ms;
-    return sleep_or_respond(exchange, /* is_empty */ exchange->scan->page.count == 0);
+    exchange->long_poll.expires_at_ms = exchange->scan->expires_at_ms;
+    return long_poll_or_respond(exchange, /* is_empty */ exchange->scan->page.count == 0);
 }
 
 enum exchange_outcome range_respond(struct exchange *exchange, enum varve_status status)

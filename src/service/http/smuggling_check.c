@@ -18,12 +18,12 @@
 #define VERSION_BYTES 8u /* length of "HTTP/1.1" */
 #define CRLF_BYTES 2u
 
-const char *wire_library_version(void)
+const char *smuggling_library_version(void)
 {
     return MHD_get_version();
 }
 
-bool wire_library_is_strict(void)
+bool smuggling_library_is_strict(void)
 {
     return MHD_get_version()[0] != '0'; /* "0.9.75", "1.0.1" */
 }
@@ -52,18 +52,18 @@ static bool contains(struct varve_slice text, char c)
 /* Returns whether the parsed parts of the header follow each other without gaps in libmicrohttpd's
  * buffer. It parses in place, so a gap shows bytes that it has skipped, such as a folded line or a
  * NUL, which a proxy may read differently. */
-static bool is_contiguous(const struct wire_header *wire)
+static bool is_contiguous(const struct raw_header *raw)
 {
-    uintptr_t begin = (uintptr_t)wire->method;
-    uintptr_t at = begin + strlen(wire->method) + 1;
-    if ((uintptr_t)wire->target_at != at)
+    uintptr_t begin = (uintptr_t)raw->method;
+    uintptr_t at = begin + strlen(raw->method) + 1;
+    if ((uintptr_t)raw->target_at != at)
         return false;
-    at += wire->target.size + 1;
-    if ((uintptr_t)wire->version != at)
+    at += raw->target.size + 1;
+    if ((uintptr_t)raw->version != at)
         return false;
     at += VERSION_BYTES + CRLF_BYTES;
-    for (size_t i = 0; i < wire->fields->count; i++) {
-        const struct header *header = &wire->fields->list[i];
+    for (size_t i = 0; i < raw->fields->count; i++) {
+        const struct header *header = &raw->fields->list[i];
         if ((uintptr_t)header->name.data != at)
             return false;
         at += header->name.size + 1;
@@ -71,31 +71,31 @@ static bool is_contiguous(const struct wire_header *wire)
             return false;
         at = (uintptr_t)header->value.data + header->value.size + CRLF_BYTES;
     }
-    return begin + wire->size == at + CRLF_BYTES;
+    return begin + raw->size == at + CRLF_BYTES;
 }
 
-enum varve_status wire_check(const struct wire_header *wire, struct problem *ret_problem)
+enum varve_status smuggling_check(const struct raw_header *raw, struct problem *ret_problem)
 {
-    if (!is_token(wire->method))
+    if (!is_token(raw->method))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the method is not a valid HTTP token");
-    if (contains(wire->target, ' ') || contains(wire->target, '\r'))
+    if (contains(raw->target, ' ') || contains(raw->target, '\r'))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the request target contains a space or a carriage return");
-    if (!wire_library_is_strict() && !is_contiguous(wire))
+    if (!smuggling_library_is_strict() && !is_contiguous(raw))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the header contains NUL bytes, folded lines or malformed line ends");
 
-    bool is_1_0 = strcmp(wire->version, "HTTP/1.0") == 0;
-    if (!is_1_0 && fields_find(wire->fields, FIELD_HOST) == NULL)
+    bool is_1_0 = strcmp(raw->version, "HTTP/1.0") == 0;
+    if (!is_1_0 && fields_find(raw->fields, FIELD_HOST) == NULL)
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "Host is missing");
-    if (is_1_0 && fields_find(wire->fields, FIELD_TRANSFER_ENCODING) != NULL)
+    if (is_1_0 && fields_find(raw->fields, FIELD_TRANSFER_ENCODING) != NULL)
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "HTTP/1.0 does not support Transfer-Encoding");
 
-    if (wire->size - wire->target.size > LIMIT_HEADER_BYTES)
+    if (raw->size - raw->target.size > LIMIT_HEADER_BYTES)
         return problem_set_limit(ret_problem, PROBLEM_HEADER_TOO_LARGE, LIMIT_HEADER_BYTES,
-                                 wire->size - wire->target.size,
-                                 "the header is larger than %u bytes", LIMIT_HEADER_BYTES);
+                                 raw->size - raw->target.size, "the header is larger than %u bytes",
+                                 LIMIT_HEADER_BYTES);
     return VARVE_OK;
 }

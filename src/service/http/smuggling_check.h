@@ -17,16 +17,16 @@
 
 /* Returns the version of libmicrohttpd at run time, which may differ from that of its header
  * files. */
-const char *wire_library_version(void);
+const char *smuggling_library_version(void);
 /* Returns whether libmicrohttpd itself can refuse malformed headers in strict mode, as it can since
- * version 1.0. Older versions close the connection without a response in strict mode, so wire_check
- * refuses such headers instead. */
-bool wire_library_is_strict(void);
+ * version 1.0. Older versions close the connection without a response in strict mode, so
+ * smuggling_check refuses such headers instead. */
+bool smuggling_library_is_strict(void);
 
-/* A parsed request header. The strings point into libmicrohttpd's buffer, and wire_check compares
- * their addresses. The library modifies the target in place, so only the address `target_at` is
- * used, not the text there. */
-struct wire_header {
+/* A parsed request header. The strings point into libmicrohttpd's buffer, and smuggling_check
+ * compares their addresses. The library modifies the target in place, so only the address
+ * `target_at` is used, not the text there. */
+struct raw_header {
     const char *method, *target_at, *version;
     struct varve_slice target; /* as sent */
     const struct fields *fields;
@@ -38,7 +38,7 @@ struct wire_header {
  * token, a target with a space or CR, a missing Host (except in HTTP/1.0), Transfer-Encoding in
  * HTTP/1.0, and anything unexpected between the parts, such as NUL bytes, folded lines, line ends
  * without CR, and dropped lines. */
-MUST_CHECK enum varve_status wire_check(const struct wire_header *wire,
-                                        struct problem *ret_problem);
+MUST_CHECK enum varve_status smuggling_check(const struct raw_header *raw,
+                                             struct problem *ret_problem);
 
 #endif

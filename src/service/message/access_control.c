@@ -189,22 +189,22 @@ static int shown_size(struct varve_slice text)
  * must agree (RFC 9112 section 3.2). The host is empty if an HTTP/1.0 request has neither.
  */
 static enum varve_status find_host(const struct browser_request *request,
-                                   struct authority *ret_host, struct problem *ret_problem)
+                                   struct host_port *ret_host, struct problem *ret_problem)
 {
     struct varve_slice text = field_value(request, FIELD_HOST);
     struct varve_slice target = target_authority(request->target);
-    struct authority host = {0};
-    if (text.size > 0 && !authority_parse(text, &host))
+    struct host_port host = {0};
+    if (text.size > 0 && !host_port_parse(text, &host))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "Host must have the form host[:port]");
     *ret_host = host;
     if (target.data == NULL) /* the usual case: the target is only a path */
         return VARVE_OK;
 
-    if (!authority_parse(target, ret_host))
+    if (!host_port_parse(target, ret_host))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the host in the request target must have the form host[:port]");
     const uint16_t default_port = config_has_tls(request->config) ? 443 : 80;
-    if (text.size > 0 && !authority_equals(ret_host, &host, default_port))
+    if (text.size > 0 && !host_port_equals(ret_host, &host, default_port))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "Host and the request target name different servers");
     return VARVE_OK;
@@ -219,7 +219,7 @@ static bool accepts_any_host(const struct browser_request *request)
 
 /* Returns whether the host is a name without a dot and the client is not a browser. */
 static bool is_short_name_from_non_browser(const struct browser_request *request,
-                                           const struct authority *host)
+                                           const struct host_port *host)
 {
     const field_set of_browsers = FIELD_BIT(FIELD_ACCEPT_ENCODING) |
                                   FIELD_BIT(FIELD_ACCEPT_LANGUAGE) | FIELD_BIT(FIELD_ORIGIN) |
@@ -229,20 +229,20 @@ static bool is_short_name_from_non_browser(const struct browser_request *request
 }
 
 /* Returns whether the settings give the server this name. Other nodes use the one in peer_url. */
-static bool is_own_name(const struct service_config *config, const struct authority *host)
+static bool is_own_name(const struct service_config *config, const struct host_port *host)
 {
     if (host_list_has(config->server_names, host))
         return true;
 
-    struct authority own = {0};
-    return authority_parse(target_authority(varve_slice_str(config->peer_url)), &own) &&
-           authority_same_host(&own, host);
+    struct host_port own = {0};
+    return host_port_parse(target_authority(varve_slice_str(config->peer_url)), &own) &&
+           host_port_same_host(&own, host);
 }
 
 /* Refuses a Host that is not known to mean this server. That defeats DNS rebinding, where a foreign
  * web page has its own name resolve to this server's address. */
 static enum varve_status check_host(const struct browser_request *request,
-                                    const struct authority *host, struct problem *ret_problem)
+                                    const struct host_port *host, struct problem *ret_problem)
 {
     if (host->is_loopback || host->host.size == 0 || request->is_local_socket ||
         accepts_any_host(request) || is_own_name(request->config, host) ||
@@ -263,12 +263,12 @@ static enum varve_status check_host(const struct browser_request *request,
 
 /* Returns whether the origin is this server itself, or a proxy in front of it. */
 static bool is_own_origin(const struct browser_request *request, struct varve_slice text,
-                          const struct authority *host)
+                          const struct host_port *host)
 {
     struct origin origin = {0};
     return origin_parse(text, &origin) && origin.default_port != 0 &&
            (!config_has_tls(request->config) || origin.default_port == 443) &&
-           authority_equals(&origin.authority, host, origin.default_port);
+           host_port_equals(&origin.address, host, origin.default_port);
 }
 
 /* Returns whether Referer names a page whose origin is listed. A page can leave that field out, but
@@ -287,7 +287,7 @@ static bool has_listed_referer(const struct browser_request *request)
 /* Refuses a request that a browser sends for a web page of another origin, unless the setting
  * cors_origins lists that origin, or the path may be linked to. `host` is the request's Host. */
 static enum varve_status check_origin(const struct browser_request *request,
-                                      const struct authority *host, struct problem *ret_problem)
+                                      const struct host_port *host, struct problem *ret_problem)
 {
     struct varve_slice origin = field_value(request, FIELD_ORIGIN);
     struct varve_slice site = field_value(request, FIELD_SEC_FETCH_SITE);
@@ -321,7 +321,7 @@ static enum varve_status check_origin(const struct browser_request *request,
 
 enum varve_status browser_check(const struct browser_request *request, struct problem *ret_problem)
 {
-    struct authority host = {0};
+    struct host_port host = {0};
     RETURN_UNLESS_OK(find_host(request, &host, ret_problem));
     RETURN_UNLESS_OK(check_host(request, &host, ret_problem));
 

@@ -39,7 +39,7 @@ struct metrics {
 
 /* Describes how /stats and /metrics export a number of struct metrics. A new figure needs only a
  * row in metrics.c. Each format has its own code for histograms, lists and texts. */
-struct metrics_figure {
+struct metric {
     const char *group, *member; /* names in /stats, "a.b" for a group in a group; NULL: not there */
     /* Name with any labels, TYPE and HELP in /metrics; NULL: not there. Rows that differ only in
      * their labels stand together. */
@@ -48,12 +48,11 @@ struct metrics_figure {
     double unit;   /* converts a uint64_t to the unit of /metrics; METRICS_REAL: it is a double */
 };
 #define METRICS_REAL 0
-extern const struct metrics_figure metrics_figures[];
-extern const size_t metrics_figure_count;
-/* Returns the address of the figure's uint64_t or double in `metrics`. Returns NULL if the figure
+extern const struct metric metric_table[];
+extern const size_t metric_count;
+/* Returns the address of the figure's uint64_t or double in `metrics`. Returns NULL if the metric
  * is unavailable, because there is no open store, no service or no cluster. */
-const void *metrics_figure_value(const struct metrics_figure *figure,
-                                 const struct metrics *metrics);
+const void *metric_value(const struct metric *metric, const struct metrics *metrics);
 
 /* Collects the current figures. Caller frees with metrics_free. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status metrics_collect(struct service *service, struct metrics **ret);

@@ -1,5 +1,5 @@
 /*
- * The Prometheus text format, version 0.0.4. Most series are metrics_figures; the others need
+ * The Prometheus text format, version 0.0.4. Most series are metric_table; the others need
  * labels or calculations. Times are in seconds, as Prometheus recommends. This file only formats
  * figures, and changes none.
  */
@@ -61,30 +61,30 @@ static uint64_t uint_at_offset(const void *object, size_t offset)
 #define COUNTER "counter"
 #define GAUGE "gauge"
 
-/* Appends a sample for each available row of metrics_figures that has a name in /metrics. */
-static void add_figures(struct text *text, const struct metrics *metrics)
+/* Appends a sample for each available row of metric_table that has a name in /metrics. */
+static void add_metric_table(struct text *text, const struct metrics *metrics)
 {
-    char family[96] = ""; /* the name of the last figure, without its labels */
-    for (size_t i = 0; i < metrics_figure_count; i++) {
-        const struct metrics_figure *figure = &metrics_figures[i];
-        const void *value = metrics_figure_value(figure, metrics);
-        if (value == NULL || figure->name == NULL)
+    char family[96] = ""; /* the name of the last metric, without its labels */
+    for (size_t i = 0; i < metric_count; i++) {
+        const struct metric *metric = &metric_table[i];
+        const void *value = metric_value(metric, metrics);
+        if (value == NULL || metric->name == NULL)
             continue;
 
         /* Consecutive rows that differ only in their labels share one HELP and TYPE. */
-        const size_t size = strcspn(figure->name, "{");
-        if (size != strlen(family) || strncmp(figure->name, family, size) != 0) {
-            snprintf(family, sizeof family, "%.*s", (int)size, figure->name);
-            begin_metric(text, family, figure->type, figure->help);
+        const size_t size = strcspn(metric->name, "{");
+        if (size != strlen(family) || strncmp(metric->name, family, size) != 0) {
+            snprintf(family, sizeof family, "%.*s", (int)size, metric->name);
+            begin_metric(text, family, metric->type, metric->help);
         }
 
         /* `unit` is the factor that converts an integer, such as microseconds to seconds. */
-        if (figure->unit == METRICS_REAL)
-            add_number(text, figure->name, "", *(const double *)value);
-        else if (figure->unit == 1)
-            add_uint(text, figure->name, "", *(const uint64_t *)value);
+        if (metric->unit == METRICS_REAL)
+            add_number(text, metric->name, "", *(const double *)value);
+        else if (metric->unit == 1)
+            add_uint(text, metric->name, "", *(const uint64_t *)value);
         else
-            add_number(text, figure->name, "", (double)*(const uint64_t *)value * figure->unit);
+            add_number(text, metric->name, "", (double)*(const uint64_t *)value * metric->unit);
     }
 }
 
@@ -540,7 +540,7 @@ enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *
     add_certificates(&text, metrics);
     add_last_backup(&text, metrics);
     add_deferred(&text, &metrics->meter);
-    add_figures(&text, metrics);
+    add_metric_table(&text, metrics);
     if (metrics->has_store) {
         add_clock_offset(&text, metrics->stats.clock_offset_ms);
         add_history(&text, metrics->stats.history);

@@ -150,7 +150,7 @@ static void add_store(json_t **object, const struct metrics *metrics)
              tree_real((double)metrics->stats.clock_offset_ms / 1e3));
 }
 
-/* The functions that add a group's members that are not rows of metrics_figures. */
+/* The functions that add a group's members that are not rows of metric_table. */
 static const struct {
     const char *group;
     void (*add)(json_t **object, const struct metrics *metrics);
@@ -164,26 +164,26 @@ static const struct {
     {"stalls", add_stalls},
 };
 
-static bool is_in(const struct metrics_figure *figure, const char *group)
+static bool is_in(const struct metric *metric, const char *group)
 {
-    return figure->group != NULL && strcmp(figure->group, group) == 0;
+    return metric->group != NULL && strcmp(metric->group, group) == 0;
 }
 
-/* Adds the object for one group of /stats, with the group's available rows of metrics_figures and
+/* Adds the object for one group of /stats, with the group's available rows of metric_table and
  * its `other_members`. A nested group such as "server.scans" gets the name after the dot. */
 static void add_group(json_t **object, const char *group, const struct metrics *metrics)
 {
     const char *dot = strchr(group, '.');
     json_t *members = json_object();
-    for (size_t i = 0; i < metrics_figure_count; i++) {
-        const struct metrics_figure *figure = &metrics_figures[i];
-        const void *value = metrics_figure_value(figure, metrics);
-        if (value == NULL || !is_in(figure, group))
+    for (size_t i = 0; i < metric_count; i++) {
+        const struct metric *metric = &metric_table[i];
+        const void *value = metric_value(metric, metrics);
+        if (value == NULL || !is_in(metric, group))
             continue;
-        if (figure->unit == METRICS_REAL)
-            tree_set(&members, figure->member, tree_real(*(const double *)value));
+        if (metric->unit == METRICS_REAL)
+            tree_set(&members, metric->member, tree_real(*(const double *)value));
         else
-            tree_set(&members, figure->member, tree_uint(*(const uint64_t *)value));
+            tree_set(&members, metric->member, tree_uint(*(const uint64_t *)value));
     }
     for (size_t i = 0; i < ARRAY_COUNT(other_members); i++) {
         if (strcmp(other_members[i].group, group) == 0)
@@ -192,24 +192,23 @@ static void add_group(json_t **object, const char *group, const struct metrics *
     tree_set(object, dot != NULL ? dot + 1 : group, members);
 }
 
-static bool is_first_of_its_group(const struct metrics_figure *figure)
+static bool is_first_of_its_group(const struct metric *metric)
 {
-    const struct metrics_figure *first = metrics_figures;
-    while (!is_in(first, figure->group))
+    const struct metric *first = metric_table;
+    while (!is_in(first, metric->group))
         first++;
-    return first == figure;
+    return first == metric;
 }
 
-/* Adds each top-level group of metrics_figures once. A group is left out if its first figure is
+/* Adds each top-level group of metric_table once. A group is left out if its first figure is
  * unavailable, as that of "cluster" is on a single server. */
 static void add_groups(json_t **object, const struct metrics *metrics)
 {
-    for (size_t i = 0; i < metrics_figure_count; i++) {
-        const struct metrics_figure *figure = &metrics_figures[i];
-        const bool is_top_level = figure->group != NULL && strchr(figure->group, '.') == NULL;
-        if (is_top_level && is_first_of_its_group(figure) &&
-            metrics_figure_value(figure, metrics) != NULL)
-            add_group(object, figure->group, metrics);
+    for (size_t i = 0; i < metric_count; i++) {
+        const struct metric *metric = &metric_table[i];
+        const bool is_top_level = metric->group != NULL && strchr(metric->group, '.') == NULL;
+        if (is_top_level && is_first_of_its_group(metric) && metric_value(metric, metrics) != NULL)
+            add_group(object, metric->group, metrics);
     }
 }
 

@@ -327,7 +327,8 @@ static enum varve_status write_fields(const struct exchange *exchange, const cha
 static enum varve_status write_query(struct exchange *exchange, struct varve_slice query,
                                      struct buf *out)
 {
-    const uint64_t until_ms = exchange->sleeper.until_ms; /* the end of `wait`; 0: there is none */
+    const uint64_t until_ms =
+        exchange->long_poll.until_ms; /* the end of `wait`; 0: there is none */
     const uint64_t left_s = (left_of(until_ms, monotonic_ms() + 1) + 999) / 1000;
     while (query.size > 0) {
         /* `param` includes the '?' or '&' before it. */
@@ -418,7 +419,7 @@ static enum varve_status start_part(struct exchange *exchange, const struct shar
     snprintf(part->group, sizeof part->group, "%s", shard->group.name);
     snprintf(part->url, sizeof part->url, "%s", choose_node(exchange, shard));
     part->call = (struct peer_call){
-        .wake = sleep_wake, .context = exchange, .body_limit = LIMIT_UNCHARGED_BYTES};
+        .wake = long_poll_wake, .context = exchange, .body_limit = LIMIT_UNCHARGED_BYTES};
     RETURN_UNLESS_OK(admit_part(exchange, part));
 
     struct buf target = {0}, fields = {0};
@@ -476,7 +477,7 @@ static struct forward *forward_new(struct exchange *exchange)
     if (forward == NULL)
         return NULL;
     forward->writes = exchange->method != METHOD_GET && exchange->method != METHOD_HEAD;
-    forward->sleeps = exchange->sleeper.until_ms != 0 || exchange->route->meter == METER_CHANGES;
+    forward->sleeps = exchange->long_poll.until_ms != 0 || exchange->route->meter == METER_CHANGES;
     forward->resource = forward->sleeps ? RESOURCE_SUBSCRIBERS : RESOURCE_FORWARDS;
     forward->until_ms = exchange->loop->now_ms + timeout_ms_of(exchange);
     shards_count_forward(shards_of(exchange));
@@ -505,7 +506,7 @@ enum varve_status forward_begin_attempt(struct exchange *exchange)
     work_release_from(work, RESOURCE_BODIES);
 
     if (forward->sleeps) /* it counts against the limit of subscribers and waiting reads */
-        return sleep_admit(exchange);
+        return long_poll_admit(exchange);
     return VARVE_OK;
 }
 

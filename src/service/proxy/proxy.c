@@ -38,7 +38,7 @@ static enum exchange_outcome wait_for_parts(struct exchange *exchange)
     /* Only a request without an alarm has the usual time limit. A subscriber or a read with `wait`
      * must not have that, so it gets an alarm. */
     const uint64_t alarm_ms = exchange->loop->now_ms + FORWARD_SILENT_MS;
-    return sleep_until(exchange, exchange->forward->sleeps ? alarm_ms : 0, advance);
+    return long_poll_until(exchange, exchange->forward->sleeps ? alarm_ms : 0, advance);
 }
 
 /* How an attempt ends */
@@ -47,7 +47,7 @@ static bool is_cancelled(struct exchange *exchange)
 {
     enum problem_code code;
     return work_is_cancelled(&exchange->work) ||
-           (exchange->forward->sleeps && sleep_is_interrupted(exchange, &code));
+           (exchange->forward->sleeps && long_poll_is_interrupted(exchange, &code));
 }
 
 /* Ends a cancelled request: with the problem that has ended its wait, or else by closing the
@@ -57,9 +57,9 @@ static enum exchange_outcome end_cancelled(struct exchange *exchange)
     /* A write may have been applied, so no refusal would be true. A stream has sent its status. */
     enum problem_code code;
     if (exchange->forward->writes || exchange->response.streams ||
-        !sleep_is_interrupted(exchange, &code))
+        !long_poll_is_interrupted(exchange, &code))
         return EXCHANGE_DROPS;
-    return sleep_refuse(exchange, code);
+    return long_poll_refuse(exchange, code);
 }
 
 /* Ends the failed attempt, and restarts the request after a pause that grows with each attempt. If
@@ -79,7 +79,7 @@ static enum exchange_outcome retry_or_refuse(struct exchange *exchange)
         exchange->loop->now_ms + min_u64(forward->attempts * BACKOFF_STEP_MS, BACKOFF_MS_MAX);
     forward->attempts++;
     forward->state = FORWARD_BACKING_OFF;
-    return sleep_until(exchange, forward->retry_at_ms, advance);
+    return long_poll_until(exchange, forward->retry_at_ms, advance);
 }
 
 /* Responds with the part's response. If its body is incomplete, streams that as it arrives. */
@@ -274,7 +274,7 @@ static enum exchange_outcome advance(struct exchange *exchange, enum varve_statu
     /* After a failed attempt the handler runs again, and may lead back to take_over. */
     case FORWARD_BACKING_OFF:
         if (exchange->loop->now_ms < forward->retry_at_ms) /* woken early */
-            return sleep_until(exchange, forward->retry_at_ms, advance);
+            return long_poll_until(exchange, forward->retry_at_ms, advance);
         return exchange_handle(exchange);
     }
     return exchange_fail(exchange, status);
@@ -311,7 +311,7 @@ static enum exchange_outcome take_over(struct exchange *exchange)
     const enum route_combine how = exchange->route->combine;
     const bool can_ask_all_groups =
         routing->refusal == REFUSAL_NEEDS_GROUP && routing->may_forward && how != COMBINE_RELAY;
-    if (!can_ask_all_groups || exchange->sleeper.until_ms != 0)
+    if (!can_ask_all_groups || exchange->long_poll.until_ms != 0)
         return refusal_respond(exchange);
 
     /* HEAD of a count or stream reads no keys, so it needs no other group. Without `has_range`, the

@@ -8,20 +8,20 @@
 
 #include "base/minmax.h"
 
-void tombstones_init(struct tombstones *tombstones, struct quotas *quotas)
+void tombstone_quota_init(struct tombstone_quota *tombstones, struct quotas *quotas)
 {
     tombstones->quotas = quotas;
     mutex_init(&tombstones->mu.lock);
     quotas_set_limit(quotas, RESOURCE_RANGE_TOMBSTONES, VARVE_RANGE_TOMBSTONES_MAX);
 }
 
-void tombstones_deinit(struct tombstones *tombstones)
+void tombstone_quota_deinit(struct tombstone_quota *tombstones)
 {
     mutex_deinit(&tombstones->mu.lock);
 }
 
-void tombstones_add(struct tombstones *tombstones, uint64_t revision,
-                    struct reservation *reservation)
+void tombstone_quota_add(struct tombstone_quota *tombstones, uint64_t revision,
+                         struct reservation *reservation)
 {
     struct tombstone_commit *commits = tombstones->mu.commits;
     mutex_lock(&tombstones->mu.lock);
@@ -47,7 +47,7 @@ static int compare_revision(const void *key, const void *member)
     return revision < commit->revision ? -1 : 1;
 }
 
-void tombstones_count(struct tombstones *tombstones, struct varve_db *db)
+void tombstone_quota_count(struct tombstone_quota *tombstones, struct varve_db *db)
 {
     struct tombstone_commit *commits = tombstones->mu.commits;
     uint64_t revisions[VARVE_RANGE_TOMBSTONES_MAX];

@@ -12,7 +12,7 @@
 
 #include "service/quota/resource_quota.h"
 
-struct tombstones {
+struct tombstone_quota {
     struct quotas *quotas; /* borrowed */
     struct {
         struct mutex lock;
@@ -28,15 +28,15 @@ struct tombstones {
 };
 
 /* For a zeroed struct. */
-void tombstones_init(struct tombstones *tombstones, struct quotas *quotas);
-void tombstones_deinit(struct tombstones *tombstones);
+void tombstone_quota_init(struct tombstone_quota *tombstones, struct quotas *quotas);
+void tombstone_quota_deinit(struct tombstone_quota *tombstones);
 
 /* Takes over the reservation of a batch that has been committed at `revision`, and empties it. */
-void tombstones_add(struct tombstones *tombstones, uint64_t revision,
-                    struct reservation *reservation);
+void tombstone_quota_add(struct tombstone_quota *tombstones, uint64_t revision,
+                         struct reservation *reservation);
 
 /* Brings the quota of range tombstones up to date with the store. Gives back the reservations of
  * tombstones that compactions have removed, and charges those that nobody has reserved. */
-void tombstones_count(struct tombstones *tombstones, struct varve_db *db);
+void tombstone_quota_count(struct tombstone_quota *tombstones, struct varve_db *db);
 
 #endif

@@ -410,27 +410,27 @@ enum varve_status string_append(struct call *call)
     return call_put(call, call_argument(call, 1), varve_slice_of(text, size + more.size), &expiry);
 }
 
-void string_reply_sum(struct call *call, enum varve_sum_outcome outcome, int64_t number)
+void string_reply_sum(struct call *call, enum varve_increment_outcome outcome, int64_t number)
 {
-    if (outcome == VARVE_SUM_NOT_A_NUMBER)
+    if (outcome == VARVE_INCREMENT_NOT_A_NUMBER)
         (void)call_refuse_integer(call);
-    else if (outcome == VARVE_SUM_OVERFLOWS)
+    else if (outcome == VARVE_INCREMENT_OVERFLOWS)
         (void)call_refuse(call, "ERR increment or decrement would overflow");
     else
         reply_integer(call->reply, number);
 }
 
 /* Serves INCR and its variants: adds `amount` to the key, and replies with the sum. With
- * `seals_sum` it only prepares the write, and commands_end_sum replies. */
+ * `seals_increment` it only prepares the write, and commands_end_increment replies. */
 static enum varve_status add_to_counter(struct call *call, int64_t amount)
 {
     const struct varve_slice key = call_argument(call, 1);
-    if (call->seals_sum)
-        return transaction_seal_sum(call->transaction, key, amount, 0);
+    if (call->seals_increment)
+        return transaction_seal_increment(call->transaction, key, amount, 0);
 
     struct transaction_sum sum;
     const enum varve_status status = transaction_add(call->transaction, key, amount, 0, &sum);
-    if (status != VARVE_OK && sum.outcome == VARVE_SUM_WRITTEN) /* not the number's fault */
+    if (status != VARVE_OK && sum.outcome == VARVE_INCREMENT_WRITTEN) /* not the number's fault */
         return status;
     string_reply_sum(call, sum.outcome, sum.number);
     return VARVE_OK;

@@ -189,7 +189,7 @@ const struct route admin_metrics_route = {
 static enum exchange_outcome handle_version(struct exchange *exchange)
 {
     json_t *build = json_pack("{s:s, s:s, s:s}", "compiler", __VERSION__, "libmicrohttpd",
-                              wire_library_version(), "jansson", jansson_version_str());
+                              smuggling_library_version(), "jansson", jansson_version_str());
     json_t *body = json_pack("{s:s, s:s, s:o, s:o}", "name", "varve", "version", varve_version(),
                              "format_version", tree_uint(varve_format_version()), "build", build);
     return route_respond_json(exchange, tree_write(body, &exchange->response.body));

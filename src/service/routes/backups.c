@@ -124,13 +124,13 @@ static enum varve_status run_backup(struct exchange *exchange)
     const unsigned flags = exchange->value.data[0] != 0 ? VARVE_BACKUP_SALVAGE : 0;
     struct varve_backup_info info = {0};
     char note[BACKUP_NOTE_BYTES];
-    enum varve_status status = backup_folder_make(exchange->loop->service, name, flags,
-                                                  exchange->work.reads_stale, &info, note);
+    enum varve_status status = backup_dir_make(exchange->loop->service, name, flags,
+                                               exchange->work.reads_stale, &info, note);
 
     /* A base keeps old tables on the disk, and a client that has gone would never remove it. */
     if (status == VARVE_OK && backup_name_is_base(name) &&
         cancel_get(&exchange->work.cancel) == CANCEL_CLIENT_GONE)
-        (void)!backup_folder_remove(exchange->loop->service, name); /* it logs a failure */
+        (void)!backup_dir_remove(exchange->loop->service, name); /* it logs a failure */
 
     if (status == VARVE_OK) {
         (void)respond_backup_info(exchange, name, &info, note);
@@ -306,10 +306,10 @@ static enum varve_status run_folder_request(struct exchange *exchange)
     const struct service *service = exchange->loop->service;
     const char *name = (const char *)exchange->value.data;
     if (exchange->value.size == 0) /* the path has no name */
-        return backup_folder_list(service, &exchange->response.body);
+        return backup_dir_list(service, &exchange->response.body);
     if (exchange->method == METHOD_DELETE)
-        return backup_folder_remove(service, name);
-    return backup_folder_describe(service, name, &exchange->response.body);
+        return backup_dir_remove(service, name);
+    return backup_dir_describe(service, name, &exchange->response.body);
 }
 
 static enum exchange_outcome finish_folder_request(struct exchange *exchange,
@@ -330,9 +330,9 @@ static enum exchange_outcome handle_folder_request(struct exchange *exchange)
 static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint64_t *ret_bytes)
 {
     const char *name = (const char *)exchange->value.data;
-    return backup_folder_open_file(exchange->loop->service, name,
-                                   slice_skip(buf_slice(&exchange->value), strlen(name) + 1),
-                                   ret_fd, ret_bytes);
+    return backup_dir_open_file(exchange->loop->service, name,
+                                slice_skip(buf_slice(&exchange->value), strlen(name) + 1), ret_fd,
+                                ret_bytes);
 }
 
 static enum exchange_outcome handle_file(struct exchange *exchange)

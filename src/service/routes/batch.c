@@ -173,17 +173,17 @@ static enum varve_status set_batch_problem(struct exchange *exchange, enum varve
 
 /* Returns whether the batch is a "sum": a lone add in a cluster. The nodes compute it when they
  * apply the commit, so it needs no barrier, and cannot conflict. */
-static bool is_sum(const struct exchange *exchange, const struct batch *batch)
+static bool is_increment(const struct exchange *exchange, const struct batch *batch)
 {
     return exchange->loop->service->cluster != NULL && batch->ops.count == 1 &&
            batch->ops.ops[0].kind == VARVE_CLIENT_ADD;
 }
 
-static enum varve_status seal_sum(struct exchange *exchange, const struct varve_client_op *op)
+static enum varve_status seal_increment(struct exchange *exchange, const struct varve_client_op *op)
 {
     const struct lifetime lifetime = {op->ttl_ms, op->attributes.expires_at_ms};
-    const enum varve_status status = transaction_seal_sum(&exchange->transaction, op->key, op->by,
-                                                          exchange_expiry(exchange, &lifetime));
+    const enum varve_status status = transaction_seal_increment(
+        &exchange->transaction, op->key, op->by, exchange_expiry(exchange, &lifetime));
     if (status != VARVE_OK && status != VARVE_PAUSED)
         return set_batch_problem(exchange, status);
     return status;
@@ -216,8 +216,8 @@ static enum varve_status execute_batch(struct exchange *exchange)
         batch->is_parsed = true;
         RETURN_UNLESS_OK(parse_batch(exchange, batch));
     }
-    if (is_sum(exchange, batch)) /* a lone add, which a cluster executes when it applies it */
-        return seal_sum(exchange, &batch->ops.ops[0]);
+    if (is_increment(exchange, batch)) /* a lone add, which a cluster executes when it applies it */
+        return seal_increment(exchange, &batch->ops.ops[0]);
 
     enum varve_status status = execute_ops(exchange, batch);
 
@@ -303,13 +303,14 @@ static enum exchange_outcome handle_conflict(struct exchange *exchange)
 }
 
 /* Responds to a lone add in a cluster, whose result is known only after the commit. */
-static enum exchange_outcome finish_sum(struct exchange *exchange)
+static enum exchange_outcome finish_increment(struct exchange *exchange)
 {
     struct batch *batch = exchange->state;
-    const struct varve_sum sum = varve_batch_sum(exchange->transaction.batch);
-    if (sum.outcome != VARVE_SUM_WRITTEN) {
+    const struct varve_increment_result sum =
+        varve_batch_increment_result(exchange->transaction.batch);
+    if (sum.outcome != VARVE_INCREMENT_WRITTEN) {
         (void)problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER, "%s; nothing was applied",
-                          operation_refusal_of_sum(sum.outcome));
+                          operation_refusal_of_add(sum.outcome));
         return exchange_refuse(exchange);
     }
 
@@ -327,8 +328,8 @@ static enum exchange_outcome finish_sum(struct exchange *exchange)
 static enum exchange_outcome finish_batch(struct exchange *exchange, enum varve_status status)
 {
     /* For a sum, VARVE_CONFLICT means that the stored value did not allow the add. */
-    if (is_sum(exchange, exchange->state) && (status == VARVE_OK || status == VARVE_CONFLICT))
-        return finish_sum(exchange);
+    if (is_increment(exchange, exchange->state) && (status == VARVE_OK || status == VARVE_CONFLICT))
+        return finish_increment(exchange);
     if (status == VARVE_CONFLICT)
         return handle_conflict(exchange);
     if (status == VARVE_OK)

@@ -141,7 +141,7 @@ static enum exchange_outcome wait_for_changes(struct exchange *exchange, enum va
                                 produce_after_queue);
 
     /* VARVE_END: it has sent all changes, so it sleeps until the next commit or heartbeat. */
-    return sleep_until(exchange, following->heartbeat_ms, produce_chunk);
+    return long_poll_until(exchange, following->heartbeat_ms, produce_chunk);
 }
 
 /* Makes the next chunk of a change stream, or else ends the stream or makes it wait. `status` is
@@ -154,7 +154,7 @@ static enum exchange_outcome produce_chunk(struct exchange *exchange, enum varve
 
     /* A drain or a revoked token ends the stream with a last line, which has this code. */
     enum problem_code end_code;
-    const bool must_end = sleep_is_interrupted(exchange, &end_code);
+    const bool must_end = long_poll_is_interrupted(exchange, &end_code);
     if (!must_end && work_is_cancelled(&exchange->work))
         return EXCHANGE_DROPS;
 
@@ -255,9 +255,9 @@ static enum exchange_outcome continue_poll(struct exchange *exchange, enum varve
     /* A drain only shortens the wait: the poll responds with what it has. Any other reason to stop
      * waiting, such as a revoked token, is an error. */
     enum problem_code end_code;
-    const bool must_end = sleep_is_interrupted(exchange, &end_code);
+    const bool must_end = long_poll_is_interrupted(exchange, &end_code);
     if (must_end && end_code != PROBLEM_DRAINING)
-        return sleep_refuse(exchange, end_code);
+        return long_poll_refuse(exchange, end_code);
     if (work_is_cancelled(&exchange->work))
         return EXCHANGE_DROPS;
 
@@ -282,11 +282,11 @@ static enum exchange_outcome continue_poll(struct exchange *exchange, enum varve
         return exchange_enqueue(exchange, /* until_ms */ 0, continue_poll);
 
     /* There are no changes yet. Respond with none if the time is up, or sleep until a commit. */
-    if (must_end || sleep_time_is_up(exchange))
+    if (must_end || long_poll_time_is_up(exchange))
         return respond_poll(exchange);
-    if (sleep_admit(exchange) != VARVE_OK)
+    if (long_poll_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
-    return sleep_until(exchange, exchange->sleeper.until_ms, continue_poll);
+    return long_poll_until(exchange, exchange->long_poll.until_ms, continue_poll);
 }
 
 /* The request */
@@ -323,7 +323,7 @@ static enum varve_status prepare_changes(struct exchange *exchange)
     struct feed_query *feed = &following->subscriber.query;
     enum feed_form form;
     RETURN_UNLESS_OK(choose_form(exchange, &form));
-    RETURN_UNLESS_OK(sleep_parse_wait_param(exchange));
+    RETURN_UNLESS_OK(long_poll_parse_wait_param(exchange));
     RETURN_UNLESS_OK(feed_query_parse(feed, &exchange->target.query, &exchange->fields, form,
                                       &exchange->problem));
     return exchange_admit(exchange, feed->range.start, feed->one_key ? NULL : &feed->range.end);
@@ -340,7 +340,7 @@ static bool reserve_for_commit(void *context, size_t bytes)
 
 static enum varve_status open_subscriber(struct exchange *exchange)
 {
-    return subscriber_open(subscriber_of(exchange), sleep_wake, reserve_for_commit, exchange);
+    return subscriber_open(subscriber_of(exchange), long_poll_wake, reserve_for_commit, exchange);
 }
 
 /* Begins the stream or the long poll, after open_subscriber has returned `status`. */
@@ -371,7 +371,7 @@ static enum exchange_outcome handle_changes(struct exchange *exchange)
     }
 
     /* A stream counts against the limit of subscribers at once, a long poll only if it sleeps. */
-    if (form != FEED_POLL && sleep_admit(exchange) != VARVE_OK)
+    if (form != FEED_POLL && long_poll_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
     return exchange_execute(exchange, open_subscriber, begin_response);
 }

@@ -26,7 +26,7 @@ static enum varve_status prepare_range(struct exchange *exchange)
     bool is_count = false;
     RETURN_UNLESS_OK(
         query_get_bool(&exchange->target.query, "count_only", &is_count, &exchange->problem));
-    RETURN_UNLESS_OK(sleep_parse_wait_param(exchange));
+    RETURN_UNLESS_OK(long_poll_parse_wait_param(exchange));
 
     /* In a sharded store, another group copies the keys that move to it with such requests. It
      * always gets pages, in a binary format. */
@@ -81,7 +81,7 @@ static enum varve_status begin_scan(struct exchange *exchange)
     /* A request with `wait` watches the range before it reads, so that it misses no change. */
     if (range->is_empty)
         return VARVE_OK;
-    return sleep_watch(exchange, range->start, &range->end);
+    return long_poll_watch(exchange, range->start, &range->end);
 }
 
 static enum varve_status run_count(struct exchange *exchange)

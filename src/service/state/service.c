@@ -23,7 +23,7 @@ void service_init(struct service *service)
     mutex_init(&service->mu.lock);
     mutex_init(&service->managed.lock);
     quotas_init(&service->quotas);
-    tombstones_init(&service->tombstones, &service->quotas);
+    tombstone_quota_init(&service->tombstones, &service->quotas);
 }
 
 void service_deinit(struct service *service)
@@ -32,7 +32,7 @@ void service_deinit(struct service *service)
     settings_unref(service->loaded);
     buf_deinit(&service->managed.text);
     mutex_deinit(&service->managed.lock);
-    tombstones_deinit(&service->tombstones);
+    tombstone_quota_deinit(&service->tombstones);
     quotas_deinit(&service->quotas);
     mutex_deinit(&service->mu.lock);
 }
@@ -115,7 +115,7 @@ static void end_waits_of_writes(struct service *service)
 void service_tick(struct service *service, uint64_t now_ms)
 {
     if (service_db(service) != NULL)
-        tombstones_count(&service->tombstones, service_db(service));
+        tombstone_quota_count(&service->tombstones, service_db(service));
     quotas_expire(&service->quotas, now_ms);
     track_write_stall(service);
     if (service_stall_refuses_waits(service))

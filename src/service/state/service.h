@@ -103,7 +103,7 @@ struct service {
     _Atomic size_t uncrowded_connections; /* with more of those, the server is crowded */
     _Atomic size_t shared_connections;    /* of the loops that share systemd's listener */
     struct quotas quotas;
-    struct tombstones tombstones;
+    struct tombstone_quota tombstones;
 };
 
 /* For a zeroed struct. service_deinit also releases the settings. */

@@ -29,12 +29,12 @@ enum varve_status operations_begin(struct transaction *transaction, struct varve
     return VARVE_OK;
 }
 
-const char *operation_refusal_of_sum(enum varve_sum_outcome outcome)
+const char *operation_refusal_of_add(enum varve_increment_outcome outcome)
 {
-    if (outcome == VARVE_SUM_WRITTEN)
+    if (outcome == VARVE_INCREMENT_WRITTEN)
         return NULL;
-    return outcome == VARVE_SUM_OVERFLOWS ? "the sum would overflow"
-                                          : "the key's value is not a decimal integer";
+    return outcome == VARVE_INCREMENT_OVERFLOWS ? "the sum would overflow"
+                                                : "the key's value is not a decimal integer";
 }
 
 static enum varve_status execute_add(struct transaction *transaction,
@@ -43,7 +43,7 @@ static enum varve_status execute_add(struct transaction *transaction,
 {
     struct transaction_sum sum;
     enum varve_status status = transaction_add(transaction, op->key, op->by, if_absent_ms, &sum);
-    result->refusal = operation_refusal_of_sum(sum.outcome);
+    result->refusal = operation_refusal_of_add(sum.outcome);
     result->value.data = sum.text;
     result->value.revision = TRANSACTION_OWN_REVISION;
     result->value.attributes.expires_at_ms = sum.expires_at_ms;

@@ -28,7 +28,7 @@ struct operation_result {
 };
 
 /* The `refusal` of an add with this outcome. */
-const char *operation_refusal_of_sum(enum varve_sum_outcome outcome);
+const char *operation_refusal_of_add(enum varve_increment_outcome outcome);
 
 /* Executes one operation of a batch in the transaction. `expires_at_ms` is the expiry that results
  * from the operation's time to live or expiry time. VARVE_INVALID: the operation is malformed, or

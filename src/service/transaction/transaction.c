@@ -705,7 +705,7 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
     struct transaction_write write = {.key = key, .attributes.expires_at_ms = if_absent_ms};
     struct varve_value old = {0};
     char text[DIGITS_MAX + 1];
-    *ret_sum = (struct transaction_sum){.outcome = VARVE_SUM_WRITTEN};
+    *ret_sum = (struct transaction_sum){.outcome = VARVE_INCREMENT_WRITTEN};
 
     enum varve_status status = transaction_read(transaction, key, &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
@@ -713,12 +713,12 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
     if (status == VARVE_OK) {
         write.attributes.expires_at_ms = old.same_expiry;
         if (!digits_read_signed(old.data, &ret_sum->number))
-            ret_sum->outcome = VARVE_SUM_NOT_A_NUMBER;
+            ret_sum->outcome = VARVE_INCREMENT_NOT_A_NUMBER;
         else if (sum_overflows(ret_sum->number, amount))
-            ret_sum->outcome = VARVE_SUM_OVERFLOWS;
+            ret_sum->outcome = VARVE_INCREMENT_OVERFLOWS;
         varve_value_release(&old);
     }
-    if (ret_sum->outcome != VARVE_SUM_WRITTEN)
+    if (ret_sum->outcome != VARVE_INCREMENT_WRITTEN)
         return VARVE_INVALID;
 
     ret_sum->number += amount;
@@ -731,15 +731,16 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
     return add_write(transaction, &write);
 }
 
-enum varve_status transaction_seal_sum(struct transaction *transaction, struct varve_slice key,
-                                       int64_t amount, uint64_t if_absent_ms)
+enum varve_status transaction_seal_increment(struct transaction *transaction,
+                                             struct varve_slice key, int64_t amount,
+                                             uint64_t if_absent_ms)
 {
     /* Seal a put without a value, and turn that into a sum. The nodes read no more for a sum than
      * for one condition, which is too little to be charged. */
     const struct transaction_write write = {.key = key, .attributes.expires_at_ms = if_absent_ms};
     RETURN_UNLESS_OK(add_write(transaction, &write));
     RETURN_UNLESS_OK(transaction_seal(transaction));
-    varve_batch_make_sum(transaction->batch, amount);
+    varve_batch_make_increment(transaction->batch, amount);
     return VARVE_OK;
 }
 
@@ -985,7 +986,7 @@ enum varve_status transaction_reserve(struct transaction *transaction)
 
     /* The store holds a limited number of range tombstones. Recount them first, because compactions
      * may have freed some of that quota. */
-    tombstones_count(work->tombstones, transaction->db);
+    tombstone_quota_count(work->tombstones, transaction->db);
     return work_reserve(work, RESOURCE_RANGE_TOMBSTONES, ranges);
 }
 

@@ -168,7 +168,7 @@ MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 
 struct transaction_sum {
-    enum varve_sum_outcome outcome;
+    enum varve_increment_outcome outcome;
     int64_t number;
     struct varve_slice text; /* the new value; valid until the transaction is cleared */
     uint64_t expires_at_ms;  /* as a read shows it */
@@ -183,10 +183,10 @@ MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
 
 /* Like transaction_add, but leaves the addition to each replica, when it applies the batch. So this
  * reads nothing, and the commit cannot conflict. It seals the transaction, which must be empty.
- * varve_batch_sum has the result after the commit. Fails like transaction_put. */
-MUST_CHECK enum varve_status transaction_seal_sum(struct transaction *transaction,
-                                                  struct varve_slice key, int64_t amount,
-                                                  uint64_t if_absent_ms);
+ * varve_batch_increment_result has the result after the commit. Fails like transaction_put. */
+MUST_CHECK enum varve_status transaction_seal_increment(struct transaction *transaction,
+                                                        struct varve_slice key, int64_t amount,
+                                                        uint64_t if_absent_ms);
 
 /* Adds the deletion of the keys from `start` to `end` (exclusive). An empty bound is open;
  * otherwise `start` must be less than `end`. VARVE_TOO_LARGE: the transaction has

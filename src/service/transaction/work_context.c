@@ -85,6 +85,6 @@ void work_end_commit(struct work *work, enum varve_status status, uint64_t revis
      * unknown, so is its revision, and such tombstones count as nobody's. */
     struct reservation *ranges = &work->held[RESOURCE_RANGE_TOMBSTONES];
     if (status == VARVE_OK && ranges->amount > 0)
-        tombstones_add(work->tombstones, revision, ranges);
+        tombstone_quota_add(work->tombstones, revision, ranges);
     work_release_from(work, RESOURCE_COMMITS);
 }

@@ -79,8 +79,8 @@ struct work {
     _Atomic int cancel;     /* for cancel_set */
 
     /* Shared resources; see work_reserve. The owner ends with work_release_from. */
-    struct quotas *quotas;         /* borrowed; NULL: nothing is charged */
-    struct tombstones *tombstones; /* borrowed; set if `quotas` is */
+    struct quotas *quotas;              /* borrowed; NULL: nothing is charged */
+    struct tombstone_quota *tombstones; /* borrowed; set if `quotas` is */
     struct reservation held[RESOURCE_COUNT];
     struct quota_waiter waiter; /* what it has last been denied */
     bool has_given_up;          /* its wait in a queue has ended without success */

@@ -28,7 +28,7 @@
 static void rotate_without_flush(struct fixture *f)
 {
     mutex_lock(&f->db->wal.lock);
-    ck_assert_int_eq(write_room_rotate_locked(&f->db->room), VARVE_OK);
+    ck_assert_int_eq(write_controller_rotate_locked(&f->db->controller), VARVE_OK);
     mutex_unlock(&f->db->wal.lock);
 }
 
@@ -44,7 +44,7 @@ static void fill_tables_and_three_memtables(struct fixture *f)
     fixture_write_random_keys(f, 40);
     rotate_without_flush(f);
     fixture_write_random_keys(f, 30);
-    ck_assert_uint_eq(atomic_load(&f->db->core.figures.waiting_memtables), 2);
+    ck_assert_uint_eq(atomic_load(&f->db->core.gauges.waiting_memtables), 2);
 }
 
 TEST(checkpoint_keeps_the_content_of_its_revision_while_the_store_moves_on)

@@ -41,7 +41,7 @@ static void write_and_flush_during_the_copy(void *context)
         fixture_write_random_keys(f, 40);
         rig_flush(f->db);
     }
-    ck_assert_uint_gt(atomic_load(&f->db->core.figures.first_live_segment), copy->copied_segment);
+    ck_assert_uint_gt(atomic_load(&f->db->core.gauges.first_live_segment), copy->copied_segment);
 }
 
 /* The second hook runs at the end of the checkpoint's flush. It writes more keys, so that there is
@@ -97,7 +97,7 @@ TEST(writes_and_flushes_continue_while_a_checkpoint_copies_a_wal_segment)
 
     /* Afterwards the copied segment is released: only the files that the WAL needs remain. */
     const struct wal_set *wal = &f->db->wal;
-    const uint64_t live = wal->next.id - atomic_load(&f->db->core.figures.first_live_segment);
+    const uint64_t live = wal->next.id - atomic_load(&f->db->core.gauges.first_live_segment);
     const uint64_t preallocated = wal->next.writer.file != NULL ? 1 : 0;
     ck_assert_ptr_null(wal->pins.mu.first);
     ck_assert_uint_eq(rig_count_files(f->env, RIG_STORE, ".wal"),

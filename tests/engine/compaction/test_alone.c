@@ -19,9 +19,9 @@
 struct parts {
     struct crash_env *crash;
     struct core core;
-    struct removal removal;
+    struct table_removal removal;
     struct version_set versions;
-    struct compactions compactions;
+    struct running_compactions compactions;
     struct memtable_pool *memtables;
     struct block_cache *blocks;
     struct table_cache *tables;
@@ -43,9 +43,9 @@ static void parts_init(struct parts *p)
     must_ok(core_init(&p->core, RIG_STORE, &options, crash_env_env(p->crash), /* stepped */ true,
                       NULL));
     memory_budget_init(&p->core.memory, limits_memory_bytes(&options));
-    removal_init(&p->removal, &p->core, &p->versions);
+    table_removal_init(&p->removal, &p->core, &p->versions);
     version_set_init(&p->versions, &p->core, &p->removal.owner, ignore_debt);
-    compactions_init(&p->compactions, &p->core, &p->versions);
+    running_compactions_init(&p->compactions, &p->core, &p->versions);
     must_ok(block_cache_new(MIB(1), MIB(1), &p->core.memory, &p->blocks));
     must_ok(table_cache_new(p->core.env, p->core.dir, /* open_max */ 16, p->blocks, &p->tables));
     p->removal.tables = p->compactions.tables = p->tables;
@@ -65,11 +65,11 @@ static void parts_init(struct parts *p)
 static void parts_deinit(struct parts *p)
 {
     version_set_deinit(&p->versions);
-    compactions_deinit(&p->compactions);
+    running_compactions_deinit(&p->compactions);
     table_cache_free(p->tables);
     block_cache_free(p->blocks);
     memtable_pool_free(p->memtables);
-    removal_deinit(&p->removal);
+    table_removal_deinit(&p->removal);
     memory_budget_deinit(&p->core.memory);
     core_deinit(&p->core);
     ck_assert_uint_eq(crash_env_open_handles(p->crash), 0);
@@ -120,8 +120,8 @@ TEST(cancelled_compaction_leaves_no_output_and_can_be_executed_again)
     parts_init(&p);
     add_level0_run(&p, /* sequence */ 1);
     add_level0_run(&p, /* sequence */ 2);
-    const struct compaction_task task = {.mode = COMPACTION_ON_REQUEST,
-                                         .manual_sequence = VISIBLE_SEQUENCE};
+    const struct compaction_job task = {.mode = COMPACTION_ON_REQUEST,
+                                        .manual_sequence = VISIBLE_SEQUENCE};
     struct compaction *compaction = NULL;
     bool is_unblocked = false;
     must_ok(compaction_begin(&p.compactions, &task, &compaction, &is_unblocked));

@@ -646,7 +646,7 @@ TEST_EACH(long_wal_causes_no_further_rotation_while_a_flush_is_waiting, style, c
         clock_us += 200;
     }
 
-    ck_assert_uint_eq(atomic_load(&f.db->core.figures.waiting_memtables), 1);
+    ck_assert_uint_eq(atomic_load(&f.db->core.gauges.waiting_memtables), 1);
     ck_assert_uint_eq(rig_stats(f.db).stalls, 0);
     fixture_close_and_deinit(&f);
 }

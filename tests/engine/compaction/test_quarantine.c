@@ -202,7 +202,7 @@ static void flush_often_and_expect_level0_to_keep_up(struct checked_store *s)
     for (unsigned i = 0; i < FLUSHES; i++)
         write_random_keys_and_flush(s, 30);
     rig_run_jobs(s->f.db);
-    ck_assert_uint_le(atomic_load(&s->f.db->core.figures.level0_runs),
+    ck_assert_uint_le(atomic_load(&s->f.db->core.gauges.level0_runs),
                       s->f.options.level0_trigger + quarantined_tables(s));
 }
 

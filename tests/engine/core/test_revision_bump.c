@@ -18,7 +18,7 @@
 
 /* The least that a store skips: after a crash, and at the first open of a young copy. */
 #define CRASH_SKIP_MIN ((uint64_t)1 << 32)
-#define COPY_SKIP_MIN (LINEAGE_REVISION_LIMIT / 4096)
+#define COPY_SKIP_MIN (REVISION_BUMP_LIMIT / 4096)
 
 /* Puts the key "doc" without a sync, and returns the revision. */
 static uint64_t put_doc(struct varve_db *db, const char *value)
@@ -263,7 +263,7 @@ TEST(option_revisions_above_raises_the_revisions_of_a_copy_but_not_of_the_origin
     fixture_close(&f);
 
     struct varve_db *copy = NULL;
-    f.options.revisions_above = LINEAGE_REVISION_LIMIT / 4; /* more than any copy would skip */
+    f.options.revisions_above = REVISION_BUMP_LIMIT / 4; /* more than any copy would skip */
     ck_ok(db_open("/copy", &f.options, f.env, /* stepped */ true, &copy, NULL));
     fixture_open(&f);
 
@@ -317,12 +317,12 @@ TEST_EACH(thousands_of_restores_and_crashes_do_not_use_up_the_revisions, random,
     uint64_t revision = 0;
 
     for (unsigned i = 0; i < 3000; i++) {
-        const uint64_t after_copy = lineage_after_copy(revision, random->value);
-        const uint64_t after_crash = lineage_after_crash(after_copy, random->value);
+        const uint64_t after_copy = revision_bump_after_copy(revision, random->value);
+        const uint64_t after_crash = revision_bump_after_crash(after_copy, random->value);
 
         ck_assert_uint_gt(after_copy, revision + useful_copy_skip);
         ck_assert_uint_gt(after_crash, after_copy + useful_crash_skip);
-        ck_assert_uint_lt(after_crash, LINEAGE_REVISION_LIMIT);
+        ck_assert_uint_lt(after_crash, REVISION_BUMP_LIMIT);
         revision = after_crash;
     }
 }
@@ -330,12 +330,15 @@ TEST_EACH(thousands_of_restores_and_crashes_do_not_use_up_the_revisions, random,
 /* A store that is beyond the usual limit of 2^53 must not overflow the sequence of its entries. */
 TEST_EACH(skips_never_exceed_the_largest_sequence_of_the_file_format, random, random_bits)
 {
-    uint64_t revision = LINEAGE_REVISION_LIMIT;
+    uint64_t revision = REVISION_BUMP_LIMIT;
 
     for (unsigned i = 0; i < 3000; i++)
-        revision = lineage_after_crash(lineage_after_copy(revision, random->value), random->value);
+        revision = revision_bump_after_crash(revision_bump_after_copy(revision, random->value),
+                                             random->value);
 
     ck_assert_uint_le(revision, ENTRY_SEQUENCE_MAX);
-    ck_assert_uint_eq(lineage_after_copy(ENTRY_SEQUENCE_MAX, random->value), ENTRY_SEQUENCE_MAX);
-    ck_assert_uint_eq(lineage_after_crash(ENTRY_SEQUENCE_MAX, random->value), ENTRY_SEQUENCE_MAX);
+    ck_assert_uint_eq(revision_bump_after_copy(ENTRY_SEQUENCE_MAX, random->value),
+                      ENTRY_SEQUENCE_MAX);
+    ck_assert_uint_eq(revision_bump_after_crash(ENTRY_SEQUENCE_MAX, random->value),
+                      ENTRY_SEQUENCE_MAX);
 }

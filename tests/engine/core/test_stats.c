@@ -602,7 +602,7 @@ TEST(failure_of_compactions_is_reported_for_as_long_as_it_stops_writes)
     open_on_disk_with_bad_opens(&f);
     bad_opens = (struct bad_opens){.suffix = ".sst", .failure = VARVE_NO_MEMORY};
     ck_ok(put_memtable_sized_value(&f));
-    while (atomic_load(&f.db->core.figures.level0_runs) < limits.stop) {
+    while (atomic_load(&f.db->core.gauges.level0_runs) < limits.stop) {
         expect_reported_write_failure(&f, VARVE_OK);
         add_level0_runs(&f, 1);
     }

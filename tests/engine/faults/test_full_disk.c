@@ -636,7 +636,7 @@ TEST_EACH(puts_continue_when_compactions_stop_fitting, style, compaction_styles)
             idle_for_four_seconds(&f);
     }
 
-    ck_assert_uint_gt(atomic_load(&f.db->core.figures.level0_runs), f.options.level0_stop);
+    ck_assert_uint_gt(atomic_load(&f.db->core.gauges.level0_runs), f.options.level0_stop);
     rig_expect_model(f.db, &f.model);
     fixture_deinit(&f);
 }

@@ -101,7 +101,7 @@ static void expect_common_prefix(const struct fixture *f)
         common = key_common_bytes(lowest, key, common);
         shortest = key.size < shortest ? key.size : shortest;
     }
-    const size_t most = shortest > KEY_PREFIX_BYTES ? shortest - KEY_PREFIX_BYTES : 0;
+    const size_t most = shortest > ABBREVIATED_KEY_BYTES ? shortest - ABBREVIATED_KEY_BYTES : 0;
     const struct varve_slice learned = entry_tree_expected(&f->tree);
     ck_assert_uint_eq(learned.size, common < most ? common : most);
     ck_assert(learned.size == 0 || memcmp(learned.data, lowest.data, learned.size) == 0);

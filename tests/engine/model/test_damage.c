@@ -380,7 +380,7 @@ static void do_jobs(struct history *h)
 
 static void do_idle(struct history *h)
 {
-    atomic_store(&h->db->core.figures.last_commit_us, 0);
+    atomic_store(&h->db->core.gauges.last_commit_us, 0);
     background_request_idle_compactions(&h->db->background, /* load_bytes */ UINT64_MAX);
     for (unsigned jobs = 0; db_step(h->db); jobs++)
         EXPECT(h, jobs < 2000); /* far more than so few tables can need */

@@ -54,8 +54,8 @@ TEST(covered_tombstone_stays_until_the_covering_one_is_visible)
 
         uint64_t newest = 0;
         struct read_state *state = read_state_slot_acquire(&f.db->versions.read_state, &newest);
-        const struct range_view one_commit_earlier = read_state_ranges(state, newest - 1);
-        ck_assert(range_view_hides(one_commit_earlier, rig_key_slice(0), sequence_of_key_0));
+        const struct tombstone_view one_commit_earlier = read_state_ranges(state, newest - 1);
+        ck_assert(tombstone_view_hides(one_commit_earlier, rig_key_slice(0), sequence_of_key_0));
         ck_assert_uint_le(read_state_range_count(state), 2); /* the newest, and the one before */
         read_state_unref(state);
     }

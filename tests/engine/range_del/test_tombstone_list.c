@@ -34,8 +34,8 @@ struct random_ranges {
         size_t start, end;
         bool is_retired;
     } all[TOMBSTONES]; /* tombstone i has the sequence i + 1 */
-    struct range_list *lists[2];
-    struct range_view view; /* of both lists, at a random sequence */
+    struct tombstone_list *lists[2];
+    struct tombstone_view view; /* of both lists, at a random sequence */
 };
 
 /* Returns tombstone i as the manifest stores it. The caller frees the buffer. */
@@ -51,10 +51,10 @@ static struct buf encode_tombstone(const struct random_ranges *ranges, size_t i)
 
 static void add_tombstone(struct random_ranges *ranges, size_t i)
 {
-    struct range_list **list = &ranges->lists[i % 2], *before = *list;
+    struct tombstone_list **list = &ranges->lists[i % 2], *before = *list;
     struct buf encoded = encode_tombstone(ranges, i);
-    ck_ok(range_list_apply(before, /* added */ buf_slice(&encoded), /* retired */ NONE, list));
-    range_list_unref(before);
+    ck_ok(tombstone_list_apply(before, /* added */ buf_slice(&encoded), /* retired */ NONE, list));
+    tombstone_list_unref(before);
     buf_deinit(&encoded);
 }
 
@@ -62,11 +62,11 @@ static void add_tombstone(struct random_ranges *ranges, size_t i)
  * be taken for damage. */
 static void retire_tombstone_and_expect_it_gone(struct random_ranges *ranges, size_t i)
 {
-    struct range_list **list = &ranges->lists[i % 2], *before = *list, *unused = NULL;
+    struct tombstone_list **list = &ranges->lists[i % 2], *before = *list, *unused = NULL;
     struct buf encoded = encode_tombstone(ranges, i);
-    ck_ok(range_list_apply(before, /* added */ NONE, /* retired */ buf_slice(&encoded), list));
-    range_list_unref(before);
-    ck_status(range_list_apply(*list, NONE, buf_slice(&encoded), &unused), VARVE_CORRUPT);
+    ck_ok(tombstone_list_apply(before, /* added */ NONE, /* retired */ buf_slice(&encoded), list));
+    tombstone_list_unref(before);
+    ck_status(tombstone_list_apply(*list, NONE, buf_slice(&encoded), &unused), VARVE_CORRUPT);
     buf_deinit(&encoded);
 }
 
@@ -92,14 +92,14 @@ static void random_ranges_init(struct random_ranges *ranges, uint64_t seed)
     }
 
     /* Some views are newer than all tombstones. */
-    ranges->view = (struct range_view){ranges->lists, COUNT_OF(ranges->lists),
-                                       .sequence = prng_below(prng, TOMBSTONES + 5)};
+    ranges->view = (struct tombstone_view){ranges->lists, COUNT_OF(ranges->lists),
+                                           .sequence = prng_below(prng, TOMBSTONES + 5)};
 }
 
 static void random_ranges_deinit(struct random_ranges *ranges)
 {
-    range_list_unref(ranges->lists[0]);
-    range_list_unref(ranges->lists[1]);
+    tombstone_list_unref(ranges->lists[0]);
+    tombstone_list_unref(ranges->lists[1]);
 }
 
 /* The sequence of the view's newest tombstone; 0 if there is none. */
@@ -128,24 +128,24 @@ TEST(searches_of_random_lists_agree_with_a_linear_search)
     for (uint64_t seed = 0; seed < SEEDS; seed++) {
         struct random_ranges ranges;
         random_ranges_init(&ranges, seed);
-        const struct range_view view = ranges.view;
+        const struct tombstone_view view = ranges.view;
 
-        must(range_view_newest(view) == linear_search_newest(&ranges));
+        must(tombstone_view_newest(view) == linear_search_newest(&ranges));
         for (size_t key = 1; key < KEYS; key++) {
             const uint64_t entry_sequence = prng_below(&ranges.prng, TOMBSTONES);
             const uint64_t newest = linear_search_newest_over(&ranges, key);
             const bool is_hidden = newest > entry_sequence;
 
             const struct range_tombstone *found =
-                range_view_hiding(view, key_of(key), entry_sequence);
+                tombstone_view_hiding(view, key_of(key), entry_sequence);
             must(is_hidden ? found != NULL && found->sequence == newest : found == NULL);
-            must(range_view_hides(view, key_of(key), entry_sequence) == is_hidden);
+            must(tombstone_view_hides(view, key_of(key), entry_sequence) == is_hidden);
 
             /* The same for each span of keys that begins here. */
             bool are_all_hidden = true;
             for (size_t last = key; last < KEYS; last++) {
                 are_all_hidden &= linear_search_newest_over(&ranges, last) > entry_sequence;
-                must(range_view_hides_all(view, key_of(key), key_of(last), entry_sequence) ==
+                must(tombstone_view_hides_all(view, key_of(key), key_of(last), entry_sequence) ==
                      are_all_hidden);
             }
         }
@@ -192,7 +192,7 @@ TEST(skipping_iterator_shows_exactly_the_entries_that_no_tombstone_hides)
         }
 
         struct entry_iterator *it = array_iterator_new(&all, NULL, NULL);
-        ck_ok(range_view_skip(ranges.view, sequence, &it));
+        ck_ok(tombstone_view_skip(ranges.view, sequence, &it));
 
         expect_scans_and_seeks_find(it, &not_hidden, /* targets */ &all);
         entry_iterator_free(it);
@@ -227,7 +227,7 @@ static enum varve_status source_renew(struct entry_source *base)
 {
     source_free(base);
     base->merged = array_iterator_new(&source.none, NULL, NULL);
-    base->ranges = (struct range_view){0};
+    base->ranges = (struct tombstone_view){0};
     source.outdated = false;
     return VARVE_OK;
 }
@@ -238,7 +238,7 @@ static uint64_t source_horizon(struct entry_source *base)
 }
 
 static struct entry_source *source_that_is_emptied_at_first_step_back(const struct array *entries,
-                                                                      struct range_view ranges)
+                                                                      struct tombstone_view ranges)
 {
     static const struct entry_source_ops ops = {
         .renew = source_renew, .horizon = source_horizon, .free = source_free};
@@ -260,9 +260,9 @@ TEST(backward_scan_hides_a_deleted_entry_even_if_its_read_state_is_renewed)
 {
     const struct range_tombstone delete_all = {.start = NONE, .end = NONE, .sequence = 2};
     struct buf encoded = {0};
-    struct range_list *list = NULL;
+    struct tombstone_list *list = NULL;
     ck_ok(range_tombstone_encode(&delete_all, &encoded));
-    ck_ok(range_list_apply(NULL, /* added */ buf_slice(&encoded), /* retired */ NONE, &list));
+    ck_ok(tombstone_list_apply(NULL, /* added */ buf_slice(&encoded), /* retired */ NONE, &list));
     /* Entry 1 is deleted, and the others are too new for the scan. They are so many that the scan
      * leaves the key by a seek, which renews the read state. */
     struct array entries = {0};
@@ -271,7 +271,7 @@ TEST(backward_scan_hides_a_deleted_entry_even_if_its_read_state_is_renewed)
     array_sort(&entries);
     const struct db_iterator_source scan = {
         .entries = source_that_is_emptied_at_first_step_back(
-            &entries, range_view_of(&list, delete_all.sequence)),
+            &entries, tombstone_view_of(&list, delete_all.sequence)),
         .view.sequence = delete_all.sequence};
     struct varve_iterator *it = NULL;
     ck_ok(db_iterator_new(&scan, &it));
@@ -282,6 +282,6 @@ TEST(backward_scan_hides_a_deleted_entry_even_if_its_read_state_is_renewed)
     ck_assert_uint_eq(scan.entries->ranges.count, 0); /* the renewal did happen */
     varve_iterator_free(it);
     array_deinit(&entries);
-    range_list_unref(list);
+    tombstone_list_unref(list);
     buf_deinit(&encoded);
 }

@@ -405,7 +405,7 @@ TEST(wal_can_be_rotated_while_a_flush_syncs_the_manifest)
 
     /* Now a is in a table, b in a memtable that waits for its flush, and c in the third segment. */
     ck_assert_uint_eq(rig_stats(f.db).levels[0].runs, 1);
-    ck_assert_uint_eq(atomic_load(&f.db->core.figures.waiting_memtables), 1);
+    ck_assert_uint_eq(atomic_load(&f.db->core.gauges.waiting_memtables), 1);
     ck_assert_uint_eq(active_wal_segment(&f), segment_of_a + 2);
     rig_expect_value(f.db, "a", "value");
     rig_expect_value(f.db, "b", "value");

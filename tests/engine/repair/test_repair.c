@@ -850,7 +850,7 @@ TEST(live_file_does_not_exclude_a_table_that_is_still_being_written)
     struct live_list list = {0};
     struct buf bytes = {0};
     uint64_t unfinished = 0;
-    must_ok(live_files_new_table(&db->versions.live, &db->versions.manifest, &unfinished));
+    must_ok(live_list_writer_new_table(&db->versions.live, &db->versions.manifest, &unfinished));
 
     /* The flush of this tombstone takes the next id. The compaction drops it, and writes LIVE. */
     const uint64_t obsolete = unfinished + 1;

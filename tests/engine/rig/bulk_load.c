@@ -47,11 +47,11 @@ static double put_once(void)
     const uint64_t bytes = load.sim->client.bytes, delayed_us = db->core.counters.slowdown_us;
     const uint64_t commit_us = COMMIT_DELAY_US_PER_DEBT_PERCENT * db->stall.debt_percent;
     workload_step(load.workload, &load.sim->client);
-    while (db->core.figures.waiting_memtables > 0)
+    while (db->core.gauges.waiting_memtables > 0)
         must(db_step(db)); /* flushes go before compactions */
 
     load.stopped_bytes = 0;
-    load.peaks.level0_runs = max_u64(load.peaks.level0_runs, db->core.figures.level0_runs);
+    load.peaks.level0_runs = max_u64(load.peaks.level0_runs, db->core.gauges.level0_runs);
     return (double)(load.sim->client.bytes - bytes) / CLIENT_MB_PER_S +
            (double)left_of(db->core.counters.slowdown_us - delayed_us, commit_us);
 }
@@ -62,7 +62,7 @@ static void write_during_compaction(uint64_t bytes)
     const struct core *core = &load.sim->f.db->core;
     load.client_us += (double)bytes / load.worker_mb_per_s;
     while (load.client_us > 0 && load.sim->client.bytes < load.end_bytes) {
-        if (core->figures.level0_runs < core->options.level0_stop) {
+        if (core->gauges.level0_runs < core->options.level0_stop) {
             load.client_us -= put_once();
             continue;
         }
@@ -76,7 +76,7 @@ static void write_during_compaction(uint64_t bytes)
 static enum varve_status open_and_let_client_write(struct env *env, const char *path,
                                                    unsigned flags, struct env_file **ret_file)
 {
-    const struct compactions *compactions = &load.sim->f.db->compactions;
+    const struct running_compactions *compactions = &load.sim->f.db->compactions;
     const bool creates_table = (flags & ENV_OPEN_CREATE) != 0 && strstr(path, ".sst") != NULL;
     if (creates_table && compactions->running_count > 0 && !load.is_job_accounted) {
         load.is_job_accounted = true;

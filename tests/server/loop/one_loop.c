@@ -67,7 +67,7 @@ void service_start(void)
     json_object_seed(0);
     tmpdir_make(&dir);
     config_init(&config);
-    budgets_resolve(&config, &MACHINE_AMPLE, &(struct log){0});
+    auto_settings_resolve(&config, &MACHINE_AMPLE, &(struct log){0});
     if (block_bytes != 0)
         config.engine.block_bytes = block_bytes;
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
@@ -75,7 +75,7 @@ void service_start(void)
     service.loop_count = 1;
     service.router = &all_routes;
     service.proxy = &proxy_hooks;
-    service.extra_connections = budgets_extra_connections(&config, &MACHINE_AMPLE);
+    service.extra_connections = auto_settings_extra_connections(&config, &MACHINE_AMPLE);
     service_init(&service);
     must_ok(settings_load(&config, NULL, &settings, NULL));
     service_set_settings(&service, settings);

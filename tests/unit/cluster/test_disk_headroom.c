@@ -9,7 +9,7 @@
 #define MEASURED_AT_VERSION 10u
 
 static struct headroom headroom;
-static struct log_nodes nodes;
+static struct replicated_log_nodes nodes;
 
 /* Three nodes report the free space that they had after the entry MEASURED_AT_VERSION. The first
  * one is this node. */
@@ -18,8 +18,8 @@ static void report_free_bytes(uint64_t own, uint64_t second, uint64_t third)
     const uint64_t free_bytes[NODES] = {own, second, third};
     nodes.count = NODES;
     for (size_t i = 0; i < nodes.count; i++)
-        nodes.at[i] = (struct log_node){.headroom_version = MEASURED_AT_VERSION,
-                                        .headroom_bytes = free_bytes[i]};
+        nodes.at[i] = (struct replicated_log_node){.headroom_version = MEASURED_AT_VERSION,
+                                                   .headroom_bytes = free_bytes[i]};
     headroom_set_own(&headroom, MEASURED_AT_VERSION, own);
     headroom_set_nodes(&headroom, &nodes);
 }
@@ -92,11 +92,11 @@ TEST(resync_needs_two_other_live_nodes_that_have_synced_the_revision)
     const uint64_t synced = 70, no_revision = 0;
     nodes.count = NODES;
     for (size_t i = 0; i < nodes.count; i++) {
-        nodes.at[i] = (struct log_node){.listed = {.state = CLUSTER_READY, .synced_version = 1},
-                                        .needed_revision = synced};
+        nodes.at[i] = (struct replicated_log_node){
+            .listed = {.state = CLUSTER_READY, .synced_version = 1}, .needed_revision = synced};
         nodes.at[i].listed.name[0] = (char)('a' + i);
     }
-    struct log_node *c = &nodes.at[2];
+    struct replicated_log_node *c = &nodes.at[2];
 
     ck_assert(resync_has_witnesses(&nodes, "a", synced));
     ck_assert(!resync_has_witnesses(&nodes, "a", synced + 1)); /* being ready is not enough */

@@ -21,7 +21,7 @@ static enum varve_status ask_for_revision(uint64_t until_ms)
 {
     revision = 0;
     server = script_attach(&channel, buf_slice(&script));
-    const enum varve_status status = log_head(&channel, until_ms, &revision);
+    const enum varve_status status = replicated_log_head(&channel, until_ms, &revision);
     ck_assert(status == VARVE_OK || revision == 0);
     return status;
 }

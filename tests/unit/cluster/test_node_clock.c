@@ -18,14 +18,14 @@ static uint64_t now_ms, last_number;
 /* Sends and applies an entry of this node. The first one is its claim of its name. */
 static void commit_own_entry(void)
 {
-    clock_note_sent(&node, ++last_number, now_ms);
+    node_clock_note_sent(&node, ++last_number, now_ms);
     const Record__Entry entry = {.number = last_number, .estimate_ms = 1 /* must be ignored */};
-    clock_note_applied(&node, &entry, /* is_own */ true, OUTAGE_BEGAN_MS, now_ms);
+    node_clock_note_applied(&node, &entry, /* is_own */ true, OUTAGE_BEGAN_MS, now_ms);
 }
 
 static void apply_entry_of_other_node(Record__Entry entry)
 {
-    clock_note_applied(&node, &entry, /* is_own */ false, OUTAGE_BEGAN_MS, now_ms);
+    node_clock_note_applied(&node, &entry, /* is_own */ false, OUTAGE_BEGAN_MS, now_ms);
 }
 
 /* Applies an entry of another starting node, with the time by its wall clock. */
@@ -37,7 +37,7 @@ static void other_node_estimates(uint64_t estimate_ms)
 /* Commits an entry so long after the claim that a node which knows the time would have sent it. */
 static void find_that_no_node_knows_the_time(void)
 {
-    now_ms += CLOCK_PROBE_MS;
+    now_ms += NODE_CLOCK_PROBE_MS;
     commit_own_entry();
 }
 
@@ -47,12 +47,12 @@ static const struct varve_time_estimates own_estimates = {.by_uptime_ms = OUTAGE
 /* Both return the time from which the node proposes to resume, or NO_PROPOSAL. */
 static uint64_t proposed_time_ms(void)
 {
-    return clock_resume_ms(&node, own_estimates, /* is_alone */ false, now_ms);
+    return node_clock_resume_ms(&node, own_estimates, /* is_alone */ false, now_ms);
 }
 
 static uint64_t proposed_time_in_cluster_of_one_ms(void)
 {
-    return clock_resume_ms(&node, own_estimates, /* is_alone */ true, now_ms);
+    return node_clock_resume_ms(&node, own_estimates, /* is_alone */ true, now_ms);
 }
 
 /* Entries that precede the node's own first one may be of any age, and so may their times. */
@@ -111,7 +111,7 @@ TEST(one_wall_clock_counts_only_in_a_cluster_of_one)
     ck_assert_uint_eq(proposed_time_in_cluster_of_one_ms(), OWN_ESTIMATE_MS);
     ck_assert_uint_eq(proposed_time_ms(), NO_PROPOSAL);
 
-    now_ms += CLOCK_ALONE_MS;
+    now_ms += NODE_CLOCK_ALONE_MS;
     ck_assert_uint_eq(proposed_time_ms(), OUTAGE_BEGAN_MS);
 }
 
@@ -122,9 +122,9 @@ TEST(only_the_first_proposal_to_resume_the_time_counts)
     const Record__Entry proposal = {.time_ms = OWN_ESTIMATE_MS, .resumes_from_ms = log_time_ms};
     const Record__Entry ordinary = {.time_ms = 7};
 
-    ck_assert_uint_eq(clock_time_of_entry(&proposal, log_time_ms), proposal.time_ms);
-    ck_assert_uint_eq(clock_time_of_entry(&proposal, moved_log_time_ms), 0); /* no time */
-    ck_assert_uint_eq(clock_time_of_entry(&ordinary, log_time_ms), ordinary.time_ms);
+    ck_assert_uint_eq(node_clock_time_of_entry(&proposal, log_time_ms), proposal.time_ms);
+    ck_assert_uint_eq(node_clock_time_of_entry(&proposal, moved_log_time_ms), 0); /* no time */
+    ck_assert_uint_eq(node_clock_time_of_entry(&ordinary, log_time_ms), ordinary.time_ms);
 }
 
 /* Only a starting node sends an estimate. One that was merely cut off still knows the time. */
@@ -135,9 +135,10 @@ TEST(only_a_starting_node_sets_the_clocks_of_all_nodes)
     Record__Entry of_starting = of_cut_off;
     of_starting.estimate_ms = OWN_ESTIMATE_MS;
 
-    ck_assert(!clock_is_resumed_by(&of_cut_off, log_time_ms));
-    ck_assert(clock_is_resumed_by(&of_starting, log_time_ms));
-    ck_assert(!clock_is_resumed_by(&of_starting, log_time_ms + 1)); /* another node was first */
+    ck_assert(!node_clock_is_resumed_by(&of_cut_off, log_time_ms));
+    ck_assert(node_clock_is_resumed_by(&of_starting, log_time_ms));
+    ck_assert(
+        !node_clock_is_resumed_by(&of_starting, log_time_ms + 1)); /* another node was first */
 }
 
 /* A node that is cut off takes requests for one timeout, and these wait for another. */
@@ -145,8 +146,8 @@ TEST(a_clock_is_doubted_two_timeouts_after_the_last_own_entry)
 {
     const uint64_t sent_ms = 1000, timeout_ms = 5000;
 
-    ck_assert(!clock_may_be_outdated(sent_ms, timeout_ms, sent_ms + 2 * timeout_ms));
-    ck_assert(clock_may_be_outdated(sent_ms, timeout_ms, sent_ms + 2 * timeout_ms + 1));
+    ck_assert(!node_clock_may_be_outdated(sent_ms, timeout_ms, sent_ms + 2 * timeout_ms));
+    ck_assert(node_clock_may_be_outdated(sent_ms, timeout_ms, sent_ms + 2 * timeout_ms + 1));
 }
 
 /* An offset is how far the cluster's time is ahead of a node's wall clock. Only a node that has a
@@ -154,15 +155,16 @@ TEST(a_clock_is_doubted_two_timeouts_after_the_last_own_entry)
 TEST(a_node_without_a_store_takes_the_smallest_offset_of_those_with_one)
 {
     const uint64_t wall_ms = 1000000;
-    static struct log_nodes nodes = {.at = {{.listed.version = 0, .clock_offset_ms = -9000},
-                                            {.listed.version = 1, .clock_offset_ms = HOUR_MS},
-                                            {.listed.version = 1, .clock_offset_ms = -20}}};
+    static struct replicated_log_nodes nodes = {
+        .at = {{.listed.version = 0, .clock_offset_ms = -9000},
+               {.listed.version = 1, .clock_offset_ms = HOUR_MS},
+               {.listed.version = 1, .clock_offset_ms = -20}}};
 
     nodes.count = 1;
-    ck_assert_uint_eq(clock_estimate_without_store(&nodes, wall_ms), 0); /* no estimate */
+    ck_assert_uint_eq(node_clock_estimate_without_store(&nodes, wall_ms), 0); /* no estimate */
 
     nodes.count = 3;
-    ck_assert_uint_eq(clock_estimate_without_store(&nodes, wall_ms), wall_ms - 20);
+    ck_assert_uint_eq(node_clock_estimate_without_store(&nodes, wall_ms), wall_ms - 20);
 }
 
 static void setup(void)

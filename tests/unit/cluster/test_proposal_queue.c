@@ -348,7 +348,7 @@ TEST(a_large_batch_travels_in_parts_beside_small_ones)
         ck_assert(payload.part_index == index && payload.parts.count == index + 1);
         ck_assert_uint_eq(payload.dropped_id, 0);
         must_ok(buf_append_slice(&received, payload.part));
-        hash = log_hash_part(hash, payload.part);
+        hash = replicated_log_hash_part(hash, payload.part);
         pass_ms(TIMEOUT_MS - 1);
         ck_status(status_of(large), STILL_WAITS);
     }
@@ -531,7 +531,8 @@ TEST(a_second_channel_waits_a_moment_unless_its_entry_is_full)
 TEST(fast_responses_open_channels_and_slow_ones_close_them)
 {
     const uint64_t fastest_ms = 30, still_fast_ms = 2 * fastest_ms + 10, wait_ms = 250;
-    const size_t first = 0, last = LOG_PROPOSAL_CHANNELS - 1, many = 2 * LOG_PROPOSAL_CHANNELS;
+    const size_t first = 0, last = REPLICATED_LOG_PROPOSAL_CHANNELS - 1,
+                 many = 2 * REPLICATED_LOG_PROPOSAL_CHANNELS;
 
     /* Only a fast response in the last open channel opens another. */
     for (size_t i = 0; i < many; i++)
@@ -661,7 +662,7 @@ TEST(sums_give_way_to_a_transaction_of_their_own_node_that_keeps_losing)
         (struct applied){.number = lost, .batches = 1, .tries = tries, .status = VARVE_CONFLICT});
 
     struct varve_write_request *sum = add_write(
-        (struct varve_proposal){varve_slice_of(batch_bytes, SMALL_BYTES), .is_sum = true});
+        (struct varve_proposal){varve_slice_of(batch_bytes, SMALL_BYTES), .is_increment = true});
     add_retry(tries + 1);
     const uint64_t won = send_confirmed_entry();
     ck_assert_uint_eq(payload_batch_count(), 1); /* only the transaction */

@@ -5,22 +5,22 @@
 enum log_size { SMALL_LOG, TOO_LARGE_LOG }; /* compared with etcd_keep_bytes */
 
 /* A node that has synced its store up to `revision`, and needs the log from there. */
-static struct log_node synced_to(uint64_t revision)
+static struct replicated_log_node synced_to(uint64_t revision)
 {
-    return (struct log_node){.listed.synced_version = 1, .needed_revision = revision};
+    return (struct replicated_log_node){.listed.synced_version = 1, .needed_revision = revision};
 }
 
 /* A node that has no store yet, and needs the log from `revision`. */
-static struct log_node without_store(uint64_t revision)
+static struct replicated_log_node without_store(uint64_t revision)
 {
-    return (struct log_node){.needed_revision = revision};
+    return (struct replicated_log_node){.needed_revision = revision};
 }
 
 /* Returns the revision up to which the log is trimmed. A decision depends on the one before, so it
  * decides twice, and checks that the second trims no less. */
-static uint64_t trimmed_to(enum log_size size, const struct log_node *list, size_t count)
+static uint64_t trimmed_to(enum log_size size, const struct replicated_log_node *list, size_t count)
 {
-    static struct log_nodes nodes;
+    static struct replicated_log_nodes nodes;
     uint64_t synced_by_two = 0;
     for (nodes.count = 0; nodes.count < count; nodes.count++)
         nodes.at[nodes.count] = list[nodes.count];
@@ -31,8 +31,8 @@ static uint64_t trimmed_to(enum log_size size, const struct log_node *list, size
     return second;
 }
 #define TRIMMED_TO(size, ...)                                                                      \
-    trimmed_to(size, (const struct log_node[]){__VA_ARGS__},                                       \
-               COUNT_OF(((const struct log_node[]){__VA_ARGS__})))
+    trimmed_to(size, (const struct replicated_log_node[]){__VA_ARGS__},                            \
+               COUNT_OF(((const struct replicated_log_node[]){__VA_ARGS__})))
 
 TEST(a_small_log_is_kept_for_the_slowest_node)
 {
@@ -67,7 +67,7 @@ TEST(without_a_store_nothing_is_trimmed)
 TEST(a_node_that_syncs_a_moment_later_than_the_others_is_not_left_out)
 {
     const uint64_t revisions_per_decision = 1000, lag = revisions_per_decision / 2;
-    static struct log_nodes nodes = {.count = 3};
+    static struct replicated_log_nodes nodes = {.count = 3};
     uint64_t synced_by_two = 0;
 
     for (uint64_t decision = 1; decision <= 4; decision++) {
@@ -85,9 +85,10 @@ TEST(the_log_is_kept_for_a_node_that_catches_up_only_while_that_can_help)
     enum { STUCK, CATCHING_UP, NODES };
     const uint64_t needed = 20, nothing_kept = UINT64_MAX;
     const uint64_t keep_bytes = 1000, bytes_max = 3 * keep_bytes; /* LOG_CATCH_UP_FACTOR */
-    static struct log_nodes nodes = {.count = NODES};
-    nodes.at[STUCK] = (struct log_node){.needed_revision = 5};
-    nodes.at[CATCHING_UP] = (struct log_node){.needed_revision = needed, .makes_progress = true};
+    static struct replicated_log_nodes nodes = {.count = NODES};
+    nodes.at[STUCK] = (struct replicated_log_node){.needed_revision = 5};
+    nodes.at[CATCHING_UP] =
+        (struct replicated_log_node){.needed_revision = needed, .makes_progress = true};
     const uint64_t trimmed = needed;
     ck_assert_uint_eq(maintenance_plan_catch_up(&nodes, trimmed, bytes_max, keep_bytes).revision,
                       needed);
@@ -111,7 +112,7 @@ TEST(the_log_is_kept_for_a_node_that_catches_up_only_while_that_can_help)
 TEST(writes_are_slowed_for_a_node_that_fetches_but_not_for_one_that_is_cut_off)
 {
     const uint64_t keep_bytes = 1000;
-    static struct log_nodes nodes = {.count = 1, .at = {{.makes_progress = true}}};
+    static struct replicated_log_nodes nodes = {.count = 1, .at = {{.makes_progress = true}}};
 
     nodes.at[0].listed.state = CLUSTER_FETCHING;
     ck_assert(!maintenance_plan_catch_up(&nodes, 0, keep_bytes, keep_bytes).slows_writes);

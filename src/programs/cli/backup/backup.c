@@ -557,7 +557,7 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
     return run_on_server(cli, count, operands);
 }
 
-const struct command command_backup = {
+const struct cli_command command_backup = {
     .name = "backup",
     .operands = "SUBCOMMAND ...",
     .summary = "make, list or download backups, or back up continuously to a bucket",

@@ -396,9 +396,9 @@ static enum varve_status choose_start(struct lister *lister)
         return VARVE_OK; /* begin with the oldest base, and list every commit */
 
     /* --since is a time or a revision. Count the bases that are not later than that. */
-    struct until until = {.time_ms = request->until_ms};
-    RETURN_UNLESS_OK(until_find(request->catalog, history, &until, &lister->error));
-    const size_t count = until_count_bases(&until, history, request->until_revision);
+    struct recovery_target until = {.time_ms = request->until_ms};
+    RETURN_UNLESS_OK(recovery_target_find(request->catalog, history, &until, &lister->error));
+    const size_t count = recovery_target_count_bases(&until, history, request->until_revision);
     if (count == 0) {
         char time[UTC_TEXT_BYTES];
         cli_note("the list begins with the oldest state in the bucket, from %s",

@@ -88,28 +88,28 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
     return CLI_OK;
 }
 
-static enum varve_status print_spans(const struct spans *spans)
+static enum varve_status print_windows(const struct recovery_windows *windows)
 {
-    char line[SPAN_TEXT_BYTES];
+    char line[RECOVERY_WINDOW_TEXT_BYTES];
     if (output_is_terminal())
-        RETURN_UNLESS_OK(output_text(SPAN_HEADER "\n"));
-    for (size_t i = 0; i < spans->count; i++)
-        RETURN_UNLESS_OK(output_format("%s\n", span_format(&spans->at[i], line)));
+        RETURN_UNLESS_OK(output_text(RECOVERY_WINDOW_HEADER "\n"));
+    for (size_t i = 0; i < windows->count; i++)
+        RETURN_UNLESS_OK(output_format("%s\n", recovery_window_format(&windows->at[i], line)));
     return VARVE_OK;
 }
 
 /* Prints the periods that the bucket can restore, as one line of JSON. */
-static enum varve_status print_spans_json(const struct spans *spans)
+static enum varve_status print_windows_json(const struct recovery_windows *windows)
 {
     json_t *list = json_array();
-    for (size_t i = 0; i < spans->count; i++) {
-        const struct span *span = &spans->at[i];
-        json_t *entry = json_pack("{s:o}", "history", tree_id(span->history));
-        tree_set(&entry, "first_revision", tree_uint(span->first_revision));
-        tree_set(&entry, "first_time_ms", tree_uint(span->first_ms));
-        tree_set(&entry, "last_revision", tree_uint(span->last_revision));
-        tree_set(&entry, "last_time_ms", tree_uint(span->last_ms));
-        tree_set(&entry, "bytes", tree_uint(span->bytes));
+    for (size_t i = 0; i < windows->count; i++) {
+        const struct recovery_window *window = &windows->at[i];
+        json_t *entry = json_pack("{s:o}", "history", tree_id(window->history));
+        tree_set(&entry, "first_revision", tree_uint(window->first_revision));
+        tree_set(&entry, "first_time_ms", tree_uint(window->first_ms));
+        tree_set(&entry, "last_revision", tree_uint(window->last_revision));
+        tree_set(&entry, "last_time_ms", tree_uint(window->last_ms));
+        tree_set(&entry, "bytes", tree_uint(window->bytes));
         tree_append(&list, entry);
     }
     return output_tree(json_pack("{s:o}", "spans", list));
@@ -117,26 +117,28 @@ static enum varve_status print_spans_json(const struct spans *spans)
 
 /* Prints the periods that the bucket can restore. Returns a failure if there is none, if a full
  * backup in it is damaged, or if a restore would be ambiguous. */
-static enum cli_exit report_spans(const struct cli *cli, const struct bucket *bucket,
-                                  const struct catalog *catalog, const struct spans *spans)
+static enum cli_exit report_windows(const struct cli *cli, const struct bucket *bucket,
+                                    const struct catalog *catalog,
+                                    const struct recovery_windows *windows)
 {
     enum varve_status printed;
     if (GIVEN(cli, json))
-        printed = print_spans_json(spans);
+        printed = print_windows_json(windows);
     else
-        printed = print_spans(spans);
+        printed = print_windows(windows);
 
     enum cli_exit result = CLI_OK;
-    if (printed != VARVE_OK || spans->damaged_bases > 0) /* spans_find has named those */
+    if (printed != VARVE_OK ||
+        windows->damaged_bases > 0) /* recovery_windows_find has named those */
         result = CLI_OTHER;
-    else if (spans->count == 0)
+    else if (windows->count == 0)
         result = cli_fail(CLI_ABSENT, "%s has nothing that can be restored", bucket->address);
 
     /* If a server and its clone have both written to a history, a restore has to be told which of
      * the two to follow. The spans do not show that. */
     struct varve_error error = {0};
     for (size_t i = 0; i < catalog->history_count; i++)
-        if (lines_check(catalog, &catalog->histories[i], &stderr_log, &error) != VARVE_OK)
+        if (timeline_check(catalog, &catalog->histories[i], &stderr_log, &error) != VARVE_OK)
             result = cli_fail(CLI_OTHER, "%s: %s", error.path, error.text);
     return result;
 }
@@ -145,22 +147,22 @@ enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
 {
     struct bucket bucket;
     struct catalog catalog = {0};
-    struct spans spans = {0};
+    struct recovery_windows windows = {0};
     struct varve_error error = {0};
     const struct bucket_options place = {.address = address, .key_file = TEXT_OF(cli, key_file)};
     enum varve_status status = bucket_open(&bucket, &place, &error);
     if (status == VARVE_OK)
         status = catalog_read(&catalog, &bucket, &error);
     if (status == VARVE_OK)
-        status = spans_find(&catalog, &stderr_log, &spans, &error);
+        status = recovery_windows_find(&catalog, &stderr_log, &windows, &error);
 
     enum cli_exit result;
     if (status == VARVE_OK)
-        result = report_spans(cli, &bucket, &catalog, &spans);
+        result = report_windows(cli, &bucket, &catalog, &windows);
     else
         result = cli_fail_error(&error);
 
-    free(spans.at);
+    free(windows.at);
     catalog_deinit(&catalog);
     bucket_close(&bucket);
     return result;

@@ -69,7 +69,7 @@ static bool is_unchanged_since_end(const struct undo_source *source, const struc
     /* source->server may be from before the moment, as with --until 0s, so read it again. */
     struct server_position server = {0};
     if (read_server_position(source, &server) != VARVE_OK ||
-        !lines_share_store(history->id, server.history))
+        !timeline_share_store(history->id, server.history))
         return false;
 
     /* Follow the feed from the last revision that the bucket has. VARVE_END: the search has ended.
@@ -247,8 +247,9 @@ static enum cli_exit choose_files(struct single *single)
     if (single->is_on_server && unlink(list) != 0)
         return cli_fail(CLI_OTHER, "%s: %s", list, strerror(errno));
 
-    enum varve_status status = backup_narrow(env_posix(), single->path, &single->all,
-                                             source->prefix, source->end, &single->needed, &error);
+    enum varve_status status =
+        partial_restore_prepare(env_posix(), single->path, &single->all, source->prefix,
+                                source->end, &single->needed, &error);
     if (status == VARVE_OK)
         status = restore_check_room(source->env, single->path, backup_list_bytes(&single->needed),
                                     &error);

@@ -329,7 +329,7 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     return run_status(cli, client);
 }
 
-const struct command command_cluster = {
+const struct cli_command command_cluster = {
     .name = "cluster",
     .operands = "SUBCOMMAND ...",
     .summary = "show or change the nodes of a cluster, its groups and its slots",

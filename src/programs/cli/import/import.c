@@ -560,7 +560,7 @@ static void print_formats(void)
            "  {\"count\":1}\n");
 }
 
-const struct command command_import = {
+const struct cli_command command_import = {
     .name = "import",
     .operands = "[FILE | DIRECTORY]",
     .summary = "import CSV, JSON, an export, or the files of a directory",

@@ -162,7 +162,7 @@ static void print_details(void)
            "taken after --wait; or 6 if it was lost while COMMAND ran.\n");
 }
 
-const struct command command_lock = {
+const struct cli_command command_lock = {
     .name = "lock",
     .operands = "KEY -- COMMAND...",
     .summary = "run a command while holding a lock",

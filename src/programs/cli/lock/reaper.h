@@ -12,21 +12,21 @@
 
 /* A request from the supervisor, in which exactly one member is not 0. By closing the pipe, it asks
  * to terminate the descendants. Once that has begun, requests are ignored. */
-struct watchdog_request {
+struct reaper_request {
     uint64_t deadline_ms; /* a later deadline */
     int64_t signal;       /* for all descendants */
 };
 
 /* A report to the supervisor that the command has stopped or exited. The first report comes from
- * the command itself, and has the status WATCHDOG_STARTED. */
-#define WATCHDOG_STARTED (-1)
-struct watchdog_report {
+ * the command itself, and has the status REAPER_STARTED. */
+#define REAPER_STARTED (-1)
+struct reaper_report {
     pid_t command;
     int status; /* as from waitpid */
 };
 
 /* To initialize, zero the struct and set the first four members. */
-struct watchdog {
+struct reaper {
     int requests, reports; /* the pipes; they do not block */
     uint64_t deadline_ms;  /* the time of SIGKILL */
     uint64_t grace_ms;     /* SIGTERM comes this long before the deadline */
@@ -36,11 +36,11 @@ struct watchdog {
     bool is_terminating; /* SIGTERM has been sent */
 };
 
-/* Makes this process the watchdog. All signals must be blocked. Returns 0 or an errno. */
-int watchdog_init(struct watchdog *watchdog);
+/* Makes this process the reaper. All signals must be blocked. Returns 0 or an errno. */
+int reaper_init(struct reaper *reaper);
 
 /* Serves the supervisor's requests, and reaps descendants until none is left. Sends them SIGTERM
  * shortly before the deadline, and SIGKILL at it. Returns true if all have exited by themselves. */
-bool watchdog_run(struct watchdog *watchdog, pid_t command);
+bool reaper_run(struct reaper *reaper, pid_t command);
 
 #endif

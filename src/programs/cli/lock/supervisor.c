@@ -1,7 +1,7 @@
 /*
- * This process starts the watchdog, and the watchdog starts the command. Each has its own process
+ * This process starts the reaper, and the reaper starts the command. Each has its own process
  * group. Both are subreapers, so whichever of the two is killed, the other still finds all of the
- * command's descendants. Only the watchdog signals them while it lives: as it reaps the command, it
+ * command's descendants. Only the reaper signals them while it lives: as it reaps the command, it
  * alone knows for how long the id of that group is valid.
  */
 #include "programs/cli/lock/supervisor.h"
@@ -30,11 +30,11 @@
 
 static const int forwarded_signals[] = {SIGHUP,  SIGINT,  SIGQUIT, SIGTERM,
                                         SIGUSR1, SIGUSR2, SIGTSTP, SIGWINCH};
-static volatile sig_atomic_t request_pipe = -1; /* to the watchdog; signal handlers use it too */
+static volatile sig_atomic_t request_pipe = -1; /* to the reaper; signal handlers use it too */
 
-/* Sends a request to the watchdog. A failure needs no handling: supervisor_wait notices a watchdog
- * that has exited, and a watchdog that misses a new deadline keeps the earlier one. */
-static void send_to_watchdog(struct watchdog_request request)
+/* Sends a request to the reaper. A failure needs no handling: supervisor_wait notices a reaper
+ * that has exited, and a reaper that misses a new deadline keeps the earlier one. */
+static void send_to_reaper(struct reaper_request request)
 {
     const ssize_t written = write(request_pipe, &request, sizeof request);
     (void)written;
@@ -53,7 +53,7 @@ void signal_catch(int number, void (*handler)(int number))
 static void forward_signal(int number)
 {
     const int error = errno;
-    send_to_watchdog((struct watchdog_request){.signal = number});
+    send_to_reaper((struct reaper_request){.signal = number});
     errno = error;
 }
 
@@ -108,13 +108,13 @@ struct launch {
     pid_t job; /* this process's group */
 };
 
-/* Executes the command in the newly forked child of the watchdog, in a process group of its own.
+/* Executes the command in the newly forked child of the reaper, in a process group of its own.
  * `reports` is the pipe to the supervisor. */
 static _Noreturn void exec_command(const struct supervisor *supervisor, const struct launch *launch,
                                    int reports)
 {
     /* Report before taking the terminal, so that the supervisor can always take it back. */
-    const struct watchdog_report report = {.command = getpid(), .status = WATCHDOG_STARTED};
+    const struct reaper_report report = {.command = getpid(), .status = REAPER_STARTED};
     if (setpgid(0, 0) != 0 || write(reports, &report, sizeof report) != sizeof report)
         _exit(EXIT_CANNOT_RUN);
 
@@ -123,7 +123,7 @@ static _Noreturn void exec_command(const struct supervisor *supervisor, const st
     if (isatty(STDIN_FILENO) && isatty(STDOUT_FILENO))
         (void)pass_terminal(supervisor, launch->job, getpid());
 
-    /* If the watchdog and the supervisor are both killed, the kernel still kills the command. */
+    /* If the reaper and the supervisor are both killed, the kernel still kills the command. */
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0) {
         print_line(stderr, "varve: cannot make the command exit with varve: %s", strerror(errno));
         _exit(EXIT_CANNOT_RUN);
@@ -140,21 +140,21 @@ static _Noreturn void exec_command(const struct supervisor *supervisor, const st
     _exit(error == ENOENT ? EXIT_NOT_FOUND : EXIT_CANNOT_RUN);
 }
 
-/* Is the main function of the watchdog process: forks the command, and watches it until no
+/* Is the main function of the reaper process: forks the command, and watches it until no
  * descendant is left. Exits with 1 if the command had to be terminated or its deadline had already
  * passed, and otherwise with 0. */
-static _Noreturn void run_watchdog(const struct supervisor *supervisor, const struct launch *launch,
-                                   struct watchdog *watchdog)
+static _Noreturn void run_reaper(const struct supervisor *supervisor, const struct launch *launch,
+                                 struct reaper *reaper)
 {
-    const int error = watchdog_init(watchdog);
-    if (boottime_ms() >= watchdog->deadline_ms)
+    const int error = reaper_init(reaper);
+    if (boottime_ms() >= reaper->deadline_ms)
         _exit(1);
 
     pid_t command = -1;
     if (error == 0)
         command = fork();
     if (command == 0)
-        exec_command(supervisor, launch, watchdog->reports);
+        exec_command(supervisor, launch, reaper->reports);
     if (command < 0) {
         print_line(stderr, "varve: the command cannot be started: %s",
                    strerror(error != 0 ? error : errno));
@@ -163,23 +163,23 @@ static _Noreturn void run_watchdog(const struct supervisor *supervisor, const st
 
     /* The command does this too, so that its group exists whichever process runs first. */
     (void)setpgid(command, command);
-    _exit(watchdog_run(watchdog, command) ? 0 : 1);
+    _exit(reaper_run(reaper, command) ? 0 : 1);
 }
 
-/* Forks the watchdog, with a pipe in each direction. Returns 0 or an errno. The caller has blocked
- * all signals, and they stay blocked in the watchdog. */
-static int start_watchdog(struct supervisor *supervisor, const struct launch *launch,
-                          uint64_t grace_ms)
+/* Forks the reaper, with a pipe in each direction. Returns 0 or an errno. The caller has blocked
+ * all signals, and they stay blocked in the reaper. */
+static int start_reaper(struct supervisor *supervisor, const struct launch *launch,
+                        uint64_t grace_ms)
 {
     int requests[2], reports[2];
     if (pipe2(requests, O_CLOEXEC | O_NONBLOCK) != 0 || pipe2(reports, O_CLOEXEC | O_NONBLOCK) != 0)
         return errno;
 
-    supervisor->watchdog = fork();
-    if (supervisor->watchdog < 0)
+    supervisor->reaper = fork();
+    if (supervisor->reaper < 0)
         return errno;
-    if (supervisor->watchdog == 0) {
-        struct watchdog watchdog = {
+    if (supervisor->reaper == 0) {
+        struct reaper reaper = {
             .requests = requests[0],
             .reports = reports[1],
             .deadline_ms = supervisor->deadline_ms,
@@ -187,7 +187,7 @@ static int start_watchdog(struct supervisor *supervisor, const struct launch *la
         };
         close(requests[1]);
         close(reports[0]);
-        run_watchdog(supervisor, launch, &watchdog);
+        run_reaper(supervisor, launch, &reaper);
     }
 
     close(requests[0]);
@@ -209,7 +209,7 @@ int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64
     };
     struct launch launch = {.arguments = arguments, .job = getpgrp()};
 
-    /* Block all signals until their handlers are installed. The watchdog inherits this mask. */
+    /* Block all signals until their handlers are installed. The reaper inherits this mask. */
     sigset_t all;
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, &launch.mask);
@@ -217,12 +217,12 @@ int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64
 
     int error = descendants_adopt();
     if (error == 0)
-        error = start_watchdog(ret_supervisor, &launch, grace_ms);
+        error = start_reaper(ret_supervisor, &launch, grace_ms);
     for (size_t i = 0; error == 0 && i < ARRAY_COUNT(forwarded_signals); i++)
         signal_catch(forwarded_signals[i], forward_signal);
 
     /* Restore the mask, but keep two signals blocked: SIGPIPE would come from writing to a dead
-     * watchdog, and SIGTTOU from taking the terminal back. */
+     * reaper, and SIGTTOU from taking the terminal back. */
     sigaddset(&launch.mask, SIGPIPE);
     sigaddset(&launch.mask, SIGTTOU);
     sigprocmask(SIG_SETMASK, &launch.mask, NULL);
@@ -232,18 +232,18 @@ int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64
 void supervisor_extend(struct supervisor *supervisor, uint64_t deadline_ms)
 {
     supervisor->deadline_ms = deadline_ms;
-    send_to_watchdog((struct watchdog_request){.deadline_ms = deadline_ms});
+    send_to_reaper((struct reaper_request){.deadline_ms = deadline_ms});
 }
 
-/* Handles the watchdog's reports that the command has started, exited or stopped. Does not wait for
- * more. Returns false if the watchdog has exited. */
+/* Handles the reaper's reports that the command has started, exited or stopped. Does not wait for
+ * more. Returns false if the reaper has exited. */
 static bool read_reports(struct supervisor *supervisor)
 {
-    struct watchdog_report report;
+    struct reaper_report report;
     ssize_t size;
     while ((size = read(supervisor->reports, &report, sizeof report)) == sizeof report) {
         const int status = report.status;
-        if (status == WATCHDOG_STARTED) {
+        if (status == REAPER_STARTED) {
             supervisor->command = report.command;
         } else if (!WIFSTOPPED(status)) {
             supervisor->exit_status =
@@ -272,20 +272,20 @@ bool supervisor_wait(struct supervisor *supervisor, uint64_t until_ms)
 
 bool supervisor_end(struct supervisor *supervisor, int *ret_status)
 {
-    /* Closing the pipe tells the watchdog to terminate all descendants. Signal handlers must stop
+    /* Closing the pipe tells the reaper to terminate all descendants. Signal handlers must stop
      * using it first. */
     const int requests = request_pipe;
     request_pipe = -1;
     close(requests);
 
-    /* If somebody has killed or stopped the watchdog, this process kills the descendants itself. */
+    /* If somebody has killed or stopped the reaper, this process kills the descendants itself. */
     int status = -1;
-    (void)waitpid(supervisor->watchdog, &status, WUNTRACED);
+    (void)waitpid(supervisor->reaper, &status, WUNTRACED);
     if (!WIFEXITED(status))
         descendants_kill(0);
 
     (void)read_reports(supervisor); /* for the exit status of the command */
     take_terminal_back(supervisor);
     *ret_status = supervisor->exit_status;
-    return status == 0; /* the watchdog exits with 1 if it had to terminate them */
+    return status == 0; /* the reaper exits with 1 if it had to terminate them */
 }

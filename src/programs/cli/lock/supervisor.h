@@ -14,8 +14,8 @@
 #include <sys/types.h>
 
 struct supervisor {
-    pid_t watchdog;
-    int reports;  /* the pipe from the watchdog */
+    pid_t reaper;
+    int reports;  /* the pipe from the reaper */
     int terminal; /* -1: there is none */
     uint64_t deadline_ms;
 
@@ -33,7 +33,7 @@ int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64
 /* Moves the deadline, unless SIGTERM has been sent already. */
 void supervisor_extend(struct supervisor *supervisor, uint64_t deadline_ms);
 
-/* Waits until `until_ms`. Returns false as soon as all descendants have exited, the watchdog has
+/* Waits until `until_ms`. Returns false as soon as all descendants have exited, the reaper has
  * died, or the deadline has passed. */
 bool supervisor_wait(struct supervisor *supervisor, uint64_t until_ms);
 

@@ -26,7 +26,7 @@ static void start_with(size_t files, struct open_files set)
     config.max_connections = set.connections;
     machine.files = files;
     warnings = 0;
-    budgets_resolve(&config, &machine, &(struct log){count_warning});
+    auto_settings_resolve(&config, &machine, &(struct log){count_warning});
 }
 
 /* 256 descriptors are reserved, and 64 are for refusals. Each lowered limit gets a warning. */
@@ -67,7 +67,7 @@ TEST(reload_warns_that_it_cannot_take_descriptors_from_the_open_store)
     start_with(65536, (struct open_files){AUTO, AUTO}); /* the tables get three quarters */
 
     config.max_connections = 30000;
-    budgets_resolve_reloadable(&config, &machine, &(struct log){count_warning});
+    auto_settings_resolve_reloadable(&config, &machine, &(struct log){count_warning});
 
     ck_assert_uint_eq(config.max_connections, 65536 / 4 - 256 - 64);
     ck_assert_int_eq(warnings, 1);
@@ -91,8 +91,8 @@ TEST(tables_and_connections_both_get_some_descriptors_under_any_limit)
                 ck_assert_uint_le(served, asked[c]);
                 ck_assert_uint_ge(tables, TABLES_MIN);
                 ck_assert_uint_le(tables, asked[t]);
-                ck_assert_uint_lt(served + budgets_extra_connections(&config, &machine) + tables,
-                                  files);
+                ck_assert_uint_lt(
+                    served + auto_settings_extra_connections(&config, &machine) + tables, files);
             }
         }
     }

@@ -3,10 +3,10 @@
 
 #include "support.h"
 
-static struct authority parsed(const char *text)
+static struct host_port parsed(const char *text)
 {
-    struct authority authority = {0};
-    ck_assert_msg(authority_parse(varve_slice_str(text), &authority), "%s is rejected", text);
+    struct host_port authority = {0};
+    ck_assert_msg(host_port_parse(varve_slice_str(text), &authority), "%s is rejected", text);
     return authority;
 }
 
@@ -44,7 +44,7 @@ TEST(authority_is_split_and_only_unambiguous_hosts_count_as_loopback)
     };
 
     for (size_t i = 0; i < COUNT_OF(cases); i++) {
-        struct authority authority = parsed(cases[i].text);
+        struct host_port authority = parsed(cases[i].text);
         ck_text(authority.host, cases[i].host);
         ck_assert_uint_eq(authority.port, cases[i].port);
         const enum host_kind kind = cases[i].kind;
@@ -93,21 +93,21 @@ TEST(text_that_is_not_a_host_with_an_optional_port_is_refused)
     for (size_t i = 0; i < COUNT_OF(texts); i++) {
         struct varve_slice text;
         uint8_t *copy = exact_copy(varve_slice_str(texts[i]), &text);
-        struct authority authority = {0};
-        ck_assert_msg(!authority_parse(text, &authority), "%s is accepted", texts[i]);
+        struct host_port authority = {0};
+        ck_assert_msg(!host_port_parse(text, &authority), "%s is accepted", texts[i]);
         free(copy);
     }
 }
 
 TEST(comparison_ignores_case_and_fills_in_the_default_port)
 {
-    struct authority plain = parsed("a"), with = parsed("A:80"), other = parsed("a:81");
-    struct authority dotted = parsed("a.");
+    struct host_port plain = parsed("a"), with = parsed("A:80"), other = parsed("a:81");
+    struct host_port dotted = parsed("a.");
 
-    ck_assert(authority_equals(&plain, &with, /* default port */ 80));
-    ck_assert(!authority_equals(&plain, &with, /* default port */ 443));
-    ck_assert(!authority_equals(&with, &other, /* default port */ 80));
-    ck_assert(!authority_equals(&plain, &dotted, /* default port */ 80));
+    ck_assert(host_port_equals(&plain, &with, /* default port */ 80));
+    ck_assert(!host_port_equals(&plain, &with, /* default port */ 443));
+    ck_assert(!host_port_equals(&with, &other, /* default port */ 80));
+    ck_assert(!host_port_equals(&plain, &dotted, /* default port */ 80));
 }
 
 TEST(host_list_matches_whole_names_ignoring_case_port_and_final_dot)
@@ -120,11 +120,11 @@ TEST(host_list_matches_whole_names_ignoring_case_port_and_final_dot)
     ck_assert(host_list_is_valid(list));
 
     for (size_t i = 0; i < COUNT_OF(listed); i++) {
-        struct authority authority = parsed(listed[i]);
+        struct host_port authority = parsed(listed[i]);
         ck_assert_msg(host_list_has(list, &authority), "%s", listed[i]);
     }
     for (size_t i = 0; i < COUNT_OF(unlisted); i++) {
-        struct authority authority = parsed(unlisted[i]);
+        struct host_port authority = parsed(unlisted[i]);
         ck_assert_msg(!host_list_has(list, &authority), "%s", unlisted[i]);
         ck_assert(!host_list_has("", &authority));
     }

@@ -132,7 +132,7 @@ static int resolve_for(uint64_t memory, struct service_config *config)
     struct machine_limits machine = MACHINE_AMPLE;
     machine.memory_bytes = memory;
     int warnings = 0;
-    budgets_resolve(config, &machine, &(struct log){count_warning, &warnings});
+    auto_settings_resolve(config, &machine, &(struct log){count_warning, &warnings});
     ck_assert_int_eq(varve_options_check(&config->engine, NULL), VARVE_OK);
     return warnings;
 }

@@ -13,7 +13,7 @@ struct parsed {
     char text[256];
     struct header headers[HEADERS_MAX];
     struct fields fields;
-    struct wire_header wire;
+    struct raw_header wire;
 };
 
 /* Overwrites the first `mark` in `at` with NULs, and returns the text after it. */
@@ -32,7 +32,7 @@ static void parse(struct parsed *parsed, const char *text)
     memset(parsed, 0, sizeof *parsed);
     snprintf(parsed->text, sizeof parsed->text, "%s", text);
     char *at = parsed->text;
-    struct wire_header *wire = &parsed->wire;
+    struct raw_header *wire = &parsed->wire;
     wire->method = at;
     at = end_part(at, " ");
     wire->target_at = at;
@@ -58,7 +58,7 @@ static void parse(struct parsed *parsed, const char *text)
 static void ck_bad_framing(struct parsed *parsed)
 {
     struct problem problem = {0};
-    ck_status(wire_check(&parsed->wire, &problem), VARVE_INVALID);
+    ck_status(smuggling_check(&parsed->wire, &problem), VARVE_INVALID);
     ck_problem(&problem, PROBLEM_BAD_FRAMING, NULL);
 }
 
@@ -66,7 +66,7 @@ static void ck_bad_framing(struct parsed *parsed)
  * 1.0, which rejects such gaps itself. */
 static void ck_gap_refused(struct parsed *parsed)
 {
-    if (!wire_library_is_strict())
+    if (!smuggling_library_is_strict())
         ck_bad_framing(parsed);
 }
 
@@ -85,7 +85,7 @@ TEST(well_formed_request_headers_are_accepted)
         struct parsed parsed;
         struct problem problem = {0};
         parse(&parsed, texts[i]);
-        ck_ok(wire_check(&parsed.wire, &problem));
+        ck_ok(smuggling_check(&parsed.wire, &problem));
     }
 }
 

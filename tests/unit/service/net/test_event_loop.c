@@ -116,10 +116,10 @@ static void service_setup(void)
 {
     struct settings *settings = NULL;
     config_init(&config);
-    budgets_resolve(&config, &MACHINE_AMPLE, &(struct log){0});
+    auto_settings_resolve(&config, &MACHINE_AMPLE, &(struct log){0});
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
     service = (struct service){.config = &config, .logger = &logger, .proxy = &proxy_hooks};
-    service.extra_connections = budgets_extra_connections(&config, &MACHINE_AMPLE);
+    service.extra_connections = auto_settings_extra_connections(&config, &MACHINE_AMPLE);
     service_init(&service);
     must_ok(settings_load(&config, NULL, &settings, NULL));
     service_set_settings(&service, settings);
