@@ -250,7 +250,7 @@ varve_client_delete_range(struct varve_client *client, const struct varve_client
 
 /*
  * Following the store: every commit, in order, once. When a key expires there is no commit, so a
- * follower has to drop it at its expiry time. */
+ * subscriber has to drop it at its expiry time. */
 enum varve_client_change_kind {
     /* Comes first. If `more` is set, the existing keys follow as puts, and then _SYNCED. If the
      * connection breaks before that, _START comes again: drop the keys that you have got so far. */

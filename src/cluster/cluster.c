@@ -557,7 +557,7 @@ unsigned cluster_node_differences(struct cluster *cluster, const struct cluster_
     return differences;
 }
 
-/* Adds the figures about the members of etcd to `stats`, whose `nodes_ready` must be set. */
+/* Adds the statistics about the members of etcd to `stats`, whose `nodes_ready` must be set. */
 static void read_member_stats(struct cluster *cluster, struct cluster_stats *stats)
 {
     struct members_view view;

@@ -1,6 +1,6 @@
 /*
  * cluster/cluster.h: one node of a replicated store. etcd keeps one ordered log, and every node
- * applies it to its own store; README.md has the argument. Thread safe, except where noted.
+ * applies it to its own store; README.md explains the design. Thread safe, except where noted.
  */
 #ifndef CLUSTER_CLUSTER_H
 #define CLUSTER_CLUSTER_H

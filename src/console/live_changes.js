@@ -1,4 +1,4 @@
-// Live: the change feed. Only a click starts it, because followers make the store keep its log.
+// Live: the change feed. Only a click starts it, because subscribers make the store keep its log.
 
 import {bytesOf, parse, request} from "./api.js";
 import {action, address, el, empty, fill, keyInput, keyLink, report, rest, row, table}

@@ -11,7 +11,7 @@
 /* The objects in one folder of the bucket, which are of one store. They are borrowed from the
  * catalog. */
 struct history {
-    uint64_t id; /* the store's history id, unless this is a later line (see timeline.h) */
+    uint64_t id; /* the store's history id, unless this is a later timeline (see timeline.h) */
     const struct object *bases, *changes; /* adjacent; by revision, and by `since` */
     size_t base_count, changes_count;
     const struct object *idles; /* by revision */

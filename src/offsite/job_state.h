@@ -20,7 +20,7 @@ struct job_options {
     atomic_bool *stop_requested; /* set it to end the job */
 };
 
-/* Names the span that the subscriber is extending. */
+/* Names the recovery window that the subscriber is extending. */
 struct window_id {
     uint64_t history;  /* of the server; 0: nothing is being followed */
     uint64_t timeline; /* the id of its folder in the bucket */
@@ -50,7 +50,7 @@ struct job {
         struct job_state state;
     } mu;
 
-    /* From the maintainer, for job_is_failing. They outlast a span. */
+    /* From the maintainer, for job_is_failing. They outlast a recovery window. */
     _Atomic unsigned base_failures, prune_failures; /* in a row */
     _Atomic uint64_t base_begun_ms; /* of the base that is being sent, by monotonic_ms; 0: none */
 };
@@ -60,7 +60,7 @@ struct job_state job_read(struct job *job);
 /* Whether bases or pruning keep failing: twice in a row, or with a base that hangs for a day. */
 bool job_is_failing(struct job *job);
 
-/* For the subscriber. A span that differs from the current one is not restorable yet. */
+/* For the subscriber. A recovery window that differs from the current one is not restorable yet. */
 void job_set_window(struct job *job, struct window_id window);
 void job_set_connection(struct job *job, uint64_t connection);
 void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms);

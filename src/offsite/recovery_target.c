@@ -44,7 +44,7 @@ static enum varve_status changes_scan(const struct catalog *catalog, const struc
     for (size_t i = 0; i < history->changes_count; i++) {
         const struct object *changes = &history->changes[i];
         if (changes->since == changes->last || changes->last <= target->corrected_revision)
-            continue; /* it only begins a span, or its times do not count */
+            continue; /* it only begins a recovery window, or its times do not count */
 
         /* If all its commits are within the limit, the name is enough. Otherwise read the object if
          * it has the first late commit, or if a clock has gone back since the object before it. */

@@ -1,6 +1,6 @@
 /*
  * offsite/recovery_target.h: finds the revision at which a restore to a time stops, although clocks
- * may have been wrong. "Times can go back" in README.md has the argument. Not thread safe.
+ * may have been wrong. "Times can go back" in README.md explains the design. Not thread safe.
  */
 #ifndef OFFSITE_RECOVERY_TARGET_H
 #define OFFSITE_RECOVERY_TARGET_H

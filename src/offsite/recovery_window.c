@@ -1,4 +1,5 @@
-/* Each complete base begins a span, unless the changes after an earlier one have reached it. */
+/* Each complete base begins a recovery window, unless the changes after an earlier one have reached
+ * it. */
 #include "offsite/recovery_window.h"
 
 #include <assert.h>
@@ -9,8 +10,8 @@
 #include "os/utc.h"
 
 /* Records a complete base in `windows`, the periods that can be restored. It belongs to the last
- * span if the changes of that reach it, and otherwise begins a new one. Bases must come in the
- * order of their revisions, and `windows` must have room. */
+ * recovery window if the changes of that reach it, and otherwise begins a new one. Bases must come
+ * in the order of their revisions, and `windows` must have room. */
 static void base_add(struct recovery_windows *windows, const struct history *history,
                      const struct object *object, const struct base *base)
 {

@@ -101,7 +101,7 @@ uint64_t overlap_fetch(struct varve_client *client, const struct server_position
         server_follow(client, server, server->revision - 1, on_fetch_change, &fetch) == VARVE_END)
         return fetch.time_ms;
 
-    /* A span can begin without it, since it continues nothing. */
+    /* A recovery window can begin without it, since it continues nothing. */
     buf_clear(lines);
     ret_overlap->state = OVERLAP_PASSED;
     return 0;
@@ -137,12 +137,13 @@ enum varve_status overlap_probe(const struct catalog *catalog, const struct hist
 {
     struct overlap overlap;
     *ret_match = MATCH_NONE;
-    if (server->revision < timeline->highest) /* the server lacks commits of the line */
+    if (server->revision < timeline->highest) /* the server lacks commits of the timeline */
         return VARVE_OK;
     RETURN_UNLESS_OK(overlap_read(catalog, timeline, timeline->highest, &overlap, ret_error));
 
-    /* Have the server repeat the line's last commit. If there is none to compare, or the server no
-     * longer has it (VARVE_HISTORY_GONE), only see whether it can continue from the line's end. */
+    /* Have the server repeat the timeline's last commit. If there is none to compare, or the server
+     * no longer has it (VARVE_HISTORY_GONE), only see whether it can continue from the timeline's
+     * end. */
     enum varve_status status = VARVE_HISTORY_GONE;
     if (overlap.state == OVERLAP_COMPARING)
         status = server_follow(client, server, overlap.since, on_probe_change, &overlap);
@@ -152,7 +153,7 @@ enum varve_status overlap_probe(const struct catalog *catalog, const struct hist
     }
 
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
-        return VARVE_OK;     /* the server cannot continue from the line's end */
+        return VARVE_OK;     /* the server cannot continue from the timeline's end */
     if (status != VARVE_END) /* the callback has not reached a result */
         return server_fail(client, status, ret_error);
     if (overlap.state != OVERLAP_DIFFERS)

@@ -1,6 +1,6 @@
 /*
  * offsite/resume_overlap.h: checks that a server continues the changes in a bucket, by asking it
- * again for their last commit. "A store that was rolled back" in README.md has the argument. Not
+ * again for their last commit. "A store that was rolled back" in README.md explains the design. Not
  * thread safe.
  */
 #ifndef OFFSITE_RESUME_OVERLAP_H
@@ -30,10 +30,10 @@ MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
                                           struct overlap *ret_overlap,
                                           struct varve_error *ret_error);
 
-/* Asks the server for the commit of its present revision, with which a new span begins. Appends its
- * lines to the empty buffer `lines`, prepares `ret_overlap` to compare it, and returns its time.
- * Returns 0, with `lines` empty and the state OVERLAP_PASSED, if the server has dropped that
- * commit, if its revision has only jumped, or if the request fails. */
+/* Asks the server for the commit of its present revision, with which a new recovery window begins.
+ * Appends its lines to the empty buffer `lines`, prepares `ret_overlap` to compare it, and returns
+ * its time. Returns 0, with `lines` empty and the state OVERLAP_PASSED, if the server has dropped
+ * that commit, if its revision has only jumped, or if the request fails. */
 uint64_t overlap_fetch(struct varve_client *client, const struct server_position *server,
                        struct buf *lines, struct overlap *ret_overlap);
 
@@ -42,11 +42,11 @@ uint64_t overlap_fetch(struct varve_client *client, const struct server_position
  * OVERLAP_DIFFERS, so the server must have reached `end`. */
 void overlap_compare(struct overlap *overlap, const struct varve_client_change *change);
 
-/* How certain it is that a server continues a line; a later one is more certain. */
+/* How certain it is that a server continues a timeline; a later one is more certain. */
 enum overlap_match {
     MATCH_NONE,     /* it does not, or it no longer has the changes that would show it */
-    MATCH_POSITION, /* it has the changes after the line's end, but no commit to compare */
-    MATCH_COMMIT,   /* it has the line's last commit */
+    MATCH_POSITION, /* it has the changes after the timeline's end, but no commit to compare */
+    MATCH_COMMIT,   /* it has the timeline's last commit */
 };
 /* Finds out whether the server's commits continue those in `timeline`, a folder of the bucket.
  * MATCH_COMMIT: it has the same last commit. MATCH_POSITION: no commit could be compared, but it

@@ -251,8 +251,9 @@ static enum varve_status timeline_continue(struct subscriber *subscriber,
     return overlap_read(catalog, timeline, timeline->highest, &subscriber->overlap, ret_error);
 }
 
-/* Begins a span (an unbroken run of changes) in the bucket's folder `id`, at the server's present
- * revision. It uploads an object at once, so that the bucket shows where the span begins. */
+/* Begins a recovery window in the bucket's folder `id`, at the server's present
+ * revision. It uploads an object at once, so that the bucket shows where the recovery window
+ * begins. */
 static enum varve_status timeline_begin_window(struct subscriber *subscriber,
                                                const struct catalog *catalog, uint64_t id,
                                                struct varve_error *ret_error)
@@ -262,7 +263,7 @@ static enum varve_status timeline_begin_window(struct subscriber *subscriber,
     next->since = next->last = subscriber->server.revision;
 
     /* That object gets the server's last commit. If nobody writes until the connection ends, the
-     * next one has nothing else to compare, and could not continue the span. */
+     * next one has nothing else to compare, and could not continue the recovery window. */
     const uint64_t commit_ms = overlap_fetch(subscriber->client, &subscriber->server,
                                              &subscriber->lines, &subscriber->overlap);
     subscriber->whole_bytes = subscriber->lines.size;
@@ -278,8 +279,8 @@ static enum varve_status timeline_begin_window(struct subscriber *subscriber,
     return VARVE_OK;
 }
 
-/* Continues the backup in a new folder (a "line"), because the server lacks commits of `old`. That
- * folder stays as it is, and can still be restored. */
+/* Continues the backup in a new folder (a timeline), because the server lacks commits of `old`.
+ * That folder stays as it is, and can still be restored. */
 static enum varve_status timeline_fork(struct subscriber *subscriber, const struct catalog *catalog,
                                        const struct history *old, struct varve_error *ret_error)
 {
@@ -299,7 +300,7 @@ static enum varve_status timeline_fork(struct subscriber *subscriber, const stru
     return VARVE_OK;
 }
 
-/* Compares the server with each of its store's folders ("lines") in the bucket, and sets
+/* Compares the server with each of its store's folders (timelines) in the bucket, and sets
  * `*timeline` to the one that it most certainly continues. If none matches, `*timeline` is
  * unchanged. */
 static enum varve_status timeline_match(struct subscriber *subscriber,
@@ -316,7 +317,7 @@ static enum varve_status timeline_match(struct subscriber *subscriber,
                                            &match, ret_error));
 
         /* Of equal matches, take the newest. But a server also has the commit at which a snapshot
-         * of it has begun a line, so of two commits that it has, the later one counts. */
+         * of it has begun a timeline, so of two commits that it has, the later one counts. */
         bool wins_tie = match != MATCH_NONE && each == newest;
         if (match == MATCH_COMMIT && each->highest != (*timeline)->highest)
             wins_tie = each->highest > (*timeline)->highest;
@@ -328,7 +329,7 @@ static enum varve_status timeline_match(struct subscriber *subscriber,
     return VARVE_OK;
 }
 
-/* Finds the folder (a "line") of the bucket that the server's commits belong to, or else the one
+/* Finds the folder (a timeline) of the bucket that the server's commits belong to, or else the one
  * that it has left by a rollback. `*ret_timeline` is NULL if the bucket has no folder of this
  * store. */
 static enum varve_status timeline_find(struct subscriber *subscriber, const struct catalog *catalog,
@@ -351,7 +352,7 @@ static enum varve_status timeline_find(struct subscriber *subscriber, const stru
     return timeline_match(subscriber, catalog, newest, ret_timeline, ret_error);
 }
 
-/* Chooses the folder (a "line") of the bucket to write to, and the revision from which the next
+/* Chooses the folder (a timeline) of the bucket to write to, and the revision from which the next
  * connection follows the server's change feed. That is the folder's end if possible. It is the
  * server's present revision for a store that is new to the bucket, after a rollback (which begins a
  * new folder), and after changes were missed. */
@@ -487,7 +488,7 @@ static enum varve_status idle_record(struct subscriber *subscriber, struct varve
     return bucket_put(&subscriber->bucket, idle.name, varve_slice_str(""), ret_error);
 }
 
-/* Ends the span (the unbroken run of changes in the bucket), because the server's feed cannot
+/* Ends the recovery window, because the server's feed cannot
  * continue it, as `status` says. Warns, and records the position that was refused, so that the next
  * connection begins after the gap. That needs a new full backup. */
 static void window_end_at_gap(struct subscriber *subscriber, enum varve_status status,

@@ -131,7 +131,7 @@ enum varve_status timeline_check(const struct catalog *catalog, const struct his
                                  const struct log *log, struct varve_error *ret_error)
 {
     /* Compare each object with the one before it that reaches the highest revision. Where they
-     * conflict, a line ends with the one that ends first. */
+     * conflict, a timeline ends with the one that ends first. */
     const struct object *furthest = history->changes;
     bool has_conflict = false;
     for (size_t i = 1; i < history->changes_count; i++) {
@@ -184,8 +184,8 @@ static enum varve_status timeline_compare(const struct catalog *catalog,
     return changes_compare(catalog, own, other, ret_error);
 }
 
-/* Checks that all changes of `history` that span the revision of `base` agree with `timeline`.
- * VARVE_CONFLICT: another line has that revision too, and so may have made the base. */
+/* Checks that all changes of `history` that include the revision of `base` agree with `timeline`.
+ * VARVE_CONFLICT: another timeline has that revision too, and so may have made the base. */
 static enum varve_status base_timeline_check(const struct catalog *catalog,
                                              const struct history *history,
                                              const struct history *timeline,
@@ -236,7 +236,7 @@ enum varve_status timeline_select(const struct catalog *catalog, const struct hi
             continue;
         const enum varve_status status =
             base_timeline_check(catalog, history, ret_timeline, base, ret_error);
-        if (status == VARVE_CONFLICT) /* another line may have made it */
+        if (status == VARVE_CONFLICT) /* another timeline may have made it */
             continue;
         if (status != VARVE_OK)
             return status;

@@ -1,4 +1,4 @@
-/* "Moves" in README.md has the argument. */
+/* "Moves" in README.md explains the design. */
 #include "shards/move_timing.h"
 
 #include "base/minmax.h"

@@ -1,6 +1,6 @@
 /*
  * shards/placement.h: which keys this group serves, by the map in its store's replica
- * metadata, and the rules by which a request is refused. README.md has the argument. This file
+ * metadata, and the rules by which a request is refused. README.md explains the design. This file
  * waits for nothing, and uses no network.
  */
 #ifndef SHARDS_PLACEMENT_H

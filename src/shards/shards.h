@@ -1,7 +1,7 @@
 /*
  * shards/shards.h: what a node of a sharded store does by itself: it learns which nodes are
  * healthy and which slots the other groups claim, holds requests for moving slots, and runs the
- * moves (slot_mover.h). README.md has the argument. Thread safe.
+ * moves (slot_mover.h). README.md explains the design. Thread safe.
  */
 #ifndef SHARDS_SHARDS_H
 #define SHARDS_SHARDS_H
@@ -84,7 +84,7 @@ unsigned shards_describe_dispute(struct shards *shards, char ret_text[SHARDS_DIS
 void shards_count_redirect(struct shards *shards);
 /* Counts a request that is sent on to other groups. */
 void shards_count_forward(struct shards *shards);
-/* Fills the figures of `stats` that concern slots. */
+/* Fills the statistics of `stats` that concern slots. */
 void shards_stats_read(struct shards *shards, struct cluster_stats *stats);
 
 #endif

@@ -1,6 +1,6 @@
 /*
  * shards/slot_mover.h: the thread of a node that drives a move of slots into its group, and
- * deletes the keys that its group has given away. "Moves" in README.md has the argument.
+ * deletes the keys that its group has given away. "Moves" in README.md explains the design.
  */
 #ifndef SHARDS_SLOT_MOVER_H
 #define SHARDS_SLOT_MOVER_H

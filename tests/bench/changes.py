@@ -1,6 +1,6 @@
 """The measurements of changes.sh. Writes files for table.py to the folder that is its argument.
 
-Each measurement has a new server with an empty store, so that none inherits the followers, the
+Each measurement has a new server with an empty store, so that none inherits the subscribers, the
 memory or the kept log of another.
 """
 
@@ -31,7 +31,7 @@ class Varved:
     name = "varved"
 
     def __init__(self):
-        # Followers may take three quarters of the connections.
+        # Subscribers may take three quarters of the connections.
         limit = max(FEW, MANY) * 4 // 3 + SPARE_CONNECTIONS
         self.daemon = Daemon(
             env={"VARVE_MAX_CONNECTIONS": str(limit), "VARVE_HTTP_THREADS": None}
@@ -46,7 +46,7 @@ class Varved:
         return "/changes?heartbeat=60&prefix=" + prefix, None
 
     def put(self, key):
-        """Returns (request, what a follower's line for it contains)."""
+        """Returns (request, what a subscriber's line for it contains)."""
         return make_request("PUT", "/kv/" + key, {"value": ""}), key.encode()
 
 
@@ -132,19 +132,21 @@ def alone(stack, server):
 
 def idle(count):
     @contextlib.contextmanager
-    def add_followers(stack, server):
+    def add_subscribers(stack, server):
         before = resident_kib(server)
         for number in range(count):
             follow(stack, server, "idle/%d/" % number)
-        note("memory", f"{count:,} followers", server.name, (resident_kib(server) - before) / count)
+        note(
+            "memory", f"{count:,} subscribers", server.name, (resident_kib(server) - before) / count
+        )
         yield
 
-    return add_followers
+    return add_subscribers
 
 
 @contextlib.contextmanager
 def reading(stack, server):
-    """The follower is cat, which costs the machine the least."""
+    """The subscriber is cat, which costs the machine the least."""
     conn = follow(stack, server, "bench/")
     conn.socket.setblocking(True)
     reader = stack.enter_context(
@@ -152,18 +154,18 @@ def reading(stack, server):
     )
     stack.callback(reader.kill)
     yield
-    assert reader.poll() is None, "the follower was disconnected"
+    assert reader.poll() is None, "the subscriber was disconnected"
 
 
 @contextlib.contextmanager
 def sleeping(stack, server):
-    """The follower reads nothing."""
+    """The subscriber reads nothing."""
     follow(stack, server, "bench/")
     yield
 
 
-def time_puts(stack, server, row, with_followers):
-    with with_followers(stack, server):
+def time_puts(stack, server, row, with_subscribers):
+    with with_subscribers(stack, server):
         return time_round(row, server.name, [server.process.pid], put_rate, server)
 
 
@@ -177,7 +179,10 @@ def note_delays(row, server, seconds):
 
 def delays(stack, server):
     """A line that arrives before the acknowledgement counts as no delay."""
-    follower, writer = follow(stack, server, "bench/"), stack.enter_context(Connection(server.port))
+    subscriber, writer = (
+        follow(stack, server, "bench/"),
+        stack.enter_context(Connection(server.port)),
+    )
     since_sent, since_acknowledged = [], []
     for number in range(SAMPLES):
         request, mark = server.put("bench/%06d" % number)
@@ -185,11 +190,11 @@ def delays(stack, server):
         writer.send(request)
         assert writer.response().status == 200
         acknowledged = time.monotonic()
-        follower.read_until(mark)
+        subscriber.read_until(mark)
         since_sent.append(time.monotonic() - sent)
         since_acknowledged.append(time.monotonic() - acknowledged)
-    note_delays("acknowledgement to follower", server, since_acknowledged)
-    note_delays("request to follower", server, since_sent)
+    note_delays("acknowledgement to subscriber", server, since_acknowledged)
+    note_delays("request to subscriber", server, since_sent)
 
 
 def expiries(stack, server):
@@ -222,13 +227,19 @@ def run(kind, measure, *arguments):
 def main():
     most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    both = {"no follower": alone, f"{FEW:,} idle followers": idle(FEW), "one of all keys": reading}
-    own = {f"{MANY:,} idle followers": idle(MANY), "one that sleeps": sleeping}
+    both = {
+        "no subscriber": alone,
+        f"{FEW:,} idle subscribers": idle(FEW),
+        "one of all keys": reading,
+    }
+    own = {f"{MANY:,} idle subscribers": idle(MANY), "one that sleeps": sleeping}
     for _ in range(ROUNDS):
         for kind, loads in ((Varved, both | own), (Etcd, both)):
-            rates = {row: run(kind, time_puts, row, followers) for row, followers in loads.items()}
+            rates = {
+                row: run(kind, time_puts, row, subscribers) for row, subscribers in loads.items()
+            }
             for row, rate in rates.items():
-                note("shares", row, kind.name + ", %", 100 * rate / rates["no follower"])
+                note("shares", row, kind.name + ", %", 100 * rate / rates["no subscriber"])
             run(kind, delays)
         run(Varved, expiries)
 

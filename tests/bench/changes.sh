@@ -1,13 +1,14 @@
 #!/bin/sh
-# What followers cost writers, and how soon they learn of a commit, beside etcd's watch through its
-# JSON gateway; and how soon a waiting read sees an expiry.
+# What subscribers cost writers, and how soon they learn of a commit, beside etcd's watch through
+# its JSON gateway; and how soon a waiting read sees an expiry.
 #
 #   sh tests/bench/changes.sh
 #
-# wrk sends durable PUTs on 32 connections for SECONDS_EACH (5): with no follower, with FEW (1,000)
-# and with MANY (10,000) idle ones of different prefixes, with one of all keys, and with one that
-# reads nothing. The delays are those of SAMPLES (500) single PUTs. Installs Debian's etcd-server if
-# there is no etcd. Prints Markdown tables of the medians of ROUNDS (3) rounds. Takes 3 minutes.
+# wrk sends durable PUTs on 32 connections for SECONDS_EACH (5): with no subscriber, with FEW
+# (1,000) and with MANY (10,000) idle ones of different prefixes, with one of all keys, and with one
+# that reads nothing. The delays are those of SAMPLES (500) single PUTs. Installs Debian's
+# etcd-server if there is no etcd. Prints Markdown tables of the medians of ROUNDS (3) rounds. Takes
+# 3 minutes.
 title="changes"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
@@ -31,8 +32,8 @@ table() {
 }
 
 table rates "Durable PUTs per second at 32 connections." --ratio "vs. etcd=varved/etcd"
-table shares "The same, in percent of the rate without followers in the same round."
+table shares "The same, in percent of the rate without subscribers in the same round."
 table costs "Processor time of the server for one PUT, microseconds." --less-is-better \
     --ratio "vs. etcd=varved/etcd"
-table memory "Resident memory per idle follower, KiB."
+table memory "Resident memory per idle subscriber, KiB."
 table delays "Delays, milliseconds."

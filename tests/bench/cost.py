@@ -1,6 +1,6 @@
 """Measures what one request of each kind costs varved, and compares two builds.
 
-    cost.py [--time] [--beside PROGRAM] [--followers N] [WORD...]
+    cost.py [--time] [--beside PROGRAM] [--subscribers N] [WORD...]
 
 The environment variable VARVED names the build. Words select the rows whose names contain one of
 them. Prints a Markdown table. A ratio is the cost of VARVED divided by that of PROGRAM.
@@ -8,7 +8,7 @@ them. Prints a Markdown table. A ratio is the cost of VARVED divided by that of 
 By default, callgrind counts the instructions and system calls of all threads for one client. Those
 hardly depend on what else the machine does, but on the compiler and the libraries. With --time, the
 builds take short turns, and the figure is their processor time, with the kernel's. That also shows
-cache misses, which are most of what idle followers cost.
+cache misses, which are most of what idle subscribers cost.
 """
 
 import argparse
@@ -79,7 +79,7 @@ class Kind:
     per_turn: int  # how many requests a turn has
     make: typing.Callable[[int], bytes]  # the request with this number
     is_cold: bool = False  # the table files are dropped from the page cache before each turn
-    is_followed: bool = False  # a follower gets each write
+    is_followed: bool = False  # a subscriber gets each write
     reconnects: bool = False
 
 
@@ -108,7 +108,7 @@ KINDS = {
         128, lambda n: put(scattered("written", n), {"value": DOCUMENT, "encoding": "json"})
     ),
     "PUT of 100 KB": Kind(8, lambda n: put(scattered("written", n), random_value(100_000))),
-    "PUT for one follower": Kind(
+    "PUT for one subscriber": Kind(
         32, lambda n: put("followed", random_value(100)), is_followed=True
     ),
     "DELETE": Kind(128, lambda n: make_request("DELETE", "/kv/" + scattered("written", n))),
@@ -119,12 +119,12 @@ KINDS = {
 SETUPS = {
     "": list(KINDS),
     ", with TLS": ["GET of 100 B", "GET on a new connection"],
-    ", beside idle followers": [
+    ", beside idle subscribers": [
         "GET of 100 B",
         "GET of 4 KB, cold",
         "page of 10 x 100 B",
         "PUT of 100 B",
-        "PUT for one follower",
+        "PUT for one subscriber",
         "batch of 1,000 puts",
     ],
 }
@@ -135,7 +135,7 @@ class Server:
 
     def __init__(self, program, setup, options):
         self.daemon = Daemon(
-            ["--http-threads=1", "--max-connections=%d" % (2 * options.followers + 100)], env={}
+            ["--http-threads=1", "--max-connections=%d" % (2 * options.subscribers + 100)], env={}
         )
         self.daemon.program = program
         self.vgdb_prefix = "--vgdb-prefix=" + os.path.join(self.daemon.dir, "vgdb")
@@ -146,9 +146,9 @@ class Server:
 
         self.connection = self.daemon.start().connect()
         self.load()
-        self.followers = [
+        self.subscribers = [
             self.follow("prefix=idle/%d/" % number)
-            for number in range(options.followers if "followers" in setup else 0)
+            for number in range(options.subscribers if "subscribers" in setup else 0)
         ]
 
     def use_callgrind(self):
@@ -176,11 +176,11 @@ class Server:
         self.send(put("document", {"value": DOCUMENT, "encoding": "json"}))
 
     def follow(self, query):
-        """Returns the connection of a new follower, which has got its first line."""
-        follower = self.daemon.connect()
-        follower.send(get("/changes?heartbeat=60&" + query))
-        follower.read_until(b"}\n")
-        return follower
+        """Returns the connection of a new subscriber, which has got its first line."""
+        subscriber = self.daemon.connect()
+        subscriber.send(get("/changes?heartbeat=60&" + query))
+        subscriber.read_until(b"}\n")
+        return subscriber
 
     def send(self, request, connection=None):
         connection = connection or self.connection
@@ -193,7 +193,7 @@ class Server:
             with open(path, "rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
-    def run_turn(self, kind, requests, follower):
+    def run_turn(self, kind, requests, subscriber):
         if kind.is_cold:
             self.drop_page_cache()
         for request in requests:
@@ -202,8 +202,8 @@ class Server:
                     self.send(request, connection)
             else:
                 self.send(request)
-            if follower:
-                follower.read_until(b'"followed"')
+            if subscriber:
+                subscriber.read_until(b'"followed"')
 
     def microseconds(self):
         """The processor time of all threads, from the clock that clock_getcpuclockid gives."""
@@ -249,14 +249,14 @@ def measure(servers, kind, is_timed):
     measure_turn = time_turn if is_timed else count_turn
     samples = {server: [] for server in servers}
     with contextlib.ExitStack() as stack:
-        followers = {
+        subscribers = {
             server: kind.is_followed and stack.enter_context(server.follow("key=followed"))
             for server in servers
         }
         for turn in range(1 + (TIMED_TURNS if is_timed else COUNTED_TURNS)):
             requests = [kind.make(turn * kind.per_turn + offset) for offset in range(kind.per_turn)]
             for server in random.sample(servers, len(servers)):
-                samples[server].append(measure_turn(server, kind, requests, followers[server]))
+                samples[server].append(measure_turn(server, kind, requests, subscribers[server]))
 
     # The first turn only warms up. Timers add to a count, but nothing takes away from it.
     choose = statistics.median if is_timed else min
@@ -284,10 +284,10 @@ def main():
     )
     parser.add_argument("--time", action="store_true")
     parser.add_argument("--beside", type=os.path.abspath)
-    parser.add_argument("--followers", type=int, help="default: 8,000 with --time, else 2,000")
+    parser.add_argument("--subscribers", type=int, help="default: 8,000 with --time, else 2,000")
     parser.add_argument("words", nargs="*", default=[""])
     options = parser.parse_args()
-    options.followers = options.followers or (8_000 if options.time else 2_000)
+    options.subscribers = options.subscribers or (8_000 if options.time else 2_000)
     programs = [varved_path(), *filter(None, [options.beside])]
     resource.setrlimit(resource.RLIMIT_NOFILE, 2 * resource.getrlimit(resource.RLIMIT_NOFILE)[1:])
 

@@ -321,10 +321,10 @@ class Tasks(Case):
         async def scenario(db):
             async with db.mirror(self.prefix, on_change=block_on_a_key) as mirror:
                 await db.put(self.prefix, "v")
-                follower = await tasks.get()
+                subscriber = await tasks.get()
 
-                follower.cancel()
-                await asyncio.wait([follower])
+                subscriber.cancel()
+                await asyncio.wait([subscriber])
 
                 self.assertIn("has stopped", str(mirror.error))
             await db.delete(self.prefix)

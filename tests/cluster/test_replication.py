@@ -496,14 +496,14 @@ class CutOff(ClusterCase):
     def follow(self, node, *targets):
         """Returns a connection for each target, or None if the node's short timeout strikes."""
 
-        def followers():
+        def subscribers():
             return node.request("GET", "/stats").json()["changes"]["followers"]
 
-        node.until(lambda: followers() == 0)
+        node.until(lambda: subscribers() == 0)
         conns = [self.enterContext(node.connect()) for _ in targets]
         for conn, target in zip(conns, targets):
             conn.send(make_request("GET", target))
-        node.until(lambda: followers() == len(conns) or any(map(has_refusal, conns)))
+        node.until(lambda: subscribers() == len(conns) or any(map(has_refusal, conns)))
         if not any(map(has_refusal, conns)):
             return conns
         for conn in conns:

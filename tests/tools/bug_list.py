@@ -412,7 +412,7 @@ BUGS = [
     ("a-trickle-is-a-load", "engine/core/core.c",
      "written < until ||", "written < 0 * until ||",
      "engine/test_compaction_garbage"),
-    ("follower-skips-a-dropped-segment", "engine/wal/readable_segments.c",
+    ("subscriber-skips-a-dropped-segment", "engine/wal/readable_segments.c",
      "    return is_gone ? status_raise(VARVE_HISTORY_GONE) : VARVE_OK;",
      "    return is_gone ? VARVE_OK : VARVE_OK;", "engine/test_changes_history"),
     ("lost-commit-not-noticed", "engine/wal/readable_segments.c",

@@ -1,4 +1,4 @@
-/* Figures of different nodes and ages become comparable as limits of one counter. */
+/* Numbers of different nodes and ages become comparable as limits of one counter. */
 #include "cluster/replication/disk_headroom.h"
 
 #include "base/minmax.h"
@@ -45,7 +45,7 @@ void headroom_set_nodes(struct headroom *headroom, const struct replicated_log_n
 
         /* A node has measured its free space at the entry `headroom_version`, and what has been
          * written since is subtracted. But a node that is down (silent) applies nothing, so its
-         * figure counts as current. */
+         * number counts as current. */
         const uint64_t version = node->is_silent ? headroom->last_version : node->headroom_version;
         const uint64_t limit = limit_of(headroom, version, node->headroom_bytes);
 

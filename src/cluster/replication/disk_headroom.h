@@ -1,6 +1,6 @@
 /*
  * cluster/replication/disk_headroom.h: how many bytes of puts a node may have in flight; "Space" in
- * README.md has the argument. It has no lock, thread or clock: the caller provides these.
+ * README.md explains the design. It has no lock, thread or clock: the caller provides these.
  */
 #ifndef CLUSTER_REPLICATION_DISK_HEADROOM_H
 #define CLUSTER_REPLICATION_DISK_HEADROOM_H

@@ -194,7 +194,7 @@ static enum varve_status trim_if_due(struct maintenance *maintenance)
     return VARVE_OK;
 }
 
-/* Returns the disk space that is kept free as a margin, for writes that the nodes' figures do not
+/* Returns the disk space that is kept free as a margin, for writes that the nodes' numbers do not
  * show yet. */
 static uint64_t margin_bytes(const struct cluster *cluster)
 {

@@ -104,7 +104,7 @@ struct cluster {
         struct node_clock clock;
 
         struct headroom headroom;
-        struct { /* the maintenance thread's figures for this node's record; see record.proto */
+        struct { /* the maintenance thread's numbers for this node's record; see record.proto */
             uint64_t headroom_bytes, headroom_version, refused_bytes;
         } space;
         uint64_t transfer_revision; /* the requested checkpoint has the log up to here; or 0 */

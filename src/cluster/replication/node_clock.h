@@ -1,7 +1,7 @@
 /*
- * cluster/replication/node_clock.h: how a starting node learns the time; "Time" in README.md has
- * the argument. It has no lock, thread or clock of its own: the caller provides these. `now_ms` is
- * monotonic, and all other times are store times.
+ * cluster/replication/node_clock.h: how a starting node learns the time; "Time" in README.md
+ * explains the design. It has no lock, thread or clock of its own: the caller provides these.
+ * `now_ms` is monotonic, and all other times are store times.
  */
 #ifndef CLUSTER_REPLICATION_NODE_CLOCK_H
 #define CLUSTER_REPLICATION_NODE_CLOCK_H

@@ -230,7 +230,7 @@ static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_con
 }
 
 /* Returns whether a write is held back so that the starved batch, one that keeps losing conflicts,
- * can win. That applies to sums (increments without a condition), and to transactions that have
+ * can win. That applies to increments, which have no condition, and to transactions that have
  * lost fewer conflicts. */
 static bool gives_way(const struct queue *queue, struct varve_write_request *request,
                       uint64_t now_ms)
@@ -569,7 +569,7 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
 
 void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms)
 {
-    /* Track the fastest response. Let that figure rise only after an entry that was alone in
+    /* Track the fastest response. Let that number rise only after an entry that was alone in
      * flight: it has waited for no other, so etcd's leader may be further away now. */
     if (queue->fastest_ms == 0 || took_ms <= queue->fastest_ms)
         queue->fastest_ms = max_u64(took_ms, 1);
@@ -676,7 +676,7 @@ static void finish_channel(struct proposal_channel *channel, size_t batch_count,
         if (writes[i] == NULL) /* it has timed out */
             continue;
 
-        /* Tell the client which condition has failed, or what the sum has come to. */
+        /* Tell the client which condition has failed, or the result of the increment. */
         if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.is_increment)
             varve_batch_copy_results(writes[i]->batch, results[i].batch);
         requests_finish(finished, writes[i], results[i].status);

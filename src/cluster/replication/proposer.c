@@ -38,7 +38,7 @@ struct proposer {
     uint64_t proposed_ms;     /* when a member was last given that entry; 0: none has it yet */
     uint64_t used_ms;         /* when the channel last needed its connection */
     uint64_t tokens_revision; /* of the list that has admitted the entry's requests */
-    /* A figure that grows as the node fetches and applies, and when it last grew. */
+    /* A number that grows as the node fetches and applies, and when it last grew. */
     uint64_t progress, progress_ms;
     struct payload payload;
     struct buf list, entry, record; /* for encoding */
@@ -267,7 +267,7 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.cache = (ProtobufCBinaryData){strlen(settings.cache), (uint8_t *)settings.cache};
 
     /* Until its member of etcd first votes, a joining node reports that it has no store (both
-     * versions are 0), and is not ready. If the join failed, its last figures would otherwise keep
+     * versions are 0), and is not ready. If the join failed, its last numbers would otherwise keep
      * the others from trimming the log, and from admitting puts. */
     if (members_is_newcomer(cluster->options.members)) {
         record.synced_version = record.headroom_version = 0;

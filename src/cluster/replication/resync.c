@@ -1,7 +1,7 @@
 /*
  * The thread that gives up a store which the node cannot continue with; "Snapshot transfer" in
- * README.md has the argument. It only decides: it ends the node, and the server then discards the
- * store and starts again. A peer may take minutes for its checkpoint, so the maintenance thread
+ * README.md explains the design. It only decides: it ends the node, and the server then discards
+ * the store and starts again. A peer may take minutes for its checkpoint, so the maintenance thread
  * cannot do this.
  */
 #include "base/minmax.h"

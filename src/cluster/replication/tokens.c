@@ -1,6 +1,6 @@
 /*
  * The list of managed tokens in etcd: how a node takes it, and how it changes it.
- * service/tokens/README.md has the argument.
+ * service/tokens/README.md explains the design.
  */
 #include "cluster/replication/tokens.h"
 

@@ -1,6 +1,6 @@
 /*
  * Compares the data of the voters. etcd's database has no checksums, so a damaged member starts and
- * votes as usual, but gives other responses. "Quiet damage" in README.md has the argument.
+ * votes as usual, but gives other responses. "Quiet damage" in README.md explains the design.
  */
 #include "cluster/supervision/members_thread.h"
 

@@ -1,5 +1,5 @@
 /*
- * Whether a member fits on this machine's disks. A figure that cannot be read counts in favour of
+ * Whether a member fits on this machine's disks. A number that cannot be read counts in favour of
  * joining: the attempt then reports its own error, and a learner that fails harms nobody.
  */
 #include "cluster/supervision/disk_space.h"

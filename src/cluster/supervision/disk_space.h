@@ -9,7 +9,7 @@
 #include "base/status.h"
 
 /* Checks that a new member of etcd fits on the disk beside the store at `data_dir`, apart from the
- * data that it is going to receive. VARVE_NO_SPACE; the error's text has the figures. */
+ * data that it is going to receive. VARVE_NO_SPACE; the error's text has the numbers. */
 MUST_CHECK enum varve_status space_check_for_etcd(const char *data_dir,
                                                   struct varve_error *ret_error);
 

@@ -138,7 +138,7 @@ static double find_metric(const char *text, const char *name)
 
 /* Copies how often and how long the child has synced its WAL from its metrics into the view. Writes
  * at all nodes wait for the syncs of etcd's leader, and only etcd knows whose disk is slow. The
- * operator cannot scrape it without the cluster's secret. A failure leaves the last figures. */
+ * operator cannot scrape it without the cluster's secret. A failure leaves the last statistics. */
 static void read_sync_times(struct members *members)
 {
     if (monotonic_ms() < members->syncs_due_ms)

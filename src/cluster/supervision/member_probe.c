@@ -63,7 +63,7 @@ void probe_certificates(struct members *members)
         return;
     members->files_read_ms = monotonic_ms();
 
-    /* A file that cannot be read keeps its last figure. The connections that need it say why. */
+    /* A file that cannot be read keeps its last number. The connections that need it say why. */
     for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
         struct buf text = {0};
         if (paths[i][0] != '\0' &&

@@ -1,7 +1,7 @@
 /*
  * cluster/supervision/members.h: the members of a cluster's etcd. A thread watches them. Unless the
  * operator runs etcd, that thread also runs this machine's member, lets it join, and looks after
- * it. README.md has the argument. It outlives the node and its store. Thread safe, except where
+ * it. README.md explains the design. It outlives the node and its store. Thread safe, except where
  * noted.
  */
 #ifndef CLUSTER_SUPERVISION_MEMBERS_H

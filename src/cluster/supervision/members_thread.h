@@ -57,7 +57,7 @@ enum admission {
     ADMITTED_AS_VOTER,   /* also while a learner replaces that voter */
 };
 
-/* The figures that show whether the child is catching up, at one of the watchdog's checks. */
+/* The numbers that show whether the child is catching up, at one of the watchdog's checks. */
 struct progress_sample {
     uint64_t at_ms;
     uint64_t snapshot_bytes; /* of the snapshot that it is receiving */
@@ -196,7 +196,7 @@ bool space_is_short(const struct members *members);
 uint64_t space_incoming_snapshot_bytes(const struct members *members);
 /* Checks that this machine's disks have room for a new member of etcd, as large as `source`, and
  * with `needs_store` also for a copy of the store on that machine. VARVE_NO_SPACE; the error has
- * the folder and the figures. */
+ * the folder and the numbers. */
 MUST_CHECK enum varve_status space_check(struct members *members, struct contact *source,
                                          bool needs_store, struct varve_error *ret_error);
 

@@ -46,7 +46,7 @@ struct feed {
     atomic_bool is_queued;  /* the job is queued or running */
     struct mutex save_lock; /* held while the manifest is told whether the feed is in use */
     _Atomic uint64_t subscribers, watches;
-    atomic_bool is_saved; /* the manifest agrees with figures.feed_in_use; set under `lock` */
+    atomic_bool is_saved; /* the manifest agrees with gauges.feed_in_use; set under `lock` */
     _Atomic uint64_t tended_ms;
     struct {
         struct mutex lock;

@@ -422,7 +422,7 @@ static enum varve_status plan_suspected(struct compaction *compaction,
     return status;
 }
 
-/* Fills the planner's policy from the store's options, the task and the running compactions. */
+/* Fills the picker's policy from the store's options, the task and the running compactions. */
 static void policy_fill(const struct compaction *compaction, const struct compaction_job *task,
                         struct compaction_policy *policy)
 {

@@ -1,4 +1,4 @@
-/* A request stays queued until the planner finds nothing left to compact for it, or fails. The
+/* A request stays queued until the picker finds nothing left to compact for it, or fails. The
  * queue and each waiting caller hold a reference to the request, so a caller may stop waiting at
  * any time. */
 #include "engine/compaction/manual.h"

@@ -224,7 +224,7 @@ static enum varve_status tables_mark(const struct core *core, struct store_sampl
                 garbage_sample_table(&sample->sampler, table, /* start */ 0, dense, found));
         const double share = min_double(1, found->fates[FATE_DROPPABLE] / found->points);
         if (share >= share_min) {
-            /* This is the mark; the planner of compactions looks for it. */
+            /* This is the mark; the picker of compactions looks for it. */
             atomic_store(&table->garbage_bytes, (uint64_t)(share * (double)table->meta.file_bytes));
             *found_any = true;
             marks++;

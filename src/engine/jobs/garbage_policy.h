@@ -1,6 +1,6 @@
 /*
  * engine/jobs/garbage_policy.h: the policy that bounds the garbage in tables. A background job
- * samples the store, and marks the tables whose rewrite pays; the planner then compacts them. See
+ * samples the store, and marks the tables whose rewrite pays; the picker then compacts them. See
  * "Garbage" in README.md. Thread safe; callers hold no lock.
  */
 #ifndef ENGINE_JOBS_GARBAGE_POLICY_H

@@ -178,7 +178,7 @@ static struct read_state *publish_locked(struct version_set *versions,
     read_state_follow(read_state, now, version != NULL ? version : now->version, active, flushed);
     struct read_state *before = read_state_slot_replace(&versions->read_state, read_state);
 
-    /* These figures tell waiters that a flush has finished, so update them only after its table has
+    /* These gauges tell waiters that a flush has finished, so update them only after its table has
      * been published. */
     if (version != NULL)
         wal_gauges_update(versions);

@@ -1,5 +1,5 @@
 /*
- * engine/picker/compaction_units.h: helpers for the leveled and tiered planners. They find atomic
+ * engine/picker/compaction_units.h: helpers for the leveled and tiered pickers. They find atomic
  * compaction units and build plans. A table is "wanted" if policy_wants accepts it. Pure.
  */
 #ifndef ENGINE_PICKER_COMPACTION_UNITS_H

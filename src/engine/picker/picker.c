@@ -1,4 +1,4 @@
-/* The entry point of planning. Chooses the planner by whether the version has damaged tables. */
+/* The entry point of planning. Chooses the picker by whether the version has damaged tables. */
 #include "engine/picker/pickers.h"
 
 #include <assert.h>
@@ -7,7 +7,7 @@
 #include "engine/picker/compaction_units.h"
 
 /*
- * If there are damaged tables, the leveled and tiered planners see a version without
+ * If there are damaged tables, the leveled and tiered pickers see a version without
  * those tables. A plan that would move newer entries below a damaged table is dropped, and that
  * table moves one level down instead. First, the older tables that overlap it in its level are
  * compacted into a deeper level. Then the table becomes the newest run of the next level. See
@@ -62,7 +62,7 @@ static enum varve_status level_add_readable(struct level *level, const struct ru
     return VARVE_OK;
 }
 
-/* Makes `part` a copy of `version` without its quarantined tables, for planners that must not see
+/* Makes `part` a copy of `version` without its quarantined tables, for pickers that must not see
  * them. If `above` is not NULL, the copy has only the runs that are older than that table. It
  * borrows the tables; the caller frees it with partial_version_deinit. */
 static enum varve_status partial_version_init(struct version *part, const struct version *version,
@@ -247,7 +247,7 @@ enum varve_status compaction_plan_around(const struct version *version,
     around.quarantine = &quarantine;
 
     /* Plan as usual, on a version without the quarantined tables. If a plan would move newer
-     * entries below one of them, the planner drops it, and records that table in `in_the_way`. */
+     * entries below one of them, the picker drops it, and records that table in `in_the_way`. */
     RETURN_UNLESS_OK(quarantine_init(&quarantine, version));
     enum varve_status status = partial_version_init(&readable, version, NULL);
     if (status == VARVE_OK)
@@ -268,10 +268,10 @@ enum varve_status compaction_plan_around(const struct version *version,
 }
 
 /*
- * The choice of a planner.
+ * The choice of a picker.
  */
 
-/* Asks the planners in the order of their priority, until one fills `plan`. */
+/* Asks the pickers in the order of their priority, until one fills `plan`. */
 static enum varve_status planners_try(const struct version *version,
                                       const struct compaction_policy *policy,
                                       struct compaction_plan *plan)
@@ -317,7 +317,7 @@ enum varve_status compaction_plan_make(const struct version *version,
     }
     assert(plan_is_empty(&plan) || plan.range.smallest.data != NULL);
 
-    /* The statistics count manual and idle compactions as such, whichever planner made the plan. */
+    /* The statistics count manual and idle compactions as such, whichever picker made the plan. */
     if (policy->mode == COMPACTION_ON_REQUEST)
         plan.reason = COMPACTION_MANUAL;
     else if (policy->mode == COMPACTION_WHEN_IDLE && plan.reason != COMPACTION_GARBAGE)

@@ -1,5 +1,5 @@
 /*
- * engine/picker/pickers.h: the planners, lowest first. Each takes a version and a policy, and fills
+ * engine/picker/pickers.h: the pickers, lowest first. Each takes a version and a policy, and fills
  * a plan (plan.h). Others call compaction_plan_make, which picks among them. Pure.
  */
 #ifndef ENGINE_PICKER_PICKERS_H

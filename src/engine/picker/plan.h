@@ -1,5 +1,5 @@
 /*
- * engine/picker/plan.h: compaction plans, and the policy that guides the planner. Planning
+ * engine/picker/plan.h: compaction plans, and the policy that guides the picker. Planning
  * is a pure function of a version and a policy, so a script can test it. picker/pickers.h makes
  * plans.
  *
@@ -76,7 +76,7 @@ struct compaction_policy {
     bool is_turn_of_tiers;    /* they have had little work since level 0 was last compacted */
     bool has_manual_request;  /* a manual compaction is queued or under way */
     const struct table *only; /* if not NULL, the only table that a recheck wants */
-    struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
+    struct compaction_quarantine *quarantine; /* set by the picker; callers pass NULL */
     bool *blocked; /* set if a plan has to wait for a running compaction; may be NULL */
 };
 

@@ -1,4 +1,4 @@
-/* Calls the planner of the configured style. */
+/* Calls the picker of the configured style. */
 #include "engine/picker/pickers.h"
 
 enum varve_status compaction_plan_styled(const struct version *version,

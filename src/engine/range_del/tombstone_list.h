@@ -1,6 +1,6 @@
 /*
  * engine/range_del/tombstone_list.h: immutable, reference-counted lists of range tombstones, and
- * what they hide from a reader. README.md has the argument. Thread safe.
+ * what they hide from a reader. README.md explains the design. Thread safe.
  */
 #ifndef ENGINE_RANGE_DEL_TOMBSTONE_LIST_H
 #define ENGINE_RANGE_DEL_TOMBSTONE_LIST_H

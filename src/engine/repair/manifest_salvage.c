@@ -19,16 +19,16 @@ void manifest_salvage_deinit(struct manifest_salvage *salvage)
 }
 
 static enum varve_status trace_add(struct manifest_salvage *salvage,
-                                   struct salvaged_table_info trace)
+                                   struct salvaged_table_info salvaged)
 {
-    trace.order = salvage->tables.size;
-    trace.gaps = salvage->gaps;
-    trace.table = salvage->edit.added_count;
-    return buf_append(&salvage->tables, &trace, sizeof trace);
+    salvaged.order = salvage->tables.size;
+    salvaged.gaps = salvage->gaps;
+    salvaged.table = salvage->edit.added_count;
+    return buf_append(&salvage->tables, &salvaged, sizeof salvaged);
 }
 
 /* Records an intact edit of a damaged manifest. For each table that it adds or removes, saves that
- * fact (a trace). Applies the rest of the edit, such as counters and WAL segments, to the state. */
+ * fact. Applies the rest of the edit, such as counters and WAL segments, to the state. */
 static enum varve_status edit_record(void *context, const struct manifest_edit *edit)
 {
     const struct reading *reading = context;
@@ -51,9 +51,9 @@ static enum varve_status edit_record(void *context, const struct manifest_edit *
             trace_add(salvage, (struct salvaged_table_info){.file_id = edit->removed[i].file_id,
                                                             .is_removed = true}));
     for (size_t i = 0; i < edit->added_count; i++) {
-        const struct salvaged_table_info trace = {.file_id = edit->added[i].file_id,
-                                                  .replaces_tables = edit->removed_count > 0};
-        RETURN_UNLESS_OK(trace_add(salvage, trace));
+        const struct salvaged_table_info salvaged = {.file_id = edit->added[i].file_id,
+                                                     .replaces_tables = edit->removed_count > 0};
+        RETURN_UNLESS_OK(trace_add(salvage, salvaged));
         RETURN_UNLESS_OK(manifest_edit_add_table(&salvage->edit, &edit->added[i]));
     }
     return VARVE_OK;
@@ -81,7 +81,7 @@ static int trace_compare(const void *a, const void *b)
     return by_id != 0 ? by_id : (x->order > y->order) - (x->order < y->order);
 }
 
-/* Sorts the traces by file id, and keeps only the last trace of each table. */
+/* Sorts the salvaged records by file id, and keeps only the last one of each table. */
 static void tables_sort(struct buf *tables)
 {
     struct salvaged_table_info *all = (struct salvaged_table_info *)(void *)tables->data;

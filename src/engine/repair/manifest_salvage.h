@@ -35,7 +35,7 @@ MUST_CHECK enum varve_status manifest_salvage_read(struct manifest_salvage *salv
                                                    const struct store_files *files, uint64_t id,
                                                    struct manifest_state *state);
 
-/* Both return a trace borrowed from `salvage`, or NULL if there is none. */
+/* Both return a record borrowed from `salvage`, or NULL if there is none. */
 const struct salvaged_table_info *manifest_salvage_at(const struct manifest_salvage *salvage,
                                                       size_t index);
 const struct salvaged_table_info *manifest_salvage_find(const struct manifest_salvage *salvage,

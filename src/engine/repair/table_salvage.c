@@ -283,25 +283,26 @@ static bool manifest_knows(const struct repair_job *job, uint64_t id)
 }
 
 /* True if a missing table may have been removed by a compaction whose manifest record is lost, so
- * that its data need not be lost. `trace` is the table's last intact record in the damaged
+ * that its data need not be lost. `salvaged` is the table's last intact record in the damaged
  * manifest. A gap is a place where records are lost; a record's `gaps` counts those before it. */
-static bool may_be_replaced(const struct repair_job *job, const struct salvaged_table_info *trace)
+static bool may_be_replaced(const struct repair_job *job,
+                            const struct salvaged_table_info *salvaged)
 {
     const struct id_list *files = &job->files.scan.tables;
 
     /* A compaction that wrote no table shows only in the file LIVE, the separate list of live
      * files. Without that file (next_file_id is 0), any gap after the table's record may hide
      * one. */
-    if (job->live.next_file_id == 0 && trace->gaps < job->salvage.gaps)
+    if (job->live.next_file_id == 0 && salvaged->gaps < job->salvage.gaps)
         return true;
 
     /* Any other compaction has left a table with a higher id that is not obsolete. Look for one
      * whose record is lost, or whose record comes after a further gap and has removed tables. */
-    for (size_t i = files->count; i > 0 && files->ids[i - 1] > trace->file_id; i--) {
+    for (size_t i = files->count; i > 0 && files->ids[i - 1] > salvaged->file_id; i--) {
         const struct salvaged_table_info *later =
             manifest_salvage_find(&job->salvage, files->ids[i - 1]);
         if (!live_list_excludes(&job->live, files->ids[i - 1]) &&
-            (later == NULL || (later->replaces_tables && later->gaps > trace->gaps)))
+            (later == NULL || (later->replaces_tables && later->gaps > salvaged->gaps)))
             return true;
     }
     return false;
@@ -316,12 +317,12 @@ static enum varve_status missing_report(struct repair_job *job)
     const struct id_list *files = &job->files.scan.tables;
 
     for (size_t i = 0; manifest_salvage_at(&job->salvage, i) != NULL; i++) {
-        const struct salvaged_table_info *trace = manifest_salvage_at(&job->salvage, i);
-        const uint64_t id = trace->file_id;
-        if (trace->is_removed || id_list_has(files, id) || live_list_excludes(&job->live, id))
+        const struct salvaged_table_info *salvaged = manifest_salvage_at(&job->salvage, i);
+        const uint64_t id = salvaged->file_id;
+        if (salvaged->is_removed || id_list_has(files, id) || live_list_excludes(&job->live, id))
             continue; /* it is obsolete, or not missing */
-        const struct manifest_table *meta = &job->salvage.edit.added[trace->table];
-        if (may_be_replaced(job, trace))
+        const struct manifest_table *meta = &job->salvage.edit.added[salvaged->table];
+        if (may_be_replaced(job, salvaged))
             RETURN_UNLESS_OK(doubt_report(job, *meta, text));
         else /* this finds no file, and reports a certain loss */
             RETURN_UNLESS_OK(table_repair(job, id, meta));
@@ -349,13 +350,13 @@ enum varve_status repair_salvage_tables(struct repair_job *job)
      * obsolete. It is unknown which tables they are newer than, so all must be merged. */
     for (size_t i = 0; job->adopts_unlisted_tables && i < files->count; i++) {
         const uint64_t id = files->ids[i];
-        const struct salvaged_table_info *trace = manifest_salvage_find(&job->salvage, id);
+        const struct salvaged_table_info *salvaged = manifest_salvage_find(&job->salvage, id);
         if (manifest_knows(job, id) || live_list_excludes(&job->live, id) ||
-            (trace != NULL && trace->is_removed))
+            (salvaged != NULL && salvaged->is_removed))
             continue;
         job->must_merge = true;
         const struct manifest_table *meta =
-            trace != NULL ? &job->salvage.edit.added[trace->table] : NULL;
+            salvaged != NULL ? &job->salvage.edit.added[salvaged->table] : NULL;
         RETURN_UNLESS_OK(table_repair(job, id, meta));
     }
 

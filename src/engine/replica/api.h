@@ -110,13 +110,13 @@ varve_batch_set_metadata(struct varve_batch *batch,
                          const struct varve_metadata_change *metadata_change);
 
 /*
- * Makes the batch a sum. It must have exactly one put, and no checks. When it is applied, the put's
- * value is replaced by the key's decimal value plus `amount`, and the key keeps its expiry. An
- * absent key counts as 0, and gets the put's expiry. Only a replica takes such a batch.
+ * Makes the batch an increment. It must have exactly one put, and no checks. When it is applied,
+ * the put's value is replaced by the key's decimal value plus `amount`, and the key keeps its
+ * expiry. An absent key counts as 0, and gets the put's expiry. Only a replica takes such a batch.
  */
 void varve_batch_make_increment(struct varve_batch *batch, int64_t amount);
 
-/* The result of a sum that was applied with VARVE_OK, or refused with VARVE_CONFLICT. */
+/* The result of an increment that was applied with VARVE_OK, or refused with VARVE_CONFLICT. */
 struct varve_increment_result varve_batch_increment_result(const struct varve_batch *batch);
 
 /* A batch with its conditions, as it travels in an entry. */
@@ -129,7 +129,7 @@ struct varve_proposal {
 };
 
 /* Checks the batch against this node's limits, converts its expiries, and encodes and compresses
- * it. Never waits for the disk. VARVE_INVALID (no operations, or too many for a sum),
+ * it. Never waits for the disk. VARVE_INVALID (no operations, or too many for an increment),
  * VARVE_TOO_LARGE, VARVE_BUSY (the list of range tombstones is full), VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
                                                 struct varve_proposal *ret_proposal);

@@ -1,4 +1,4 @@
-/* A sum reads its key like a condition, and then rewrites its own put. */
+/* An increment reads its key like a condition, and then rewrites its own put. */
 #include "engine/replica/increment.h"
 
 #include "base/hash.h"

@@ -1,5 +1,5 @@
 /*
- * engine/replica/increment.h: the batches whose value the applier computes. See "Sums" in
+ * engine/replica/increment.h: the batches whose value the applier computes. See "Increments" in
  * README.md.
  */
 #ifndef ENGINE_REPLICA_INCREMENT_H
@@ -7,14 +7,14 @@
 
 #include "engine/write/conditions.h"
 
-/* False if the batch is marked as a sum, but has anything else than one put. */
+/* False if the batch is marked as an increment, but has anything else than one put. */
 bool increment_is_valid(const struct varve_batch *batch);
 
-/* Computes a sum, which is a batch of one put that adds an amount to its key's decimal value. Reads
- * the key at log time `now_ms`, as if the batches in `pending` were committed, and sets
- * batch->increment.result. If the addition is possible, replaces the put's value by the result;
- * seal the batch again then. The batch must be valid and sealed. Repeating this in the same state
- * changes nothing. Fails like lookup_find. */
+/* Computes an increment, which is a batch of one put that adds an amount to its key's decimal
+ * value. Reads the key at log time `now_ms`, as if the batches in `pending` were committed, and
+ * sets batch->increment.result. If the addition is possible, replaces the put's value by the
+ * result; seal the batch again then. The batch must be valid and sealed. Repeating this in the same
+ * state changes nothing. Fails like lookup_find. */
 MUST_CHECK enum varve_status increment_evaluate(const struct lookup_env *env,
                                                 struct varve_batch *batch,
                                                 const struct key_index *pending, uint64_t now_ms);

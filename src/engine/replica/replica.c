@@ -318,9 +318,9 @@ static enum varve_status increment_validate(const struct commit_write *write, st
     return status;
 }
 
-/* Decides whether a batch is accepted: checks its conditions or, if it adds to a counter (a sum),
- * computes its value. The writes in `pending`, of earlier batches of the entry, count as committed.
- * Adds what it has found to the running hash. */
+/* Decides whether a batch is accepted: checks its conditions or, if it adds to a counter (an
+ * increment), computes its value. The writes in `pending`, of earlier batches of the entry, count
+ * as committed. Adds what it has found to the running hash. */
 static enum varve_status batch_validate(const struct commit_write *write, struct entry *entry,
                                         struct varve_batch *batch, const struct key_index *pending,
                                         bool *ret_accepted)
@@ -393,7 +393,7 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         request_take(request);
         request_list_push(&entry->group.requests, request);
         commit_group_count(&entry->group, request, /* sync_by_default */ false);
-        /* The conditions and sums of later batches must see what this one writes. */
+        /* The conditions and increments of later batches must see what this one writes. */
         if (i < last_conditional)
             status = key_index_set_batch(&pending, pending_of(request)->sealed.bytes, revision);
     }

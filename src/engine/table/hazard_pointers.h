@@ -1,6 +1,6 @@
 /*
  * engine/table/hazard_pointers.h: pins cached objects without a lock, and without writing to a
- * cache line that other processors use. "Pins" in README.md has the argument. Thread safe.
+ * cache line that other processors use. "Pins" in README.md explains the design. Thread safe.
  */
 #ifndef ENGINE_TABLE_HAZARD_POINTERS_H
 #define ENGINE_TABLE_HAZARD_POINTERS_H

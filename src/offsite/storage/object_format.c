@@ -256,7 +256,8 @@ enum varve_status changes_decode(const struct object *object, struct varve_slice
 {
     struct changes_reader reader = {
         .object = object, .each = each, .context = context, .revision = object->since};
-    if (object->since == object->last) /* it begins a span, and may have that revision's commit */
+    if (object->since ==
+        object->last) /* it begins a recovery window, and may have that revision's commit */
         reader.revision = left_of(object->since, 1);
 
     enum varve_status status = VARVE_OK;

@@ -41,7 +41,8 @@ struct object {
     enum object_kind kind;
 
     /* Changes have the commits after `since` up to `last`. Otherwise both are the revision. If
-     * they are equal, the object marks the beginning of a span, and may have the commit `last`. */
+     * they are equal, the object marks the beginning of a recovery window, and may have the commit
+     * `last`. */
     uint64_t history, since, last;
     uint64_t time_ms; /* in Unix milliseconds; of changes, the latest of any commit */
 

@@ -1,6 +1,6 @@
 /*
  * offsite/storage/prefetch.h: downloads many objects of a bucket at once, and hands them over in
- * the order in which they were added. "Downloads" in offsite/README.md has the argument. It runs
+ * the order in which they were added. "Downloads" in offsite/README.md explains the design. It runs
  * threads of its own, but only one thread may call these functions.
  */
 #ifndef OFFSITE_STORAGE_PREFETCH_H

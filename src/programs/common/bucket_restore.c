@@ -54,7 +54,7 @@ static bool parse_until(const char *text, struct restore_request *request)
 }
 
 /* For each store that has several histories in the bucket, as after a rollback, prints where each
- * of these lines ends. Returns whether there is such a store. */
+ * of these timelines ends. Returns whether there is such a store. */
 static bool print_diverged_timelines(const struct bucket_restore *job)
 {
     const struct catalog *catalog = &job->catalog;
@@ -107,7 +107,7 @@ static enum varve_status ask_for_history(const struct bucket_restore *job, size_
 }
 
 /* Selects a whole history for the restore. If a server and its clone have both written to it, asks
- * the user to choose one of those lines instead, and returns VARVE_END. */
+ * the user to choose one of those timelines instead, and returns VARVE_END. */
 static enum varve_status use_history(struct bucket_restore *job, const struct history *history,
                                      struct varve_error *ret_error)
 {
@@ -124,7 +124,7 @@ static enum varve_status use_history(struct bucket_restore *job, const struct hi
 }
 
 /* Selects what the user has named with --history. That is a history's id in hexadecimal, or
- * ID.REVISION for the line within that history which ends at this revision. */
+ * ID.REVISION for the timeline within that history which ends at this revision. */
 static enum varve_status choose_named_history(struct bucket_restore *job,
                                               struct varve_error *ret_error)
 {

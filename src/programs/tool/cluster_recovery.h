@@ -1,7 +1,7 @@
 /*
  * programs/tool/cluster_recovery.h: what `cluster init --again` finds out before it replaces a
  * cluster: which other machines there are, and whether one has a newer store. "Recovery" in
- * cluster/supervision/README.md has the argument. Failures set `ret_error`. Not thread safe.
+ * cluster/supervision/README.md explains the design. Failures set `ret_error`. Not thread safe.
  */
 #ifndef PROGRAMS_TOOL_CLUSTER_RECOVERY_H
 #define PROGRAMS_TOOL_CLUSTER_RECOVERY_H

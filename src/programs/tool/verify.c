@@ -61,20 +61,20 @@ static void begin_json_report(struct findings *findings, const char *path, const
     findings->list = json_array();
 }
 
-#define FIGURES_BYTES 512 /* size of the text with all figures */
+#define STATISTICS_BYTES 512 /* size of the text with all statistics */
 
-struct figure {
+struct statistic {
     const char *name;
     uint64_t value;
 };
 
 /* Completes the JSON report, prints it and frees it. Returns the exit code. */
 static int print_json_report(struct findings *findings, enum varve_status status,
-                             const struct figure *figures, size_t count)
+                             const struct statistic *statistics, size_t count)
 {
     tree_set(&findings->report, "findings", findings->list);
     for (size_t i = 0; i < count; i++)
-        tree_set(&findings->report, figures[i].name, tree_uint(figures[i].value));
+        tree_set(&findings->report, statistics[i].name, tree_uint(statistics[i].value));
     tree_set(&findings->report, "status", tree_text(varve_status_name(status)));
 
     struct buf text = {0};
@@ -85,14 +85,14 @@ static int print_json_report(struct findings *findings, enum varve_status status
     return tool_exit_of(written == VARVE_OK ? status : written);
 }
 
-/* Prints the last line of a text report: the verdict and the figures. Returns the exit code. */
+/* Prints the last line of a text report: the verdict and the statistics. Returns the exit code. */
 static int print_text_summary(const char *path, enum varve_status status,
-                              const struct figure *figures, size_t count)
+                              const struct statistic *statistics, size_t count)
 {
-    char text[FIGURES_BYTES] = "";
+    char text[STATISTICS_BYTES] = "";
     for (size_t i = 0, at = 0; i < count && at < sizeof text; i++)
         at += (size_t)snprintf(text + at, sizeof text - at, "%s %s %" PRIu64, i == 0 ? ":" : ",",
-                               figures[i].name, figures[i].value);
+                               statistics[i].name, statistics[i].value);
     print_line(stdout, "%s: %s%s", path, status == VARVE_OK ? "intact" : "DAMAGED", text);
     return tool_exit_of(status);
 }
@@ -107,17 +107,17 @@ static int verify_backup(const char *path, bool json)
     if (status != VARVE_OK && status != VARVE_CORRUPT)
         return tool_fail("cannot verify the backup", status, &error);
 
-    /* An intact backup is reported with its figures, and a damaged one with its first damage. */
-    const struct figure figures[] = {
+    /* An intact backup is reported with its statistics, and a damaged one with its first damage. */
+    const struct statistic statistics[] = {
         {"revision", info.revision}, {"files", info.files}, {"bytes", info.bytes}};
-    size_t count = status == VARVE_OK ? ARRAY_COUNT(figures) : 0;
+    size_t count = status == VARVE_OK ? ARRAY_COUNT(statistics) : 0;
     if (json)
         begin_json_report(&findings, path, "backup");
     if (status != VARVE_OK)
         report_finding(&findings, &error, /* is_damage */ true);
     if (json)
-        return print_json_report(&findings, status, figures, count);
-    return print_text_summary(path, status, figures, count);
+        return print_json_report(&findings, status, statistics, count);
+    return print_text_summary(path, status, statistics, count);
 }
 
 /* Verifies a closed store, and prints its findings and totals as text or JSON. Returns the exit
@@ -137,7 +137,7 @@ static int verify_store(const char *path, bool json)
     }
 
     /* The verification has run to its end. VARVE_CORRUPT means that it has reported damage. */
-    const struct figure figures[] = {
+    const struct statistic statistics[] = {
         {"revision", report.revision},
         {"tables", report.tables},
         {"blocks", report.blocks},
@@ -149,16 +149,16 @@ static int verify_store(const char *path, bool json)
         {"kept_segments", report.kept_segments},
         {"problems", report.problems},
     };
-    const size_t count = ARRAY_COUNT(figures);
+    const size_t count = ARRAY_COUNT(statistics);
     if (json)
-        return print_json_report(&findings, status, figures, count);
+        return print_json_report(&findings, status, statistics, count);
     if (status == VARVE_CORRUPT) {
         print_line(stdout, "only the first damage of each table is shown. The totals below leave "
                            "damaged tables out, though most of their data may be readable");
         print_line(stdout,
                    "restore a backup, or see all that is lost with varve-tool repair --dry-run");
     }
-    return print_text_summary(path, status, figures, count);
+    return print_text_summary(path, status, statistics, count);
 }
 
 /* Verifies the directory as a backup if it has the file BACKUP, and otherwise as a store. */

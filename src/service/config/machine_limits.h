@@ -13,7 +13,7 @@
 size_t machine_entry_bytes(const struct service_config *config);
 
 /* VARVE_INVALID: `memory` bytes are too few for a node with these settings and this machine's etcd.
- * The error names both figures. */
+ * The error names both numbers. */
 MUST_CHECK enum varve_status machine_check_node_memory(const struct service_config *config,
                                                        uint64_t memory,
                                                        struct varve_error *ret_error);

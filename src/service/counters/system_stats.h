@@ -1,5 +1,5 @@
 /*
- * service/counters/system_stats.h: the kernel's figures about the store's file system and about
+ * service/counters/system_stats.h: the kernel's statistics about the store's file system and about
  * this process. Sampling the file system blocks if the disk hangs, so it runs on a worker, and
  * event loops only read the result. Thread safe.
  */
@@ -32,7 +32,7 @@ struct process_info {
 };
 
 /* Reads this process's use of processor time, memory and file descriptors into `ret_info`, which
- * must be zeroed. Figures that are not available stay 0. */
+ * must be zeroed. Statistics that are not available stay 0. */
 void process_info_read(struct process_info *ret_info);
 
 #endif

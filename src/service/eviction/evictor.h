@@ -1,6 +1,6 @@
 /*
  * service/eviction/evictor.h: the evictor, a thread that keeps each cache within its size. It
- * follows the setting `cache`. "Caches" in README.md has the argument. For the main thread.
+ * follows the setting `cache`. "Caches" in README.md explains the design. For the main thread.
  */
 #ifndef SERVICE_EVICTION_EVICTOR_H
 #define SERVICE_EVICTION_EVICTOR_H

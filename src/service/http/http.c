@@ -417,7 +417,8 @@ static bool serve(struct event_loop *loop)
     if (atomic_load_explicit(end, memory_order_relaxed) != 0)
         end_waits(loop, (enum problem_code)(atomic_exchange(end, 0) - 1));
 
-    /* The calls run last, so that those which the daemon has just begun or continued go out now. */
+    /* The calls run last, so that those which libmicrohttpd has just begun or continued go out now.
+     */
     const bool has_more = mhd_run(loop);
     return loop->service->proxy->run_calls(loop) || has_more;
 }

@@ -1,7 +1,7 @@
 /*
  * service/http/long_poll.h: requests that wait for a commit or for a time: subscribers, long polls
  * and waiting reads. A request that sleeps holds no thread, and has no deadline but its own.
- * README.md has the argument. For the event loop's thread only, except for long_poll_wake.
+ * README.md explains the design. For the event loop's thread only, except for long_poll_wake.
  */
 #ifndef SERVICE_HTTP_LONG_POLL_H
 #define SERVICE_HTTP_LONG_POLL_H
@@ -53,7 +53,7 @@ MUST_CHECK enum varve_status long_poll_watch(struct exchange *exchange, struct v
                                              const struct varve_slice *end);
 /* Sends the response that is set, or, if it has nothing new and the client has asked to wait,
  * discards it and lets the request sleep until the keys change. Nothing new means a 304, or
- * `is_empty` without If-None-Match. The sleep also ends at `sleeper.expires_at_ms`, which the
+ * `is_empty` without If-None-Match. The sleep also ends at `long_poll.expires_at_ms`, which the
  * handler sets. */
 enum exchange_outcome long_poll_or_respond(struct exchange *exchange, bool is_empty);
 

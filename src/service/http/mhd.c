@@ -1,13 +1,13 @@
 /*
- * The daemon has no thread, no listener and no timeouts of its own. It runs in external epoll mode,
- * because libmicrohttpd's own epoll threads block forever when epoll_wait returns exactly as many
- * events as their array holds.
+ * libmicrohttpd's instance has no thread, no listener and no timeouts of its own. It runs in
+ * external epoll mode, because libmicrohttpd's own epoll threads block forever when epoll_wait
+ * returns exactly as many events as their array holds.
  *
  * Lingering: suspending and resuming a connection costs three system calls, but a request and its
  * response need only two. To resume one, libmicrohttpd also walks all that are suspended. Most
  * waits end soon, so their connections are not suspended at first. libmicrohttpd then calls the
  * handler of such a lingering connection again in every iteration, and reports a timeout of 0. The
- * loop sleeps nevertheless once a run of the daemon has called only handlers of lingering
+ * loop sleeps nevertheless once a run of libmicrohttpd has called only handlers of lingering
  * connections. But libmicrohttpd may have work that calls no handler, such as sending a large
  * response. So the loop sleeps only briefly, and not at all while a request is received or sent.
  * If a wait lasts, its connection is suspended after all, so that many long waits do not make every
@@ -260,7 +260,7 @@ void mhd_flush(struct connection *peer)
         (void)setsockopt(peer->fd, IPPROTO_TCP, TCP_CORK, &off, sizeof off);
 }
 
-/* The daemon. */
+/* libmicrohttpd's instance. */
 
 bool mhd_run(struct event_loop *loop)
 {

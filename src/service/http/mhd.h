@@ -1,5 +1,5 @@
 /*
- * service/http/mhd.h: runs a libmicrohttpd instance ("the daemon") on an event loop: gives it
+ * service/http/mhd.h: runs a libmicrohttpd instance on an event loop: gives it
  * the loop's connections, and suspends those that wait for other threads. It leaves requests to
  * callbacks. For the event loop's thread only.
  */
@@ -42,8 +42,8 @@ struct http_loop {
     struct event_loop loop;
     const struct mhd_calls *calls;
     struct MHD_Daemon *daemon;
-    struct http_connection *handshakes; /* TLS handshakes for the daemon's current or next run */
-    /* The daemon's last run did more than call the handlers of lingering requests. All callbacks
+    struct http_connection *handshakes; /* TLS handshakes for libmicrohttpd's current or next run */
+    /* libmicrohttpd's last run did more than call the handlers of lingering requests. All callbacks
      * but those calls set it. */
     bool has_progressed;
     size_t lingering;      /* waiting requests whose connections are not suspended */

@@ -5,7 +5,7 @@
  * the client, whichever is slower.
  *
  * A large value needs memory of its own (scan_read_value). If that is in use, the stream sends what
- * it has, and waits in the queue like a download. See "Streams" in service/transaction/README.md.
+ * it has, and waits in the queue like a download. See "Streams" in service/quota/README.md.
  *
  * A cancelled stream has neither its last line nor the last chunk of the chunked transfer coding,
  * and its connection is closed, so clients can detect that it is incomplete. A stream's iterator

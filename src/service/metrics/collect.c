@@ -1,11 +1,11 @@
-/* Collects the figures of a running service for both formats. The event loops keep counting
+/* Collects the metrics of a running service for both formats. The event loops keep counting
  * meanwhile. */
 #include <stdlib.h>
 
 #include "os/env.h"
 #include "service/metrics/metrics.h"
 
-/* Copies the figures of the server itself into `metrics`: its counters, those of the process, and
+/* Copies the metrics of the server itself into `metrics`: its counters, those of the process, and
  * the use of caches and shared resources. */
 static void collect_server(struct service *service, struct metrics *metrics)
 {

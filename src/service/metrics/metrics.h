@@ -18,7 +18,7 @@
 
 /* The data for both formats. It is large, so allocate it on the heap. */
 struct metrics {
-    struct service *service;   /* borrowed; NULL: only the figures of the store are valid */
+    struct service *service;   /* borrowed; NULL: only the metrics of the store are valid */
     struct settings *settings; /* holds a reference */
     struct meter meter;        /* sum over all event loops */
     struct process_info process;
@@ -37,7 +37,7 @@ struct metrics {
     struct varve_latency_stats latency[VARVE_LATENCY_COUNT];
 };
 
-/* Describes how /stats and /metrics export a number of struct metrics. A new figure needs only a
+/* Describes how /stats and /metrics export a number of struct metrics. A new metric needs only a
  * row in metrics.c. Each format has its own code for histograms, lists and texts. */
 struct metric {
     const char *group, *member; /* names in /stats, "a.b" for a group in a group; NULL: not there */
@@ -50,15 +50,15 @@ struct metric {
 #define METRICS_REAL 0
 extern const struct metric metric_table[];
 extern const size_t metric_count;
-/* Returns the address of the figure's uint64_t or double in `metrics`. Returns NULL if the metric
+/* Returns the address of the metric's uint64_t or double in `metrics`. Returns NULL if the metric
  * is unavailable, because there is no open store, no service or no cluster. */
 const void *metric_value(const struct metric *metric, const struct metrics *metrics);
 
-/* Collects the current figures. Caller frees with metrics_free. VARVE_NO_MEMORY. */
+/* Collects the current metrics. Caller frees with metrics_free. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status metrics_collect(struct service *service, struct metrics **ret);
 void metrics_free(struct metrics *metrics); /* accepts NULL */
 
-/* Reads only the figures of the store. That is enough for metrics_write_json, so that varve shows
+/* Reads only the metrics of the store. That is enough for metrics_write_json, so that varve shows
  * the same names for a directory as for a server. */
 void metrics_read_store(struct metrics *metrics, struct varve_db *db);
 

@@ -1,7 +1,7 @@
 /*
  * The Prometheus text format, version 0.0.4. Most series are metric_table; the others need
  * labels or calculations. Times are in seconds, as Prometheus recommends. This file only formats
- * figures, and changes none.
+ * metrics, and changes none.
  */
 #include <assert.h>
 #include <stdbool.h>

@@ -1,5 +1,5 @@
 /*
- * GET /stats: the same figures as /metrics, grouped, and with ratios. It only formats figures, and
+ * GET /stats: the same metrics as /metrics, grouped, and with ratios. It only formats metrics, and
  * changes none.
  */
 #include <string.h>
@@ -200,7 +200,7 @@ static bool is_first_of_its_group(const struct metric *metric)
     return first == metric;
 }
 
-/* Adds each top-level group of metric_table once. A group is left out if its first figure is
+/* Adds each top-level group of metric_table once. A group is left out if its first metric is
  * unavailable, as that of "cluster" is on a single server. */
 static void add_groups(json_t **object, const struct metrics *metrics)
 {

@@ -1,4 +1,4 @@
-/* The executor has recorded the reason in the request's routing; this file words it. */
+/* The transaction has recorded the reason in the request's routing; this file words it. */
 #include "service/proxy/refusal.h"
 
 #include "json/jansson_tree.h"

@@ -1,7 +1,8 @@
 /*
  * service/quota/cache_state.h: what requests have to do with the prefixes that have a size: their
  * reads are remembered, and their puts wait while a cache is overfull. The evictor
- * (eviction/evictor.h) decides when that is. "Caches" in README.md has the argument. Thread safe.
+ * (eviction/evictor.h) decides when that is. "Caches" in service/eviction/README.md explains the
+ * design. Thread safe.
  */
 #ifndef SERVICE_QUOTA_CACHE_STATE_H
 #define SERVICE_QUOTA_CACHE_STATE_H

@@ -1,7 +1,7 @@
 /*
  * service/quota/resource_quota.h: the resources that all clients share, and what each token may
  * hold of them. Both ports charge everything here. A request that does not fit waits in its token's
- * wait queue, and the wait queues take turns. "Shared resources" in README.md has the argument.
+ * wait queue, and the wait queues take turns. "Shared resources" in README.md explains the design.
  * Thread safe; a reservation is changed by one thread at a time.
  */
 #ifndef SERVICE_QUOTA_RESOURCE_QUOTA_H
@@ -191,7 +191,7 @@ static inline bool quota_has_waiters(const struct quotas *quotas, enum resource 
 bool quota_is_above_share(struct quotas *quotas, enum resource resource,
                           const struct reservation *reservation);
 
-/* The figures of all resources at one time. It is large. */
+/* The statistics of all resources at one time. It is large. */
 struct quota_report {
     struct quota_figures {
         uint64_t used, waiting, refused;

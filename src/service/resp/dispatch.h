@@ -53,8 +53,8 @@ void commands_reply_busy(struct session *session);
  * scheduler_take_back. */
 enum commands_outcome commands_resume(struct session *session, enum varve_status status);
 
-/* Replies to an INCR or the like that was committed as a sum (`awaits_increment`). Call it when the
- * result of that commit has arrived. */
+/* Replies to an INCR or the like that was committed as an increment (`awaits_increment`). Call it
+ * when the result of that commit has arrived. */
 void commands_end_increment(struct session *session);
 
 #endif

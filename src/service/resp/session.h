@@ -146,7 +146,7 @@ struct session {
 
     struct scheduler scheduler;
     bool awaits_input_memory; /* it was handed over to wait in a queue for that */
-    bool awaits_increment;    /* the scheduler's write is the sum of the current command */
+    bool awaits_increment;    /* the scheduler's write is the increment of the current command */
     bool is_offloaded; /* the scheduler has handed the session over, and it is not back yet */
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */

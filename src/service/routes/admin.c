@@ -113,7 +113,7 @@ const struct route admin_live_route = {
 
 /* /stats and /metrics */
 
-/* Refuses a token that is limited to a prefix, because the figures concern all keys. */
+/* Refuses a token that is limited to a prefix, because the statistics concern all keys. */
 static enum varve_status prepare_metrics(struct exchange *exchange)
 {
     const struct varve_slice open = {0};

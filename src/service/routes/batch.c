@@ -171,8 +171,8 @@ static enum varve_status set_batch_problem(struct exchange *exchange, enum varve
     return status;
 }
 
-/* Returns whether the batch is a "sum": a lone add in a cluster. The nodes compute it when they
- * apply the commit, so it needs no barrier, and cannot conflict. */
+/* Returns whether the batch is an "increment": a lone add in a cluster. The nodes compute it when
+ * they apply the commit, so it needs no barrier, and cannot conflict. */
 static bool is_increment(const struct exchange *exchange, const struct batch *batch)
 {
     return exchange->loop->service->cluster != NULL && batch->ops.count == 1 &&
@@ -327,7 +327,7 @@ static enum exchange_outcome finish_increment(struct exchange *exchange)
 /* Responds after the commit has ended with `status`. */
 static enum exchange_outcome finish_batch(struct exchange *exchange, enum varve_status status)
 {
-    /* For a sum, VARVE_CONFLICT means that the stored value did not allow the add. */
+    /* For an increment, VARVE_CONFLICT means that the stored value did not allow the add. */
     if (is_increment(exchange, exchange->state) && (status == VARVE_OK || status == VARVE_CONFLICT))
         return finish_increment(exchange);
     if (status == VARVE_CONFLICT)

@@ -1,6 +1,6 @@
 /*
  * service/scheduler/scheduler.h: decides whether, when and where a request runs again, and hands it
- * to the thread or the queue that it waits for. "One scheduler" in README.md has the argument. A
+ * to the thread or the queue that it waits for. "One scheduler" in README.md explains the design. A
  * protocol uses it like this:
  *
  *     status = <the request's handler>;

@@ -150,7 +150,7 @@ static inline bool service_is_crowded(struct service *service)
 /* Returns for how long writes have waited without any of them ending; 0 if none waits. */
 uint64_t service_stall_ms(struct service *service);
 /* Returns whether writes have been stalled for so long that none may wait for its turn to be
- * submitted. "Write stalls" in README.md has the rule. */
+ * submitted. "Write stalls" in service/scheduler/README.md has the rule. */
 bool service_stall_refuses_waits(struct service *service);
 
 /* Returns whether this is a node that has not been ready yet. It serves only stale reads. */

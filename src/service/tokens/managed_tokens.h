@@ -1,7 +1,7 @@
 /*
  * service/tokens/managed_tokens.h: the tokens that `varve token` creates and revokes. This file
- * adds them to the service's settings, keeps their file, and changes the list. README.md has the
- * argument. Thread safe, except where noted.
+ * adds them to the service's settings, keeps their file, and changes the list. README.md explains
+ * the design. Thread safe, except where noted.
  */
 #ifndef SERVICE_TOKENS_MANAGED_TOKENS_H
 #define SERVICE_TOKENS_MANAGED_TOKENS_H

@@ -735,8 +735,8 @@ enum varve_status transaction_seal_increment(struct transaction *transaction,
                                              struct varve_slice key, int64_t amount,
                                              uint64_t if_absent_ms)
 {
-    /* Seal a put without a value, and turn that into a sum. The nodes read no more for a sum than
-     * for one condition, which is too little to be charged. */
+    /* Seal a put without a value, and turn that into an increment. The nodes read no more for an
+     * increment than for one condition, which is too little to be charged. */
     const struct transaction_write write = {.key = key, .attributes.expires_at_ms = if_absent_ms};
     RETURN_UNLESS_OK(add_write(transaction, &write));
     RETURN_UNLESS_OK(transaction_seal(transaction));

@@ -1,7 +1,7 @@
 /*
- * service/transaction/transaction.h: the executor. Every protocol reads and writes the store
- * through it; README.md has the argument. Writes are kept in memory until the commit, and reads see
- * them. In a transaction that writes, every read becomes a condition of the commit (optimistic
+ * service/transaction/transaction.h: the transaction. Every protocol reads and writes the store
+ * through it; README.md explains the design. Writes are kept in memory until the commit, and reads
+ * see them. In a transaction that writes, every read becomes a condition of the commit (optimistic
  * concurrency control): after VARVE_CONFLICT it can be cleared and executed again. For one thread
  * at a time.
  *

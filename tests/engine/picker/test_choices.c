@@ -1,5 +1,5 @@
 /*
- * Tests which tables the planner compacts together. Each script has a version and the expected
+ * Tests which tables the picker compacts together. Each script has a version and the expected
  * plan, both as text. Then random runs of twenty keys are flushed into a small simulated tree and
  * every plan is executed, while compaction style, number of levels and mode change. After every
  * step the first entry that a lookup finds must be the newest entry of the key.
@@ -177,7 +177,7 @@ static const struct script {
      "1/2/2:a-f*9 1/2/3:g-k*9 2/1/1:e-h*9", "1/2:2 2/1:1 -> 2/1 size"},
 };
 
-/* Each row of `scripts` names a rule of the planner, and has a set of tables and the plan that the
+/* Each row of `scripts` names a rule of the picker, and has a set of tables and the plan that the
  * rule demands for them. version_parse and plan_print explain the notation. */
 TEST_EACH(planner_chooses_the_tables_that_the_named_rule_demands, script, scripts)
 {
@@ -403,7 +403,7 @@ static void compaction_apply(struct tree *tree, const struct compaction_plan *pl
     table_add(tree, edit, plan->output_level, run, &out);
 }
 
-/* Executes the planner's next plan. Returns false if there is none. */
+/* Executes the picker's next plan. Returns false if there is none. */
 static bool compact_once_and_check_lookups(struct tree *tree,
                                            const struct compaction_policy *policy)
 {
@@ -494,7 +494,7 @@ static void simulate_tree_and_check_lookups(uint64_t seed, const struct policy_h
     free(tree.tables);
 }
 
-/* Random runs are flushed into a simulated tree, and the planner's plans are executed. After each
+/* Random runs are flushed into a simulated tree, and the picker's plans are executed. After each
  * step, a lookup must find the newest entry of each key first, or nothing if that is a tombstone.
  */
 TEST_EACH(planned_compactions_never_put_an_older_entry_above_a_newer_one, history, policy_histories)

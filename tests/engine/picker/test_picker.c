@@ -1,5 +1,5 @@
 /*
- * Which compaction the planner selects.
+ * Which compaction the picker selects.
  *
  * Each script has a version, a policy and the expected plan as text (plan_text.h).
  *
@@ -618,7 +618,7 @@ static const struct script scripts[] = {
      "garbage: L2 r1 d-f -> L2 r1"},
 };
 
-/* Each row of `scripts` names a rule of the planner, and has a version, a policy and the plan that
+/* Each row of `scripts` names a rule of the picker, and has a version, a policy and the plan that
  * the rule demands for them. plan_text.h explains the notation. */
 TEST_EACH(planner_makes_the_plan_that_the_named_rule_demands, script, scripts)
 {

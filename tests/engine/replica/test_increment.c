@@ -80,7 +80,7 @@ static void expect_refusal(const struct varve_applied *applied,
 }
 
 /* All batches change the counter "n". An absent counter counts as 0. */
-TEST(sum_sees_the_earlier_batches_of_its_entry_and_values_in_tables)
+TEST(increment_sees_the_earlier_batches_of_its_entry_and_values_in_tables)
 {
     const struct varve_applied *first = queue_add(5);
     const struct varve_applied *after_sum = queue_add(-7);
@@ -118,14 +118,16 @@ TEST(refused_sum_changes_nothing_for_the_other_batches_of_its_entry)
     expect_sum(last, 1 + 1);
 }
 
-/* A rate limit counts this way. The expiry of a sum applies only if it creates the counter "n". */
-TEST(sum_keeps_the_expiry_of_its_counter_and_begins_anew_after_it)
+/* A rate limit counts this way. The expiry of an increment applies only if it creates the counter
+ * "n". */
+TEST(increment_keeps_the_expiry_of_its_counter_and_begins_anew_after_it)
 {
     const uint64_t ttl_ms = 1000, start_ms = applied_position(f.db).time_ms;
     queue_add_with(1, expiring_after_ms(ttl_ms));
     apply_entry_at(start_ms);
 
-    /* Neither a sum without an expiry, nor one with a later expiry, prolongs the counter's life. */
+    /* Neither an increment without an expiry, nor one with a later expiry, prolongs the counter's
+     * life. */
     queue_add(1);
     apply_entry_at(start_ms + ttl_ms / 2);
     const struct varve_applied *just_before = queue_add_with(1, expiring_after_ms(5 * ttl_ms));
@@ -141,7 +143,7 @@ TEST(sum_keeps_the_expiry_of_its_counter_and_begins_anew_after_it)
 }
 
 /* The entry's data block has the size of the value, which is enough to refuse the sum. */
-TEST(sum_does_not_read_a_value_that_is_too_long_to_be_a_number)
+TEST(increment_does_not_read_a_value_that_is_too_long_to_be_a_number)
 {
     static char digits[200000 + 1];
     memset(digits, '1', sizeof digits - 1);
@@ -157,7 +159,8 @@ TEST(sum_does_not_read_a_value_that_is_too_long_to_be_a_number)
     ck_assert_uint_le(rig_stats(f.db).block_reads, reads_before + 1); /* not the value's block */
 }
 
-/* Applying a sum turns its batch into a put of the result. That must not affect a second attempt.
+/* Applying an increment turns its batch into a put of the result. That must not affect a second
+ * attempt.
  */
 TEST(entry_that_is_applied_again_after_a_power_cut_adds_only_once)
 {
@@ -173,7 +176,7 @@ TEST(entry_that_is_applied_again_after_a_power_cut_adds_only_once)
     rig_expect_value(f.db, "n", "2");
 }
 
-TEST(sum_of_a_batch_without_a_put_is_invalid)
+TEST(increment_of_a_batch_without_a_put_is_invalid)
 {
     const int64_t amount = 1;
     struct varve_proposal proposal = {0};

@@ -1,5 +1,5 @@
 /*
- * tests/engine/rig/plan_sim.h: simulates a store that executes the planner's compactions. Entries
+ * tests/engine/rig/plan_sim.h: simulates a store that executes the picker's compactions. Entries
  * have a sequence, a kind and an expiry time, but no value. The runs are random and cover the
  * layouts that any combination of options can produce. One or several compactions run at a time.
  * Each plan must keep the versions of each key in order, and tables of the output's run must not
@@ -63,7 +63,7 @@ bool sim_compaction_begin(struct sim *sim, struct sim_compaction *merge);
 /* Installs the output of the compaction in the version. */
 void sim_compaction_end(struct sim *sim, struct sim_compaction *merge);
 
-/* Runs compactions, one at a time, until the planner finds none. */
+/* Runs compactions, one at a time, until the picker finds none. */
 void sim_compact_all(struct sim *sim);
 
 #endif

@@ -86,7 +86,7 @@ TEST_EACH(edit_is_refused_if_it_may_put_an_older_entry_above_a_newer_one, change
     manifest_edit_deinit(&edit);
 }
 
-/* Such an edit is a defect of the planner, which would only make it again. So the store keeps its
+/* Such an edit is a defect of the picker, which would only make it again. So the store keeps its
  * tables as they are, says why, and writes nothing more. */
 TEST(edit_that_moves_a_newer_table_below_an_older_one_makes_the_store_read_only)
 {

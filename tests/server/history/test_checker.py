@@ -635,11 +635,11 @@ class RangeDeletions(unittest.TestCase):
 
 
 class Streams(unittest.TestCase):
-    """stream.py, which compares the commits that a follower has got with the history."""
+    """stream.py, which compares the commits that a subscriber has got with the history."""
 
     def setUp(self):
         """The history has five writes, with the revisions 1 to 5, and a final scan. Each write has
-        an attribute with the commit that a follower must get for it."""
+        an attribute with the commit that a subscriber must get for it."""
         writes = [
             put("a", "x", during=(0, 1), revision=1),
             batch(delete_range(KEYS, start="a", end="c"), during=(2, 3), revision=2),
@@ -684,7 +684,7 @@ class Streams(unittest.TestCase):
         only_a = Commit(self.range_deletion.revision, [("delete", "a")])
 
         self.assert_violation(
-            self.stream_with(self.range_deletion, by=[only_a]), message="the follower got"
+            self.stream_with(self.range_deletion, by=[only_a]), message="the subscriber got"
         )
 
     def test_a_commit_that_no_request_has_made_is_a_violation(self):

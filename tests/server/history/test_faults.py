@@ -33,7 +33,10 @@ REQUESTS_PER_HISTORY = budget_choose(500, 1000, 1000)
 FAULTS_PER_HISTORY = budget_choose(4, 5, 6)
 CHOSEN_KINDS = list(filter(None, os.environ.get("FAULTS_KINDS", "").split(","))) or list(KINDS)
 COMPACTION_STYLES = ("tiered", "leveled")
-KEEP_BYTES = ("1MiB", "256MiB")  # with the first, a follower falls behind the changes that are kept
+KEEP_BYTES = (
+    "1MiB",
+    "256MiB",
+)  # with the first, a subscriber falls behind the changes that are kept
 # Flushes and compactions run all the time, and limits are low, so writers must wait for them.
 # The keys in the conditions of waiting writes have then often been read before the last flush.
 ENV = {

@@ -53,10 +53,10 @@ class Histories(unittest.TestCase):
             with self.subTest(seed=SEED, history=number):
                 check(history, keys)  # some order of the requests explains all responses
                 order.check(history)  # so do the revisions, across all histories
-                check_stream(history, followed)  # a follower has got each commit once
+                check_stream(history, followed)  # a subscriber has got each commit once
                 self.assertFalse(
                     any(commit.is_snapshot for commit in followed),
-                    "the follower had to begin again after a kill",
+                    "the subscriber had to begin again after a kill",
                 )
                 totals["stale reads injected and detected"] += (
                     self.assert_injected_stale_reads_are_detected(keys, history, seed)

@@ -1,4 +1,4 @@
-"""Idle followers cost other requests little, and a request that waits delays no other.
+"""Idle subscribers cost other requests little, and a request that waits delays no other.
 
 libmicrohttpd walks all suspended connections to resume one. So an event loop with many connections
 lets a few waiting requests "linger" instead of suspending them; see src/service/http/README.md.
@@ -18,19 +18,19 @@ from harness import RAW, Daemon, ProcessCase, TlsCase, b64
 from http_client import make_request
 from nemesis import ALWAYS, Switches
 
-IDLE_FOLLOWERS = 600  # above CROWDED_ABOVE_CONNECTIONS (500), from where followers linger
+IDLE_SUBSCRIBERS = 600  # above CROWDED_ABOVE_CONNECTIONS (500), from where subscribers linger
 LOOP_SLEEP_S = 0.25  # SLEEP_MS: how long an event loop sleeps if it sees nothing to do
 
 
 def follow(test, daemon, target):
-    """Returns the connection of a new follower, which has got its first line."""
+    """Returns the connection of a new subscriber, which has got its first line."""
     conn = test.enterContext(daemon.connect())
     conn.send(make_request("GET", target))
     conn.read_until(b"}\n")
     return conn
 
 
-def add_idle_followers(test, daemon, count):
+def add_idle_subscribers(test, daemon, count):
     for number in range(count):
         follow(test, daemon, "/changes?heartbeat=60&prefix=idle/%d/" % number)
 
@@ -41,16 +41,16 @@ def close_with_reset(conn):
 
 
 class CrowdedLoop(ProcessCase):
-    """The only event loop has IDLE_FOLLOWERS, so further followers linger."""
+    """The only event loop has IDLE_SUBSCRIBERS, so further subscribers linger."""
 
     args = ["--http-threads=1"]
 
     def setUp(self):
         super().setUp()
-        add_idle_followers(self, self.daemon, IDLE_FOLLOWERS)
+        add_idle_subscribers(self, self.daemon, IDLE_SUBSCRIBERS)
 
     @pytest.mark.quick
-    def test_on_a_crowded_loop_a_follower_gets_each_change_while_others_come_and_go(self):
+    def test_on_a_crowded_loop_a_subscriber_gets_each_change_while_others_come_and_go(self):
         """There a waiting connection is not suspended at once, so it may close at any moment."""
         staying = follow(self, self.daemon, "/changes?key=busy")
 
@@ -64,14 +64,14 @@ class CrowdedLoop(ProcessCase):
             close_with_reset(leaving_read)
 
         # Those that have left are no longer counted, although no change has ever woken them.
-        only_idle_and_staying = b"\nvarve_changes_followers %d\n" % (IDLE_FOLLOWERS + 1)
+        only_idle_and_staying = b"\nvarve_changes_followers %d\n" % (IDLE_SUBSCRIBERS + 1)
         self.daemon.until(
             lambda: only_idle_and_staying in self.daemon.request("GET", "/metrics").body
         )
         self.daemon.stop()
 
     @pytest.mark.races_timer
-    def test_a_long_request_line_is_read_without_a_pause_while_a_follower_lingers(self):
+    def test_a_long_request_line_is_read_without_a_pause_while_a_subscriber_lingers(self):
         """Such a line takes several reads, and the loop must not go to sleep between them."""
         follow(self, self.daemon, "/changes?heartbeat=60&key=quiet")
 
@@ -106,28 +106,28 @@ class Cost(ProcessCase):
 
     def cpu_meter(self, daemon, request):
         """Returns a function that sends 40 such requests, and returns the daemon's processor time
-        for them. A request for the key "followed" also has to reach a follower of that key."""
+        for them. A request for the key "followed" also has to reach a subscriber of that key."""
         conn = self.enterContext(daemon.connect())
         cpu_clock = ~daemon.process.pid << 3 | 2  # the id that clock_getcpuclockid would return
-        follower = b"followed" in request and follow(self, daemon, "/changes?key=followed")
+        subscriber = b"followed" in request and follow(self, daemon, "/changes?key=followed")
 
         def measure():
             before = time.clock_gettime(cpu_clock)
             for _ in range(40):
                 conn.send(request)
                 self.assertEqual(conn.response().status, 200)
-                if follower:
-                    follower.read_until(b'"followed"')
+                if subscriber:
+                    subscriber.read_until(b'"followed"')
             return time.clock_gettime(cpu_clock) - before
 
         return measure
 
-    def test_thousands_of_idle_followers_do_not_double_the_cost_of_a_request(self):
+    def test_thousands_of_idle_subscribers_do_not_double_the_cost_of_a_request(self):
         """Each of these requests waits briefly. If its connection were suspended, resuming it would
-        walk those of all followers, which makes it 3 to 15 times as expensive."""
+        walk those of all subscribers, which makes it 3 to 15 times as expensive."""
         quiet, crowded = self.daemon, Daemon(self.args).start()
         self.addCleanup(crowded.remove)
-        add_idle_followers(self, crowded, 7000)
+        add_idle_subscribers(self, crowded, 7000)
         above_8_kib = {"ops": 3 * [{"op": "get", "key": "k" * 4000}]}
 
         for name, request in {
@@ -175,23 +175,23 @@ class Download(TlsCase):
 
 
 @pytest.mark.quick
-class LeavingFollowers(ProcessCase):
+class LeavingSubscribers(ProcessCase):
     args = ["--http-threads=1"]
 
     def open_files(self):
         return len(os.listdir("/proc/%d/fd" % self.daemon.process.pid))
 
-    def test_the_sockets_of_followers_that_leave_are_closed_beside_an_older_connection(self):
+    def test_the_sockets_of_subscribers_that_leave_are_closed_beside_an_older_connection(self):
         """libmicrohttpd would keep them for as long as an older connection stays, such as that of
-        Prometheus. Followers that come and go would then use up max_connections."""
+        Prometheus. Subscribers that come and go would then use up max_connections."""
         older = self.enterContext(self.daemon.connect())
         older.request("PUT", "/raw/a", b"1", RAW)
-        files_before, followers = self.open_files(), 20
+        files_before, subscribers = self.open_files(), 20
 
-        for _ in range(followers):
+        for _ in range(subscribers):
             follow(self, self.daemon, "/changes?key=b").close()
 
         # The store may open a few files meanwhile.
         self.daemon.until(
-            lambda: self.open_files() < files_before + followers // 2, "the sockets stay open"
+            lambda: self.open_files() < files_before + subscribers // 2, "the sockets stay open"
         )

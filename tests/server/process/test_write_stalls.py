@@ -1,5 +1,5 @@
 """While a sync hangs, writes wait or are refused, and readers are served, on both ports. "Write
-stalls" in src/service/transaction/README.md has the rules."""
+stalls" in src/service/scheduler/README.md has the rules."""
 
 import contextlib
 import json

@@ -28,7 +28,7 @@ OTHER_HISTORY = "0123456789abcdef"  # the id of another store
 
 
 class Stream:
-    """The lines of a follower, of which the first is "start". The id of a Server-Sent Event becomes
+    """The lines of a subscriber, of which the first is "start". The id of a Server-Sent Event becomes
     the member "id".
 
     Heartbeats are left out unless the query asks for them. On a slow machine one may come between
@@ -73,7 +73,7 @@ class Stream:
         return [next(self) for _ in range(count)]
 
 
-MORE, LAST = "more lines of the same commit or snapshot follow", "a follower may resume here"
+MORE, LAST = "more lines of the same commit or snapshot follow", "a subscriber may resume here"
 
 
 def summary(lines):
@@ -187,7 +187,7 @@ class Forms(FeedCase):
         )
 
     @pytest.mark.full_only
-    def test_a_follower_of_one_key_sees_a_range_deletion_as_a_delete_of_that_key(self):
+    def test_a_subscriber_of_one_key_sees_a_range_deletion_as_a_delete_of_that_key(self):
         self.start_daemon()
         position = "%s.%d" % (self.history, self.commit(put("a/1")))
         batch = self.commit(put("a/2"), delete("a/absent"), put("b"))
@@ -200,7 +200,7 @@ class Forms(FeedCase):
         )
 
     @pytest.mark.full_only
-    def test_a_heartbeat_moves_a_follower_past_the_commits_of_other_keys(self):
+    def test_a_heartbeat_moves_a_subscriber_past_the_commits_of_other_keys(self):
         self.start_daemon()
         self.commit(put("a"))
         last = self.commit({"op": "delete_range", "start": "a", "end": "c"})
@@ -242,7 +242,7 @@ class Forms(FeedCase):
             [("synced", None, snapshot, LAST), ("put", "k39", overwrite, LAST)],
         )
 
-        # That follower no longer counts towards max_streams, so another can get its snapshot.
+        # That subscriber no longer counts towards max_streams, so another can get its snapshot.
         _, line = self.follow("initial=true&key=k00&keys_only=true").take(2)
         self.assertEqual(
             line,
@@ -457,9 +457,9 @@ class WaitingReads(FeedCase):
 
 
 class Ends(FeedCase):
-    """How and when the server ends or refuses a follower."""
+    """How and when the server ends or refuses a subscriber."""
 
-    def test_a_shutdown_ends_all_followers_and_waits_without_waiting_for_the_drain_delay(self):
+    def test_a_shutdown_ends_all_subscribers_and_waits_without_waiting_for_the_drain_delay(self):
         self.start_daemon("--drain-delay=60s")
         self.addCleanup(self.daemon.wait_for_exit)
         self.addCleanup(self.daemon.signal, signal.SIGINT)  # cuts the delay short
@@ -487,9 +487,9 @@ class Ends(FeedCase):
         self.authorization = bearer_token("root")
         self.start_daemon("--token-file", self.token_file, *args)
 
-    def test_one_token_gets_only_half_of_the_places_for_followers(self):
+    def test_one_token_gets_only_half_of_the_places_for_subscribers(self):
         self.start_with_tokens_root_and_app("--max-connections=16")
-        places = 16 * 3 // 4  # followers may have three quarters of the connections
+        places = 16 * 3 // 4  # subscribers may have three quarters of the connections
         app = bearer_token("app")
 
         streams = [self.follow("prefix=a", app) for _ in range(places // 2)]
@@ -522,7 +522,7 @@ class Ends(FeedCase):
         _, change = root_stream.take(2)
         self.assertEqual(change["key"], "a")
 
-    def test_followers_and_waiting_reads_leave_a_quarter_of_the_connections_free(self):
+    def test_subscribers_and_waiting_reads_leave_a_quarter_of_the_connections_free(self):
         """Otherwise they could lock out the very writer that they wait for."""
         self.start_daemon("--max-connections=16")
         places = 16 * 3 // 4
@@ -540,7 +540,7 @@ class Ends(FeedCase):
         changes = self.stats()["changes"]
         self.assertEqual((changes["followers"], changes["watches"]), (0, 0))
 
-    def test_a_follower_that_falls_behind_the_kept_changes_is_told_and_sees_no_gap(self):
+    def test_a_subscriber_that_falls_behind_the_kept_changes_is_told_and_sees_no_gap(self):
         self.start_daemon("--changes-keep-bytes=1MiB", "--memtable-bytes=1MiB", "--stream-idle=10m")
         stream = self.follow(conn=self.connect_with_small_buffer())
 
@@ -554,7 +554,7 @@ class Ends(FeedCase):
         self.assertEqual([line["revision"] for line in puts], revisions[: len(puts)])
         self.assertEqual(end, {"op": "end", "code": "history_gone"})
 
-    def test_a_follower_that_reads_nothing_is_disconnected_after_stream_idle(self):
+    def test_a_subscriber_that_reads_nothing_is_disconnected_after_stream_idle(self):
         self.start_daemon("--stream-idle=1s")
         self.follow(conn=self.connect_with_small_buffer())
 
@@ -613,7 +613,7 @@ class Copies(FeedCase):
             stream.conn.close()
         return items
 
-    def test_followers_that_often_disconnect_and_resume_end_with_an_exact_copy(self):
+    def test_subscribers_that_often_disconnect_and_resume_end_with_an_exact_copy(self):
         self.start_daemon("--memtable-bytes=256KiB")  # so that there are many flushes
 
         with concurrent.futures.ThreadPoolExecutor(max_workers=3 + 2) as pool:

@@ -1,4 +1,4 @@
-"""The clients of the soak, and its follower. Each client checks what it reads, and counts its
+"""The clients of the soak, and its subscriber. Each client checks what it reads, and counts its
 acknowledged puts. Values are random, so they take their full size on disk."""
 
 import collections
@@ -28,7 +28,7 @@ def folder_of(key):
     return key.partition("/")[0]
 
 
-class Follower:
+class Subscriber:
     """Follows all keys from the empty store on, and keeps the size and the checksum of each."""
 
     def __init__(self, db):
@@ -39,7 +39,7 @@ class Follower:
 
     def follow_until(self, last_key):
         for commit in self.commits:
-            assert not commit.reset, "the follower has missed changes"
+            assert not commit.reset, "the subscriber has missed changes"
             with self.lock:
                 for change in commit.changes:
                     self._apply(change)

@@ -25,7 +25,7 @@ def kind_of(owner):
     """The name and the colour under which a program is drawn. All nodes look alike."""
     if owner.endswith("etcd"):
         return "etcd", "tab:orange"
-    return {"backup": ("backup", "tab:green"), "follower": ("", "black")}.get(
+    return {"backup": ("backup", "tab:green"), "subscriber": ("", "black")}.get(
         owner, ("varved", "tab:blue")
     )
 

@@ -64,7 +64,7 @@ def find_alerts(samples):
 def find_broken_bounds(samples):
     for sample in samples:
         figures = sample["figures"]
-        live = figures["live"]["follower"]
+        live = figures["live"]["subscriber"]
         is_at_rest = sample["phase"] != "busy" and sample["seconds_left"] <= 60
         limit = SPACE_AT_REST * live if is_at_rest else SPACE_BUSY * live + 4 * MEMTABLE_BYTES
         for node, tables in figures["tables"].items():

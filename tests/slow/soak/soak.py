@@ -14,7 +14,7 @@ import pytest
 import harness
 import http_client
 from buckets import BackupProcess, BucketCase, FolderAsS3, export
-from clients import Clients, Follower
+from clients import Clients, Subscriber
 from cluster import open_site, varve
 from samples import find_problems, measure_node
 from usage import disk_bytes, in_background, measure_process
@@ -26,7 +26,7 @@ PHASE_SECONDS = {"busy": 240, "quiet": 300, "idle": 180}
 CYCLE_S = sum(PHASE_SECONDS.values())
 SAMPLE_EVERY_S = 5
 SETTINGS = {"cache": "builds/ 100MiB"}
-LAST_KEY = "the-end"  # tells the follower to stop
+LAST_KEY = "the-end"  # tells the subscriber to stop
 
 
 def checksums(place):
@@ -64,8 +64,8 @@ class Soak(BucketCase):
 
     def soak(self):
         self.clients = Clients(self.nodes, self.create_token("app", "read,write"))
-        self.follower = Follower(self.clients.dbs[-1])
-        self.following = in_background(self.follower.follow_until, LAST_KEY)
+        self.subscriber = Subscriber(self.clients.dbs[-1])
+        self.following = in_background(self.subscriber.follow_until, LAST_KEY)
         self.clients.load_records()
         self.start_prometheus()
         self.start_continuous_backup()
@@ -184,7 +184,7 @@ class Soak(BucketCase):
             "changes": sum(map(disk_bytes, self.folder.glob("*/changes"))),
             "bucket requests": len(self.bucket_requests),
         }
-        owners["follower"] = {"live": sum(copy.size for copy in self.follower.live().values())}
+        owners["subscriber"] = {"live": sum(copy.size for copy in self.subscriber.live().values())}
 
         figures = collections.defaultdict(dict)
         for owner, values in owners.items():
@@ -208,12 +208,12 @@ class Soak(BucketCase):
         print(f"--- backup\n{self.sender.log()}")
 
     def check_that_nothing_is_lost(self):
-        """From the clients to the follower, and from there to the bucket and each node's disk."""
+        """From the clients to the subscriber, and from there to the bucket and each node's disk."""
         revision = self.clients.dbs[0].put(LAST_KEY, "")
         self.following.result(harness.WAIT_TIMEOUT_S)
         acknowledged = collections.Counter(self.clients.acknowledged)
-        self.assertEqual({name: self.follower.puts[name] for name in acknowledged}, acknowledged)
-        expected = {key: copy.checksum for key, copy in self.follower.live().items()}
+        self.assertEqual({name: self.subscriber.puts[name] for name in acknowledged}, acknowledged)
+        expected = {key: copy.checksum for key, copy in self.subscriber.live().items()}
 
         self.sender.until(lambda: self.can_restore(revision))
         self.run_tool("restore", self.dir / "restored")

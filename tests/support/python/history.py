@@ -9,7 +9,7 @@ refused without effect are not in the history, so a read of such a value is a vi
 
 If the daemon has a `resp_port`, some reads, writes and transactions are commands there.
 
-A follower records the changes of the same keys, which stream.py checks.
+A subscriber records the changes of the same keys, which stream.py checks.
 """
 
 import base64
@@ -24,7 +24,7 @@ from http_client import ProtocolError, make_request
 from linear import ABSENT, INFINITE, UNCHANGED, Op, delete_range
 from nemesis import STALL_S, Nemesis
 from resp import ReplyError, Resp
-from stream import Follower
+from stream import Subscriber
 
 KEYS = 4  # so few that requests often conflict
 FAULT_KEYS = (4, 20, 100)  # with more keys, reads find fewer of them in a memtable
@@ -565,7 +565,7 @@ def read_page(answer, keys):
 
 
 def record(daemon, name, count, seed, kinds, switches=None):
-    """Returns (keys, history, the follower's commits) of `count` requests. Meanwhile each of the
+    """Returns (keys, history, the subscriber's commits) of `count` requests. Meanwhile each of the
     `kinds` of nemesis.py disturbs the daemon, one after the other. The daemon must be running, and
     runs afterwards. It was started with `switches`."""
     source = random.Random(seed)
@@ -580,7 +580,7 @@ def record(daemon, name, count, seed, kinds, switches=None):
             threading.Thread(target=Filler(run, source.random()).work) for _ in range(FILLERS)
         ]
     nemesis = Nemesis(run, switches, source)
-    follower = Follower(run, unpad)
+    subscriber = Subscriber(run, unpad)
     for client in clients:
         client.start()
     try:
@@ -590,7 +590,7 @@ def record(daemon, name, count, seed, kinds, switches=None):
                 break
             nemesis.strike(kind)
         watch(run, lambda: not any(client.is_alive() for client in clients))
-        follower.is_stopping = True
+        subscriber.is_stopping = True
         if not run.errors:
             nemesis.strike("kill")
             run.ops.append(read_all(run))
@@ -598,13 +598,13 @@ def record(daemon, name, count, seed, kinds, switches=None):
         run.errors.append(error)
         daemon.kill()
     finally:
-        follower.is_stopping = True
-    for thread in (*clients, follower.thread):
+        subscriber.is_stopping = True
+    for thread in (*clients, subscriber.thread):
         thread.join()
     if run.errors:
         raise run.errors[0]
-    follower.catch_up(run.ops[-1].outcome[1])
-    return run.keys, settle(run), follower.commits
+    subscriber.catch_up(run.ops[-1].outcome[1])
+    return run.keys, settle(run), subscriber.commits
 
 
 def read_all(run):

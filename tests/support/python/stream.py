@@ -1,6 +1,6 @@
 """Follows the keys of a history with GET /changes, and checks what arrived against the history.
 
-The follower resumes after its last position whenever its stream ends. After a 410 it begins again
+The subscriber resumes after its last position whenever its stream ends. After a 410 it begins again
 with `initial=true`; only the commits that this snapshot replaces may be missing.
 """
 
@@ -26,7 +26,7 @@ class Commit:
     is_snapshot: bool = False
 
 
-class Follower:
+class Subscriber:
     def __init__(self, run, decode):
         """Begins at the present revision. `decode` turns bytes into a value of the history."""
         self.run = run
@@ -133,7 +133,7 @@ def effect(parts):
 
 
 def check_stream(history, commits):
-    """Raises Violation unless a follower may have got `commits`. The last operation of the history
+    """Raises Violation unless a subscriber may have got `commits`. The last operation of the history
     reads all keys."""
     revisions = Revisions(history)
     gaps = check_order(commits)
@@ -143,7 +143,7 @@ def check_stream(history, commits):
         if not revision or any(low < revision <= high for low, high in gaps):
             continue
         if revision not in sent or not (op.is_command or sent[revision] == effect(op.parts)):
-            raise Violation("the follower got %s for %s" % (sent.get(revision), op))
+            raise Violation("the subscriber got %s for %s" % (sent.get(revision), op))
     check_unnumbered(history, revisions, sent, bool(gaps))
     copy = {}
     for commit in commits:
@@ -160,7 +160,7 @@ def check_order(commits):
     gaps, last = [], 0
     for commit in commits:
         if commit.revision < last or (commit.revision == last and not commit.is_snapshot):
-            raise Violation("after revision %d the follower got %s" % (last, commit))
+            raise Violation("after revision %d the subscriber got %s" % (last, commit))
         if commit.is_snapshot:
             gaps.append((last, commit.revision))
         last = commit.revision
@@ -192,4 +192,4 @@ def check_unnumbered(history, revisions, sent, has_gaps):
                     for other in commands
                 )
             ):
-                raise Violation("the follower never got %r of %s" % (value, op))
+                raise Violation("the subscriber never got %r of %s" % (value, op))

@@ -2,7 +2,7 @@
 
 The clients of history.py send their requests to both ports, two clients at each node. Here they
 also write values that expire. Further clients increment counters, write keys that must stay, and
-write large values. A follower moves from node to node. All of them pause between requests.
+write large values. A subscriber moves from node to node. All of them pause between requests.
 
 A write of unknown outcome may take effect until its node has completed a later request.
 """
@@ -21,7 +21,7 @@ from harness import until
 from history import RAW_FIELD, pad, read_page, read_put
 from http_client import ProtocolError, make_request
 from linear import INFINITE, Op, TooManyOrders, Violation, check, expires
-from stream import Follower, check_stream
+from stream import Subscriber, check_stream
 
 CLIENTS_PER_NODE = 2
 PAUSE_S = 0.08  # on average
@@ -76,7 +76,7 @@ def try_request(node, method, target, body=None, headers=()):
     return None if is_refused else answer
 
 
-class RoamingFollower(Follower):
+class RoamingSubscriber(Subscriber):
     """Changes its node now and then. It gives up its position only if no node has that, which
     happens after each has fetched a new store."""
 
@@ -180,7 +180,7 @@ class Run(history.Run):
         self.refusals, self.resp_port = REFUSALS, True
         self.counts = {"%s-count/%d" % (name, i): [] for i in range(COUNTERS)}
         self.kept = {}  # key: Kept
-        self.follower = RoamingFollower(self)
+        self.subscriber = RoamingSubscriber(self)
         works = [
             Client(self, number, self.random.random()).work
             for number in range(CLIENTS_PER_NODE * len(nodes))
@@ -258,12 +258,12 @@ class Run(history.Run):
 
     def stop(self):
         self.count = 0
-        self.follower.is_stopping = True
+        self.subscriber.is_stopping = True
 
     def finish(self):
         """Call it when all faults have ended. Reads the final state at each node."""
         self.stop()
-        for thread in (*self.threads, self.follower.thread):
+        for thread in (*self.threads, self.subscriber.thread):
             thread.join()
         if self.errors:
             raise self.errors[0]
@@ -275,7 +275,7 @@ class Run(history.Run):
             begin, answer = time.monotonic_ns(), self.daemon.request("GET", "/kv/%s?raw" % key)
             value = 0 if answer.status == 404 else int(answer.body)
             counts.append(Count(begin, time.monotonic_ns(), False, value))
-        self.follower.catch_up(self.ops[-1].outcome[1])
+        self.subscriber.catch_up(self.ops[-1].outcome[1])
 
     def _read_all(self, client):
         """Adds a read of all keys to the history. True if no value that expires is left."""
@@ -307,15 +307,15 @@ class Run(history.Run):
             requests=len(ops),
             commands=sum(op.is_command for op in ops),
             unknown=sum(op.outcome is None for op in ops),
-            followed=len(self.follower.commits),
-            snapshots=sum(commit.is_snapshot for commit in self.follower.commits),
+            followed=len(self.subscriber.commits),
+            snapshots=sum(commit.is_snapshot for commit in self.subscriber.commits),
             counted=sum(map(len, self.counts.values())),
             kept=len(self.kept),
         )
         for counts in self.counts.values():
             check_counter(counts)
         order.check(ops)
-        check_stream(ops, self.follower.commits)
+        check_stream(ops, self.subscriber.commits)
         try:
             check(ops, self.keys)
         except TooManyOrders:

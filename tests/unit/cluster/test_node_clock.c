@@ -1,7 +1,7 @@
 /*
  * How a starting node learns the cluster's time, by which keys expire. Either another node still
  * knows it, or all nodes have been down, and resume it from estimates by their wall clocks. "Time"
- * in src/cluster/replication/README.md has the argument.
+ * in src/cluster/replication/README.md explains the design.
  */
 #include "cluster/replication/node_clock.h"
 

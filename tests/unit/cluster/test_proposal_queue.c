@@ -652,8 +652,8 @@ TEST_EACH(retries_give_way_to_a_transaction_that_keeps_losing, end, priority_end
     ck_assert_uint_eq(held->revision, 1); /* it has kept its place at the front */
 }
 
-/* A sum has no condition and never loses, so a stream of them could starve a transaction. */
-TEST(sums_give_way_to_a_transaction_of_their_own_node_that_keeps_losing)
+/* An increment has no condition and never loses, so a stream of them could starve a transaction. */
+TEST(increments_give_way_to_a_transaction_of_their_own_node_that_keeps_losing)
 {
     const uint32_t tries = QUEUE_CONFLICTS_MAX;
     add_retry(tries);
@@ -661,15 +661,15 @@ TEST(sums_give_way_to_a_transaction_of_their_own_node_that_keeps_losing)
     apply_entry(
         (struct applied){.number = lost, .batches = 1, .tries = tries, .status = VARVE_CONFLICT});
 
-    struct varve_write_request *sum = add_write(
+    struct varve_write_request *increment = add_write(
         (struct varve_proposal){varve_slice_of(batch_bytes, SMALL_BYTES), .is_increment = true});
     add_retry(tries + 1);
     const uint64_t won = send_confirmed_entry();
     ck_assert_uint_eq(payload_batch_count(), 1); /* only the transaction */
     apply_entry((struct applied){.number = won, .batches = 1, .tries = tries + 1});
 
-    ck_status(status_of(sum), STILL_WAITS);
-    expect_next_entry_commits_batches(1); /* now the sum */
+    ck_status(status_of(increment), STILL_WAITS);
+    expect_next_entry_commits_batches(1); /* now the increment */
 }
 
 /* The write quota and backpressure */

@@ -1,7 +1,7 @@
 // Sends the commits of a transaction, and finds out whether a conflict is real.
 //
 // A browser resends a request whose connection has broken, and does not say so. A commit then
-// conflicts with itself, and must not be retried. api/clients/README.md has the argument.
+// conflicts with itself, and must not be retried. api/clients/README.md explains the design.
 
 import { batchRequest } from "./batch.js";
 import { encodeKey, encodeValue } from "./encoding.js";

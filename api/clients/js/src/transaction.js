@@ -4,7 +4,7 @@
 // all keys that were read still have their revisions, and applies the writes. So the function has
 // seen exactly what the store held at the time of that batch, which makes them serializable.
 //
-// After a conflict, those of one client take turns. api/clients/README.md has the argument.
+// After a conflict, those of one client take turns. api/clients/README.md explains the design.
 
 import { readSnapshot } from "./batch.js";
 import { checkOptions, decodeKey, encodeKey, encodeTtl, encodeValue } from "./encoding.js";

@@ -440,7 +440,7 @@ static enum varve_status copy_backup(const struct cli *cli, struct copy *copy,
     RETURN_UNLESS_OK(copy_files(copy));
     RETURN_UNLESS_OK(explain_directory_status(copy, finish_copy(copy)));
 
-    /* The figures leave out the file BACKUP, which only lists the others. */
+    /* The statistics leave out the file BACKUP, which only lists the others. */
     const uint64_t files = copy->list.count - 1, bytes = copy->done_bytes - copy->list_file->bytes;
     if (GIVEN(cli, json))
         return output_tree(

@@ -135,7 +135,7 @@ static enum cli_exit report_windows(const struct cli *cli, const struct bucket *
         result = cli_fail(CLI_ABSENT, "%s has nothing that can be restored", bucket->address);
 
     /* If a server and its clone have both written to a history, a restore has to be told which of
-     * the two to follow. The spans do not show that. */
+     * the two to follow. The recovery windows do not show that. */
     struct varve_error error = {0};
     for (size_t i = 0; i < catalog->history_count; i++)
         if (timeline_check(catalog, &catalog->histories[i], &stderr_log, &error) != VARVE_OK)

@@ -13,7 +13,7 @@
 enum cli_exit cli_backup_key(void);
 /* Copies the server's store and then its changes to the bucket, until a signal ends that. */
 enum cli_exit cli_backup_to(struct cli *cli, const char *address);
-/* Prints the spans of the bucket: the periods of which it can restore every moment. */
+/* Prints the recovery windows of the bucket: the periods of which it can restore every moment. */
 enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address);
 /* Writes the keys with `prefix` back into the server, as a bucket or a single backup has them.
  * With --all, `prefix` is NULL. */
