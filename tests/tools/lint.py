@@ -663,13 +663,16 @@ def read_anchors(root, page):
         return {anchor_of(heading) for heading in re.findall(r"^#+ (.*)", file.read(), re.M)}
 
 
+def endings_of(paths):
+    """Returns each path and all its ends: a/b/c.h, b/c.h and c.h."""
+    return {"/".join(path.split("/")[at:]) for path in paths for at in range(path.count("/") + 1)}
+
+
 def check_pages(root):
     """Pages only link to and name files and sections that exist. A name is a file's path or the
     end of it, such as `core/options.c` or `options.c`."""
     paths = os.listdir(root) + list(find_files(root, WORD_FOLDERS))
-    endings = {
-        "/".join(path.split("/")[at:]) for path in paths for at in range(path.count("/") + 1)
-    }
+    endings = endings_of(paths)
     for page in sorted(path for path in paths if path.endswith(".md")):
         with open(os.path.join(root, page), encoding="utf-8") as file:
             text = file.read()
@@ -702,6 +705,36 @@ def check_mentions(root, sources):
                 continue  # that of the file's own folder
             elif heading and guide in pages and anchor_of(heading) not in read_anchors(root, guide):
                 yield source.path, line, f'{guide} has no section "{heading}"', False
+
+
+def find_page(name, source, paths):
+    """Returns the page that a comment of `source` calls `name`, or None: the nearest one in the
+    folders above the source, or else any whose path ends with that name."""
+    folder = source.folder
+    while folder:
+        if f"{folder}/{name}" in paths:
+            return f"{folder}/{name}"
+        folder = os.path.dirname(folder)
+    return next((path for path in paths if f"/{path}".endswith(f"/{name}")), None)
+
+
+def check_comments(root, sources):
+    """The comments in src only name source files that exist, and sections that a README has. A
+    paragraph that begins in bold counts as a section."""
+    paths = list(find_files(root, WORD_FOLDERS))
+    endings = endings_of(paths)
+    for source in sources:
+        for comment in C_TOKEN.finditer(source.text) if source.is_c and source.layer else ():
+            if not comment[0].startswith("/*"):
+                continue
+            line, text = source.line_of(comment.start()), re.sub(r"\n *\*? *", " ", comment[0])
+            for name in set(SOURCE_NAME.findall(text)) - endings:
+                yield source.path, line, f"{name} is not there", False
+            for heading, name in re.findall(r'"([A-Z][^"]*)" in ([\w/]*README\.md)', text):
+                page = find_page(name, source, paths)
+                section = rf"(?m)^#+ {re.escape(heading)}$|\*\*{re.escape(heading)}"
+                if page is None or not re.search(section, Source(root, page).text):
+                    yield source.path, line, f'{page or name} has no section "{heading}"', False
 
 
 def find_mappings(node):
@@ -803,7 +836,10 @@ def run_checks(root):
         ("built", list(check_built(sources))),
         ("words", list(check_words(texts))),
         ("widths", list(check_number_widths(texts))),
-        ("pages", [*check_pages(root), *check_mentions(root, texts)]),
+        (
+            "pages",
+            [*check_pages(root), *check_mentions(root, texts), *check_comments(root, sources)],
+        ),
         ("format", list(check_clang_format(root, sources))),
     ]
 

@@ -489,6 +489,19 @@ class Texts(LintCase):
                 self.write("src/README.md", f"See {gone}.\n")
                 self.assert_lint_fails_only("pages")
 
+    def test_a_comment_may_name_only_files_and_sections_that_exist(self):
+        self.write("src/format/README.md", "# format\n\n## Rows\n\n**Columns** are not stored.\n")
+        opening = "Rows, read in order."
+        self.edit("src/format/row.c", opening, 'See row.h, and "Rows" in README.md.')
+        self.assert_lint_passes()
+        self.edit("src/format/row.c", opening, 'See "Columns" in format/README.md.')
+        self.assert_lint_passes()
+
+        for gone in ("line.h", '"Lines" in README.md', '"Rows" in engine/README.md'):
+            with self.subTest(gone):
+                self.edit("src/format/row.c", opening, f"See {gone}.")
+                self.assert_lint_fails_only("pages")
+
     def test_a_link_may_lead_only_to_a_section_that_its_page_has(self):
         self.write("config/rows.md", "# Rows\n\n## Back up, and `restore`\n\nSee [above](#rows).\n")
         self.write("src/README.md", "See [rows](../config/rows.md#back-up-and-restore).\n")
