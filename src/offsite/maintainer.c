@@ -73,7 +73,7 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
     RETURN_UNLESS_OK(
         catalog_get_complete_base(&maintainer->catalog, base, &maintainer->newest, ret_error));
 
-    /* If the upload of changes had to begin anew after a gap, at recovery window.begin, an older
+    /* If the upload of changes had to begin anew after a gap, at window.begin, an older
      * base cannot lead to the present state either. */
     const struct chain chain = chain_end(history, base);
     if (chain.revision < max_u64(history->highest, sent_revision) ||

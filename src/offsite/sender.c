@@ -251,9 +251,8 @@ static enum varve_status timeline_continue(struct subscriber *subscriber,
     return overlap_read(catalog, timeline, timeline->highest, &subscriber->overlap, ret_error);
 }
 
-/* Begins a recovery window in the bucket's folder `id`, at the server's present
- * revision. It uploads an object at once, so that the bucket shows where the recovery window
- * begins. */
+/* Begins a recovery window in the bucket's folder `id`, at the server's present revision. It
+ * uploads an object at once, so that the bucket shows where the recovery window begins. */
 static enum varve_status timeline_begin_window(struct subscriber *subscriber,
                                                const struct catalog *catalog, uint64_t id,
                                                struct varve_error *ret_error)
@@ -488,9 +487,9 @@ static enum varve_status idle_record(struct subscriber *subscriber, struct varve
     return bucket_put(&subscriber->bucket, idle.name, varve_slice_str(""), ret_error);
 }
 
-/* Ends the recovery window, because the server's feed cannot
- * continue it, as `status` says. Warns, and records the position that was refused, so that the next
- * connection begins after the gap. That needs a new full backup. */
+/* Ends the recovery window, because the server's feed cannot continue it, as `status` says. Warns,
+ * and records the position that was refused, so that the next connection begins after the gap. That
+ * needs a new full backup. */
 static void window_end_at_gap(struct subscriber *subscriber, enum varve_status status,
                               struct varve_error *ret_error)
 {

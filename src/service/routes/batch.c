@@ -171,7 +171,7 @@ static enum varve_status set_batch_problem(struct exchange *exchange, enum varve
     return status;
 }
 
-/* Returns whether the batch is an "increment": a lone add in a cluster. The nodes compute it when
+/* Returns whether the batch is an increment: a lone add in a cluster. The nodes compute it when
  * they apply the commit, so it needs no barrier, and cannot conflict. */
 static bool is_increment(const struct exchange *exchange, const struct batch *batch)
 {
