@@ -16,7 +16,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/text/decimal.h"
-#include "base/text/log_escape.h"
+#include "base/text/percent_encoding.h"
 #include "base/text/utf8.h"
 #include "os/mutex.h"
 #include "os/process_fork_safety.h"

@@ -14,7 +14,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/text/decimal.h"
-#include "base/text/log_escape.h"
+#include "base/text/percent_encoding.h"
 #include "client/request.h"
 #include "offsite/storage/aws_credentials.h"
 #include "offsite/storage/xml.h"

@@ -17,7 +17,7 @@
 #include "base/crc32c.h"
 #include "base/slice.h"
 #include "base/text/hex.h"
-#include "base/text/log_escape.h"
+#include "base/text/percent_encoding.h"
 #include "os/env.h"
 #include "os/secret_file.h"
 #include "os/utc.h"

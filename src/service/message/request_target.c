@@ -15,7 +15,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "base/text/log_escape.h"
+#include "base/text/percent_encoding.h"
 #include "json/base64.h"
 
 static const char allow_key[] = "GET, HEAD, PUT, DELETE";

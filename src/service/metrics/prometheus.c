@@ -11,7 +11,7 @@
 
 #include <varve/stats.h>
 
-#include "base/text/log_escape.h"
+#include "base/text/percent_encoding.h"
 #include "cluster/supervision/members.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
