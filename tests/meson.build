@@ -1,7 +1,7 @@
 # Plain `meson test` runs the default suite: the tests in C with small budgets, and the tests in
 # Python that are marked as quick. `meson test --setup full` runs all. Time limits only end a hang.
 # Those of the default suite also allow for a sandbox, where a test may take twenty times as long.
-add_test_setup('quick', is_default: true, exclude_suites: ['python', 'seeded', 'smoke'],
+add_test_setup('quick', is_default: true, exclude_suites: ['python', 'mutants', 'smoke'],
   env: {'VARVE_BUDGET': 'small'}, timeout_multiplier: 30)
 add_test_setup('full', exclude_suites: ['python-quick'], timeout_multiplier: 4)
 

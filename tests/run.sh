@@ -270,17 +270,17 @@ part_lint() {
     step lint-itself pytest "$top/tests/tools/test_lint.py"
     step count-itself pytest "$top/tests/tools/test_count.py"
     step conftest-itself pytest "$top/tests/tools/test_conftest.py"
-    step seeded-bugs-itself pytest "$top/tests/tools/test_seeded_bugs.py"
+    step mutants-itself pytest "$top/tests/tools/test_mutation_testing.py"
     step workflows pytest "$top/tests/tools/test_workflows.py"
 }
 
 part_gcc() {
-    share_objects # seeded bugs are compiled too
+    share_objects # mutants are compiled too
     select_python "not integration" "gate and not integration"
-    suites="--no-suite seeded-python"
+    suites="--no-suite mutants-python"
     if [ "$suite" = gate ]; then
         # The default suite has just run the other tests in C, with their small budgets.
-        suites="--suite crash --suite smoke --suite seeded --suite python"
+        suites="--suite crash --suite smoke --suite mutants --suite python"
     fi
     # shellcheck disable=SC2086 # a list
     step gcc-build build_release && run_tests gcc build-gcc $suites
@@ -316,7 +316,7 @@ make_small() {
     fi
 }
 
-# Seeded bugs test the tests, which the part gcc has done already. Complete runs of varve-bench are
+# Mutants test the tests, which the part gcc has done already. Complete runs of varve-bench are
 # skipped too, because LevelDB and RocksDB are not instrumented. The quarantine for freed memory has
 # only 32 MiB: with the default of 256 MiB much time is spent on page faults.
 part_asan() {
@@ -326,7 +326,7 @@ part_asan() {
     export ASAN_OPTIONS UBSAN_OPTIONS
     make_small
     select_python "not integration" "quick and not full_only and not integration"
-    suites="--no-suite seeded --no-suite smoke"
+    suites="--no-suite mutants --no-suite smoke"
     # shellcheck disable=SC2086 # a list
     step asan-build build_sanitized build-asan address,undefined &&
         run_tests asan build-asan $suites
@@ -362,7 +362,7 @@ part_integration() {
     # Each of these tests has browsers, linters or many servers of its own.
     PYTEST_ADDOPTS="$PYTEST_ADDOPTS --maxprocesses=3"
     step integration-build build_release &&
-        run_tests integration build-gcc --suite python --suite seeded-python
+        run_tests integration build-gcc --suite python --suite mutants-python
 }
 
 part_install() {
@@ -410,7 +410,7 @@ part_coverage() {
     export GCOV_ERROR_FILE=/dev/null
     make_small
     allow_mounts
-    suites="--no-suite seeded --no-suite smoke"
+    suites="--no-suite mutants --no-suite smoke"
     rm -rf build-coverage/coverage
     step coverage-build build_instrumented || return 1
     find build-coverage -name '*.gcda' -delete

@@ -1,10 +1,10 @@
-# Not in parallel with other tests: some of the bugs only have an effect while a store is busy.
-seeded_bugs = [files('seeded_bugs.py'), meson.project_build_root()]
+# Not in parallel with other tests: some mutants only have an effect while a store is busy.
+mutation_testing = [files('mutation_testing.py'), meson.project_build_root()]
 python3 = import('python').find_installation('python3')
-test('seeded-bugs', python3, args: [seeded_bugs, '--tests-in=c'], suite: 'seeded',
+test('mutants', python3, args: [mutation_testing, '--tests-in=c'], suite: 'mutants',
   env: {'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 900, is_parallel: false)
 
 # Most of these tests race a timer, and need the tools of the tests that are marked integration.
-test('seeded-bugs-python', python3, args: [seeded_bugs, '--tests-in=python'],
-  suite: ['seeded', 'seeded-python', 'timers'],
+test('mutants-python', python3, args: [mutation_testing, '--tests-in=python'],
+  suite: ['mutants', 'mutants-python', 'timers'],
   env: {'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 900, is_parallel: false)

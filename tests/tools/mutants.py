@@ -1,11 +1,11 @@
-"""The bugs that seeded_bugs.py puts into the sources, one at a time."""
+"""The mutants that mutation_testing.py puts into the sources, one at a time."""
 
 # Each row has: a name, a file (from src), its original text (which occurs once), the replacement,
 # and the test that must catch it. That is a program in the build's folder `tests`, or a file, class
-# or test in Python. If the name begins with "tool-", a test in Python gets the bug in varve-tool.
+# or test in Python. If the name begins with "tool-", a test in Python gets it in varve-tool.
 # The formatter would give each field a line, which makes the table more than twice as long.
 # fmt: off
-BUGS = [
+MUTANTS = [
     ("segment-name-not-synced", "engine/wal/wal.c",
      "        status = env_sync_dir(wal->core->env, wal->core->dir);", "        status = VARVE_OK;",
      "engine/test_recovery_power_cut"),

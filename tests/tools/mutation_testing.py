@@ -1,18 +1,18 @@
 #!/usr/bin/env python3
-"""Seeded bugs: each of them must be caught by a test of its own.
+"""Mutation testing: checks that each mutant in mutants.py is caught by the test that it names.
 
-A bug is one edit of one source file. The file is compiled with the edit by the build's own command,
-and the test program is linked with it in front of the engine's library. The bug is caught if its
-test passes without it, and fails or hangs with it. A bug of a client for Python or JavaScript goes
-into a copy of api/clients, which the test finds in the variable CLIENTS.
+A mutant is one wrong edit of one source file. The file is compiled with the edit by the build's own
+command, and the test program is linked with it in front of the engine's library. The mutant is
+caught if its test passes without it, and fails or hangs with it. A mutant of a client for Python or
+JavaScript goes into a copy of api/clients, which the test finds in the variable CLIENTS.
 
-    seeded_bugs.py BUILD_ROOT [--all | --some N] [--tests-in c|python] [--by TEST] [--list]
-                   [NAME ...]
+    mutation_testing.py BUILD_ROOT [--all | --some N] [--tests-in c|python] [--by TEST] [--list]
+                        [NAME ...]
 
-Without --all or names, N bugs run (default 3). The commit of the sources selects them, so each
+Without --all or names, N mutants run (default 3). The commit of the sources selects them, so each
 commit tries others, and a failure can be repeated. VARVE_BUDGET=long means --all. --tests-in takes
-only bugs whose test is in that language. --by names another test, such as
-cluster/test_machine_faults.py for the bugs of a node. --list only prints the names.
+only mutants whose test is in that language. --by names another test, such as
+cluster/test_machine_faults.py for the mutants of a node. --list only prints the names.
 """
 
 import argparse
@@ -30,13 +30,13 @@ import sys
 import tempfile
 import time
 
-import bug_list
+import mutants
 
-Bug = collections.namedtuple("Bug", "name file original replacement test")
-BUGS = [Bug(*row) for row in bug_list.BUGS]
+Mutant = collections.namedtuple("Mutant", "name file original replacement test")
+MUTANTS = [Mutant(*row) for row in mutants.MUTANTS]
 TOP = pathlib.Path(__file__).resolve().parents[2]
-CLIENTS = "../api/clients"  # from src, like the file of a bug
-# With its bug, a test in C counts as hung after this multiple of its time without the bug.
+CLIENTS = "../api/clients"  # from src, like the file of a mutant
+# With its mutant, a test in C counts as hung after this multiple of its time without the mutant.
 HANG_FACTOR, HANG_SECONDS_MIN = 5, 60
 PYTEST_TESTS_FAILED = 1  # its other statuses mean that no test has run
 
@@ -71,46 +71,46 @@ def link_command(build, program):
     return shlex.split(text[-1])
 
 
-def mutant_object(build, bug, folder):
-    """Compiles the bug's file with the bug, and returns the path of the object in `folder`."""
-    source = TOP / "src" / bug.file
-    mutant = folder / source.name
-    mutant.write_text(source.read_text().replace(bug.original, bug.replacement))
+def mutant_object(build, mutant, folder):
+    """Compiles the mutant's file with its edit. Returns the path of the object in `folder`."""
+    source = TOP / "src" / mutant.file
+    edited = folder / source.name
+    edited.write_text(source.read_text().replace(mutant.original, mutant.replacement))
 
     entry = compile_entry(build, source)
     command = shlex.split(entry["command"])
-    output = folder / (mutant.stem + ".o")
+    output = folder / (edited.stem + ".o")
     for index, word in enumerate(command):
         if word == "-o":
             command[index + 1] = str(output)
         elif word in ("-MF", "-MQ"):
             command[index + 1] = str(folder / "depend")
         elif (pathlib.Path(entry["directory"]) / word).resolve() == source.resolve():
-            command[index] = str(mutant)
+            command[index] = str(edited)
     done = run(command + ["-Wno-error"], entry["directory"])
     if done.returncode != 0:
-        raise SystemExit(f"{bug.name}: does not compile\n{done.stdout}")
+        raise SystemExit(f"{mutant.name}: does not compile\n{done.stdout}")
     return output
 
 
 def check_up_to_date():
-    """Checks that the edits of all bugs still apply, not only of those that run today."""
-    for bug in BUGS:
-        count = (TOP / "src" / bug.file).read_text().count(bug.original)
+    """Checks that the edits of all mutants still apply, not only of those that run today."""
+    for mutant in MUTANTS:
+        count = (TOP / "src" / mutant.file).read_text().count(mutant.original)
         if count != 1:
             raise SystemExit(
-                f"{bug.name}: {bug.file} has the line {count} times; bring the bug up to date"
+                f"{mutant.name}: {mutant.file} has the line {count} times; update the mutant"
             )
 
 
-def mutant_program(build, bug, program, folder):
-    """Links a program of the build with the bug, and returns its path in `folder`."""
-    object_file = mutant_object(build, bug, folder)
+def mutant_program(build, mutant, program, folder):
+    """Links a program of the build with the mutant, and returns its path in `folder`."""
+    object_file = mutant_object(build, mutant, folder)
     command = link_command(build, program)
     executable = folder / "test"
 
     # A program's own objects are in no library, so the original one has to be left out.
-    original_object = "/%s.o" % bug.file.removeprefix("programs/").replace("/", "_")
+    original_object = "/%s.o" % mutant.file.removeprefix("programs/").replace("/", "_")
     command = [word for word in command if not word.endswith(original_object)]
     at = command.index("-o")
     command[at + 1] = str(executable)
@@ -119,20 +119,20 @@ def mutant_program(build, bug, program, folder):
     command.insert(at + 2, str(object_file))
     linked = run(command, build)
     if linked.returncode != 0:
-        raise SystemExit(f"{bug.name}: does not link\n{linked.stdout}")
+        raise SystemExit(f"{mutant.name}: does not link\n{linked.stdout}")
     return executable
 
 
-def mutant_clients(bug, folder):
-    """Copies the clients with the bug, and returns their path in `folder`."""
+def mutant_clients(mutant, folder):
+    """Copies the clients with the mutant, and returns their path in `folder`."""
     copy = shutil.copytree(
         TOP / "src" / CLIENTS,
         folder / "clients",
         copy_function=shutil.copyfile,
         ignore=shutil.ignore_patterns("node_modules", "__pycache__"),
     )
-    mutant = copy / pathlib.Path(bug.file).relative_to(CLIENTS)
-    mutant.write_text(mutant.read_text().replace(bug.original, bug.replacement))
+    edited = copy / pathlib.Path(mutant.file).relative_to(CLIENTS)
+    edited.write_text(edited.read_text().replace(mutant.original, mutant.replacement))
     return copy
 
 
@@ -147,9 +147,9 @@ def run_test(build, test, programs, timeout=None):
     def program(path):
         return str(programs.get(path, build / path))
 
-    with tempfile.TemporaryDirectory(prefix="varve-bug-") as folder:
+    with tempfile.TemporaryDirectory(prefix="varve-mutant-") as folder:
         environment = dict(os.environ, CK_FORK="no", TMPDIR=folder)
-        # The tests must catch the bugs with their standard budget and seed, whichever suite runs.
+        # A test must catch its mutant with its standard budget and seed, whichever suite runs.
         for name in ("VARVE_BUDGET", "VARVE_SEED", "PYTEST_ADDOPTS"):
             environment.pop(name, None)
         if not is_in_python(test):
@@ -171,7 +171,7 @@ def run_test(build, test, programs, timeout=None):
 
 @functools.cache
 def seconds_to_pass(build, test):
-    """How long the test takes without any bug. None if it fails; its output is printed then."""
+    """How long the test takes without any mutant. None if it fails; its output is printed then."""
     began = time.monotonic()
     done = run_test(build, test, {})
     if done.returncode != 0:
@@ -180,38 +180,38 @@ def seconds_to_pass(build, test):
     return time.monotonic() - began
 
 
-def program_with(bug, test):
-    """The path in the build of the program that gets the bug."""
+def program_with(mutant, test):
+    """The path in the build of the program that gets the mutant."""
     if not is_in_python(test):
         return "tests/" + test
-    if bug.name.startswith("tool-"):
+    if mutant.name.startswith("tool-"):
         return "src/programs/varve-tool"
-    if bug.file.startswith(("programs/cli/", "client/")):
+    if mutant.file.startswith(("programs/cli/", "client/")):
         return "src/programs/varve"
     return "src/programs/varved"
 
 
-def why_not_caught(build, bug, test):
-    """None if the test catches the bug."""
+def why_not_caught(build, mutant, test):
+    """None if the test catches the mutant."""
     seconds = seconds_to_pass(build, test)
     if seconds is None:
-        return "it fails without the bug too"
+        return "it fails without the mutant too"
 
-    with tempfile.TemporaryDirectory(prefix="varve-bug-") as folder:
-        if bug.file.startswith(CLIENTS):
-            mutants = {CLIENTS: mutant_clients(bug, pathlib.Path(folder))}
+    with tempfile.TemporaryDirectory(prefix="varve-mutant-") as folder:
+        if mutant.file.startswith(CLIENTS):
+            programs = {CLIENTS: mutant_clients(mutant, pathlib.Path(folder))}
         else:
-            program = program_with(bug, test)
-            mutants = {program: mutant_program(build, bug, program, pathlib.Path(folder))}
+            program = program_with(mutant, test)
+            programs = {program: mutant_program(build, mutant, program, pathlib.Path(folder))}
         try:
             done = run_test(
-                build, test, mutants, timeout=max(HANG_FACTOR * seconds, HANG_SECONDS_MIN)
+                build, test, programs, timeout=max(HANG_FACTOR * seconds, HANG_SECONDS_MIN)
             )
         except subprocess.TimeoutExpired:
-            return None  # the bug makes it hang
+            return None  # the mutant makes it hang
 
     if done.returncode == 0:
-        return "it passes with the bug"
+        return "it passes with the mutant"
     if is_in_python(test):
         # The first line of the error shows whether the test has failed for the right reason.
         print(*re.findall(r"^E +(.{,150})", done.stdout, re.M)[:1])
@@ -227,19 +227,23 @@ def read_commit():
 
 
 def choose(arguments):
-    """The bugs that the command line selects."""
+    """The mutants that the command line selects."""
     if arguments.names:
-        by_name = {bug.name: bug for bug in BUGS}
+        by_name = {mutant.name: mutant for mutant in MUTANTS}
         if unknown := set(arguments.names) - set(by_name):
-            raise SystemExit(f"no bug is called {', '.join(sorted(unknown))}")
+            raise SystemExit(f"no mutant is called {', '.join(sorted(unknown))}")
         return [by_name[name] for name in arguments.names]
 
-    bugs = BUGS
+    candidates = MUTANTS
     if arguments.tests_in:
-        bugs = [bug for bug in BUGS if is_in_python(bug.test) == (arguments.tests_in == "python")]
+        candidates = [
+            mutant
+            for mutant in MUTANTS
+            if is_in_python(mutant.test) == (arguments.tests_in == "python")
+        ]
     if arguments.all or os.environ.get("VARVE_BUDGET") == "long":
-        return bugs
-    return random.Random(read_commit()).sample(bugs, min(arguments.some, len(bugs)))
+        return candidates
+    return random.Random(read_commit()).sample(candidates, min(arguments.some, len(candidates)))
 
 
 def main():
@@ -254,21 +258,21 @@ def main():
     arguments = parser.parse_intermixed_args()
 
     check_up_to_date()
-    bugs = choose(arguments)
+    chosen = choose(arguments)
     if arguments.list:
-        print(*(bug.name for bug in bugs), sep="\n")
+        print(*(mutant.name for mutant in chosen), sep="\n")
         return 0
 
     failed = 0
-    for bug in bugs:
-        test = arguments.by or bug.test
-        if reason := why_not_caught(arguments.build.resolve(), bug, test):
-            print(f"NOT CAUGHT: {bug.name} by {test}: {reason}", flush=True)
+    for mutant in chosen:
+        test = arguments.by or mutant.test
+        if reason := why_not_caught(arguments.build.resolve(), mutant, test):
+            print(f"NOT CAUGHT: {mutant.name} by {test}: {reason}", flush=True)
             failed += 1
         else:
-            print(f"caught: {bug.name} by {test}", flush=True)
-    print(f"{len(bugs) - failed} passed, {failed} failed, 0 skipped")
-    return 1 if failed or not bugs else 0
+            print(f"caught: {mutant.name} by {test}", flush=True)
+    print(f"{len(chosen) - failed} passed, {failed} failed, 0 skipped")
+    return 1 if failed or not chosen else 0
 
 
 if __name__ == "__main__":
