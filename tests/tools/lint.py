@@ -196,7 +196,8 @@ OWNED_CALLS = [
     (
         "service",
         r"\b(?:cluster|transaction)_submit\w*\s*\(",
-        "src/service/state/service.c src/service/transaction/transaction.c src/service/transaction/transaction.h",
+        "src/service/state/service.c src/service/transaction/transaction.c "
+        "src/service/transaction/transaction.h",
         "writes and barriers leave by service_submit()",
     ),
     (

@@ -1,4 +1,4 @@
-"""Which mutants mutation_testing.py chooses, and that a broken test catches none. No build is needed."""
+"""Which mutants are chosen, and that a broken test catches none. No build is needed."""
 
 import os
 import subprocess

@@ -28,8 +28,8 @@ OTHER_HISTORY = "0123456789abcdef"  # the id of another store
 
 
 class Stream:
-    """The lines of a subscriber, of which the first is "start". The id of a Server-Sent Event becomes
-    the member "id".
+    """The lines of a subscriber, of which the first is "start". The id of a Server-Sent Event
+    becomes the member "id".
 
     Heartbeats are left out unless the query asks for them. On a slow machine one may come between
     any two commits."""

@@ -133,8 +133,8 @@ def effect(parts):
 
 
 def check_stream(history, commits):
-    """Raises Violation unless a subscriber may have got `commits`. The last operation of the history
-    reads all keys."""
+    """Raises Violation unless a subscriber may have got `commits`. The last operation of the
+    history reads all keys."""
     revisions = Revisions(history)
     gaps = check_order(commits)
     sent = {commit.revision: effect(commit.parts) for commit in commits if not commit.is_snapshot}
