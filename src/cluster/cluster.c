@@ -11,7 +11,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
-#include "cluster/replication/node.h"
+#include "cluster/replication/node_shared.h"
 #include "cluster/replication/snapshot_transfer.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"

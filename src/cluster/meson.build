@@ -8,7 +8,7 @@ cluster_sources = files('etcd/grpc.c', 'etcd/replicated_log.c', 'etcd/admin.c',
   'supervision/watchdog.c', 'supervision/etcd_maintenance.c', 'supervision/members.c',
   'replication/proposal_queue.c', 'replication/node_clock.c', 'replication/disk_headroom.c',
   'replication/served_files.c', 'replication/peer_checkpoints.c', 'replication/snapshot_transfer.c',
-  'replication/node.c', 'replication/unready_reasons.c', 'replication/tokens.c',
+  'replication/node_shared.c', 'replication/unready_reasons.c', 'replication/tokens.c',
   'replication/proposer.c', 'replication/applier.c', 'replication/read_barrier.c',
   'replication/maintenance.c', 'replication/resync.c',
   'cluster.c')

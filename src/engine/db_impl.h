@@ -17,7 +17,7 @@
 #include "engine/core/background_scheduler.h"
 #include "engine/core/core.h"
 #include "engine/jobs/garbage_policy.h"
-#include "engine/jobs/housekeeping.h"
+#include "engine/jobs/housekeeping_checks.h"
 #include "engine/jobs/jobs.h"
 #include "engine/manifest/table_removal.h"
 #include "engine/manifest/version_set.h"

@@ -116,7 +116,7 @@ struct sstable_properties {
     uint64_t time_min_ms, time_max_ms;
     uint64_t expiry_min_ms, expiry_max_ms; /* of the expiring entries; 0 and 0 if there are none */
     struct buf smallest, largest;          /* internal keys */
-    struct buf partition_map;              /* see partition_map.h; may be empty */
+    struct buf partition_map;              /* see sstable_partition_map.h; may be empty */
 };
 void sstable_properties_deinit(struct sstable_properties *properties);
 

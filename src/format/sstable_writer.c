@@ -20,7 +20,7 @@
 #include "format/block.h"
 #include "format/bloom.h"
 #include "format/format_version.h"
-#include "format/partition_map.h"
+#include "format/sstable_partition_map.h"
 #include "os/memory/heap.h"
 
 #define WRITE_BYTES (512u << 10)

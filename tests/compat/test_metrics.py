@@ -195,7 +195,7 @@ class Metrics(MetricsCase):
                 self.assertIn('"%s"' % name, read_text("src/service/metrics/prometheus.c"))
                 continue
             if name.startswith("varve_cluster_"):
-                self.assertIn('"%s"' % name, read_text("src/service/metrics/metrics.c"))
+                self.assertIn('"%s"' % name, read_text("src/service/metrics/metrics_export.c"))
                 continue
             self.assertIn(name, types)
 

@@ -5,7 +5,7 @@
  */
 #include "base/minmax.h"
 #include "cluster/etcd/admin.h"
-#include "cluster/replication/node.h"
+#include "cluster/replication/node_shared.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
 #include "os/env.h"

@@ -5,7 +5,7 @@
  * cannot do this.
  */
 #include "base/minmax.h"
-#include "cluster/replication/node.h"
+#include "cluster/replication/node_shared.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "os/env.h"
 

@@ -4,7 +4,7 @@
  */
 #include "cluster/replication/tokens.h"
 
-#include "cluster/replication/node.h"
+#include "cluster/replication/node_shared.h"
 
 #define POLL_MS 50u
 #define CONFIRM_MS 6000u /* two idle heartbeats; a node that takes longer counts as unreachable */

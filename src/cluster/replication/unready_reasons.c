@@ -1,6 +1,6 @@
 /* Why a node does not serve a request. Each text names a cause, and then the next step.
  * config/guides/cluster.md says more about each. */
-#include "cluster/replication/node.h"
+#include "cluster/replication/node_shared.h"
 #include "cluster/supervision/members.h"
 
 /* Returns the text for /health if the applier cannot continue because of `failure`. */

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 #include "engine/core/core.h"
-#include "engine/wal/replay.h"
+#include "engine/wal/replay_reader.h"
 #include "engine/wal/wal.h"
 
 void chunk_free(struct core *core, struct chunk *chunk)

@@ -8,7 +8,7 @@
 #include "engine/core/core.h"
 #include "engine/table/table_cache.h"
 #include "engine/table/table_open.h"
-#include "engine/wal/replay.h"
+#include "engine/wal/replay_reader.h"
 #include "format/backup_list.h"
 
 struct verify {

@@ -6,7 +6,7 @@
 
 #include "base/minmax.h"
 #include "engine/recovery/replay_buffer.h"
-#include "engine/wal/replay.h"
+#include "engine/wal/replay_reader.h"
 #include "format/range_tombstone.h"
 
 #define BUFFER_BYTES ((size_t)64 << 20)

@@ -14,7 +14,7 @@
 #include "engine/compaction/manual.h"
 #include "engine/core/background_scheduler.h"
 #include "engine/manifest/version_set.h"
-#include "engine/replica/increment.h"
+#include "engine/replica/counter_increment.h"
 #include "engine/wal/disk_reserve.h"
 #include "engine/wal/wal.h"
 #include "engine/write/commit_write.h"

@@ -6,7 +6,7 @@
 
 #include "base/hash_slot.h"
 #include "programs/cli/command.h"
-#include "programs/common/key_range.h"
+#include "programs/common/key_successor.h"
 
 /* A conflict makes the whole page be sent again, so pages are small. */
 #define PAGE_KEYS 500u

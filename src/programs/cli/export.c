@@ -8,7 +8,7 @@
 #include "client/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
-#include "programs/common/key_range.h"
+#include "programs/common/key_successor.h"
 
 #define OUTPUT_BYTES ((size_t)1 << 18)
 

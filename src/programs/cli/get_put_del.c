@@ -13,7 +13,7 @@
 #include "client/request.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
-#include "programs/common/key_range.h"
+#include "programs/common/key_successor.h"
 
 #define READ_BYTES ((size_t)1 << 16)
 #define SHOWN_KEYS 5u

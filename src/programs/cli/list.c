@@ -7,7 +7,7 @@
 #include "client/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
-#include "programs/common/key_range.h"
+#include "programs/common/key_successor.h"
 
 #define SKIP_KEYS 200u /* after this many keys of one folder, --dirs seeks past the rest */
 #define COLUMN_BYTES 32u

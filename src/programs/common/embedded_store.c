@@ -12,8 +12,8 @@
 #include <varve/stats.h>
 
 #include "base/buf.h"
-#include "programs/common/key_range.h"
-#include "service/metrics/metrics.h"
+#include "programs/common/key_successor.h"
+#include "service/metrics/metrics_export.h"
 #include "service/transaction/batch_operations.h"
 #include "json/jansson_tree.h"
 

@@ -13,7 +13,7 @@
 #include "client/request.h"
 #include "cluster/supervision/hosts.h"
 #include "os/secret_file.h"
-#include "programs/common/systemd_unit.h"
+#include "programs/common/systemd_unit_query.h"
 #include "secret/derived_credentials.h"
 #include "service/config/tls.h"
 

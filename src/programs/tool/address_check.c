@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "cluster/etcd/grpc.h"
-#include "programs/common/systemd_unit.h"
+#include "programs/common/systemd_unit_query.h"
 #include "service/config/tls.h"
 
 enum varve_status address_check_name(const struct host *own, struct varve_error *ret_error)

@@ -20,7 +20,7 @@
 #include "os/subprocess.h"
 #include "os/system_info.h"
 #include "programs/common/print_line.h"
-#include "programs/common/systemd_unit.h"
+#include "programs/common/systemd_unit_query.h"
 #include "service/config/managed_token_list.h"
 
 #define DROP_IN_TITLE "# Written by varve-tool, which also replaces and removes this file.\n"

@@ -1,7 +1,8 @@
 /*
  * service/counters/request_meter.h: the counters of an event loop. Each loop has its own meter, so
  * that counting causes no contention; readers add up the meters of all loops. Only the loop's own
- * thread may record, any thread may read. This file leaves formatting to service/metrics/metrics.h.
+ * thread may record, any thread may read. This file leaves formatting to
+ * service/metrics/metrics_export.h.
  */
 #ifndef SERVICE_COUNTERS_REQUEST_METER_H
 #define SERVICE_COUNTERS_REQUEST_METER_H

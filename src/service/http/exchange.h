@@ -24,7 +24,7 @@
 #include "service/message/header_values.h"
 #include "service/message/problem.h"
 #include "service/message/request_target.h"
-#include "service/net/connection.h"
+#include "service/net/connection_state.h"
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
 #include "service/scheduler/scheduler.h"

@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "os/env.h"
-#include "service/metrics/metrics.h"
+#include "service/metrics/metrics_export.h"
 
 /* Copies the metrics of the server itself into `metrics`: its counters, those of the process, and
  * the use of caches and shared resources. */

@@ -9,7 +9,7 @@
 #include "base/minmax.h"
 #include "os/thread_pool.h"
 #include "service/config/limits.h"
-#include "service/metrics/metrics.h"
+#include "service/metrics/metrics_export.h"
 
 static const struct {
     const char *name;

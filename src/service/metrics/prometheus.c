@@ -14,7 +14,7 @@
 #include "base/text/percent_encoding.h"
 #include "cluster/supervision/members.h"
 #include "service/metrics/health.h"
-#include "service/metrics/metrics.h"
+#include "service/metrics/metrics_export.h"
 
 /* The output. After a failure nothing more is appended, and `status` is checked once at the end. */
 struct text {

@@ -7,7 +7,7 @@
 #include <varve/stats.h>
 
 #include "base/histogram.h"
-#include "service/metrics/metrics.h"
+#include "service/metrics/metrics_export.h"
 #include "json/jansson_tree.h"
 
 /* Returns 0 if `whole` is 0. */

@@ -10,7 +10,7 @@
 #include "service/config/token_auth.h"
 #include "service/counters/request_meter.h"
 #include "service/log/logger.h"
-#include "service/net/connection.h"
+#include "service/net/connection_state.h"
 
 /* Limits the audit lines about the range deletions of one token. */
 struct deletion_limit {

@@ -21,7 +21,7 @@
 #include "service/config/limits.h"
 #include "service/counters/request_meter.h"
 #include "service/net/audit_log.h"
-#include "service/net/connection.h"
+#include "service/net/connection_state.h"
 #include "service/scheduler/mailbox.h"
 #include "service/state/service.h"
 

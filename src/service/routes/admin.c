@@ -16,7 +16,7 @@
 #include "service/http/smuggling_check.h"
 #include "service/message/header_values.h"
 #include "service/metrics/health.h"
-#include "service/metrics/metrics.h"
+#include "service/metrics/metrics_export.h"
 #include "shards/shards.h"
 #include "json/jansson_tree.h"
 

@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 #include "engine/table/table_open.h"
-#include "engine/wal/replay.h"
+#include "engine/wal/replay_reader.h"
 #include "fault_env.h"
 #include "format/live_list.h"
 #include "format/manifest_log.h"

@@ -1,6 +1,6 @@
 /* How many bytes of puts a node may have in flight, by the free disk space (headroom) of all nodes,
  * and when it may give up its store. */
-#include "cluster/replication/node.h"
+#include "cluster/replication/node_shared.h"
 #include "sizes.h"
 #include "suite.h"
 

@@ -15,7 +15,7 @@
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/bucket_restore.h"
-#include "programs/common/key_range.h"
+#include "programs/common/key_successor.h"
 #include "programs/common/scratch_dir.h"
 
 #define ROW_FORMAT "%-24s  %16s  %-12s  "

@@ -1,7 +1,7 @@
 /* Sequences must have no gaps, except after a sealed segment, which is complete. A segment that the
  * manifest does not list yet was started before its predecessor was sealed. So it cannot have been
  * synced, and it is only replayed if it continues exactly where its predecessor ends. */
-#include "engine/wal/replay.h"
+#include "engine/wal/replay_reader.h"
 
 #include "base/minmax.h"
 #include "format/batch_codec.h"

@@ -8,7 +8,7 @@
  * It also finds clients that disconnected in the middle of a request. libmicrohttpd misses
  * them if the last bytes and the end of the connection arrive in one event.
  */
-#include "service/net/connection.h"
+#include "service/net/connection_state.h"
 
 #include <assert.h>
 #include <linux/tcp.h>

@@ -1,9 +1,9 @@
 /*
- * engine/replica/increment.h: the batches whose value the applier computes. See "Increments" in
- * README.md.
+ * engine/replica/counter_increment.h: the batches whose value the applier computes. See
+ * "Increments" in README.md.
  */
-#ifndef ENGINE_REPLICA_INCREMENT_H
-#define ENGINE_REPLICA_INCREMENT_H
+#ifndef ENGINE_REPLICA_COUNTER_INCREMENT_H
+#define ENGINE_REPLICA_COUNTER_INCREMENT_H
 
 #include "engine/write/conditions.h"
 

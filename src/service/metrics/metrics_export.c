@@ -1,5 +1,5 @@
 /* The table of all metrics, and the reading of those that the store has. */
-#include "service/metrics/metrics.h"
+#include "service/metrics/metrics_export.h"
 
 #include <stddef.h>
 

@@ -1,5 +1,5 @@
 /* An increment reads its key like a condition, and then rewrites its own put. */
-#include "engine/replica/increment.h"
+#include "engine/replica/counter_increment.h"
 
 #include "base/hash.h"
 #include "base/text/decimal.h"

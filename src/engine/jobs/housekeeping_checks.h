@@ -1,10 +1,10 @@
 /*
- * engine/jobs/housekeeping.h: periodic work that the commit thread checks for: idle compactions,
- * read-triggered compactions, samples of garbage, freeing memory and disk space, and noticing
- * that a write stall has ended or the disk has space again.
+ * engine/jobs/housekeeping_checks.h: periodic work that the commit thread checks for: idle
+ * compactions, read-triggered compactions, samples of garbage, freeing memory and disk space, and
+ * noticing that a write stall has ended or the disk has space again.
  */
-#ifndef ENGINE_JOBS_HOUSEKEEPING_H
-#define ENGINE_JOBS_HOUSEKEEPING_H
+#ifndef ENGINE_JOBS_HOUSEKEEPING_CHECKS_H
+#define ENGINE_JOBS_HOUSEKEEPING_CHECKS_H
 
 #include <stdbool.h>
 #include <stddef.h>

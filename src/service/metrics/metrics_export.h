@@ -1,9 +1,9 @@
 /*
- * service/metrics/metrics.h: the statistics of the service and its store, as Prometheus text and as
- * JSON. It only reads. Thread safe.
+ * service/metrics/metrics_export.h: the statistics of the service and its store, as Prometheus text
+ * and as JSON. It only reads. Thread safe.
  */
-#ifndef SERVICE_METRICS_METRICS_H
-#define SERVICE_METRICS_METRICS_H
+#ifndef SERVICE_METRICS_METRICS_EXPORT_H
+#define SERVICE_METRICS_METRICS_EXPORT_H
 
 #include <varve/stats.h>
 
@@ -38,7 +38,7 @@ struct metrics {
 };
 
 /* Describes how /stats and /metrics export a number of struct metrics. A new metric needs only a
- * row in metrics.c. Each format has its own code for histograms, lists and texts. */
+ * row in metrics_export.c. Each format has its own code for histograms, lists and texts. */
 struct metric {
     const char *group, *member; /* names in /stats, "a.b" for a group in a group; NULL: not there */
     /* Name with any labels, TYPE and HELP in /metrics; NULL: not there. Rows that differ only in

@@ -1,12 +1,13 @@
 /*
- * format/partition_map.h: divides a table's index and filter blocks into partitions that can be
- * read and verified one by one. The map is about 1% of the size of those blocks, and is computed
- * from their bytes alone. It is searched in its encoded form (FORMAT.md). Immutable, thread safe.
+ * format/sstable_partition_map.h: divides a table's index and filter blocks into partitions that
+ * can be read and verified one by one. The map is about 1% of the size of those blocks, and is
+ * computed from their bytes alone. It is searched in its encoded form (FORMAT.md). Immutable,
+ * thread safe.
  *
  * Partitions have numbers: first those of the index, then those of the filter.
  */
-#ifndef FORMAT_PARTITION_MAP_H
-#define FORMAT_PARTITION_MAP_H
+#ifndef FORMAT_SSTABLE_PARTITION_MAP_H
+#define FORMAT_SSTABLE_PARTITION_MAP_H
 
 #include "format/sstable.h"
 

@@ -1,5 +1,5 @@
 /* The state of a node, its end, and its ways to etcd and to its peers. */
-#include "cluster/replication/node.h"
+#include "cluster/replication/node_shared.h"
 
 #include <stdarg.h>
 #include <stdio.h>

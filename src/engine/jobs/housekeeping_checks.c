@@ -3,7 +3,7 @@
  * trickle). A trickle counts as quiet because it may never end. Whatever may take long is left to a
  * background job.
  */
-#include "engine/jobs/housekeeping.h"
+#include "engine/jobs/housekeeping_checks.h"
 
 #include "base/minmax.h"
 #include "engine/changes/feed.h"

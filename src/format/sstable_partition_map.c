@@ -7,7 +7,7 @@
  *   record: where the partition ends (enum end_unit), fixed32 each: as an offset in the index
  *           block, as a count of data blocks, and as an offset in the map's separators
  */
-#include "format/partition_map.h"
+#include "format/sstable_partition_map.h"
 
 #include <assert.h>
 

@@ -1,10 +1,10 @@
 /*
- * cluster/replication/node.h: what the threads of a node share, and how each of them reaches etcd.
- * Internal to the cluster. `mu.lock` is a leaf lock: no request is delivered, and neither etcd nor
- * the store is waited for, while it is held.
+ * cluster/replication/node_shared.h: what the threads of a node share, and how each of them reaches
+ * etcd. Internal to the cluster. `mu.lock` is a leaf lock: no request is delivered, and neither
+ * etcd nor the store is waited for, while it is held.
  */
-#ifndef CLUSTER_REPLICATION_NODE_H
-#define CLUSTER_REPLICATION_NODE_H
+#ifndef CLUSTER_REPLICATION_NODE_SHARED_H
+#define CLUSTER_REPLICATION_NODE_SHARED_H
 
 #include <stdatomic.h>
 

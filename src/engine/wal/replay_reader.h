@@ -1,10 +1,10 @@
 /*
- * engine/wal/replay.h: reads the batches of a store's log, segment after segment, and says whether
- * a segment is damaged or ends in a torn tail. Recovery, verification and repair share these rules.
- * Changes nothing on disk.
+ * engine/wal/replay_reader.h: reads the batches of a store's log, segment after segment, and says
+ * whether a segment is damaged or ends in a torn tail. Recovery, verification and repair share
+ * these rules. Changes nothing on disk.
  */
-#ifndef ENGINE_WAL_REPLAY_H
-#define ENGINE_WAL_REPLAY_H
+#ifndef ENGINE_WAL_REPLAY_READER_H
+#define ENGINE_WAL_REPLAY_READER_H
 
 #include "engine/manifest/store_check.h"
 #include "format/wal_reader.h"

@@ -1,9 +1,9 @@
 /*
- * programs/common/systemd_unit.h: asks systemd about this machine's varved.service. Failures set
- * `ret_error`. Not thread safe.
+ * programs/common/systemd_unit_query.h: asks systemd about this machine's varved.service. Failures
+ * set `ret_error`. Not thread safe.
  */
-#ifndef PROGRAMS_COMMON_SYSTEMD_UNIT_H
-#define PROGRAMS_COMMON_SYSTEMD_UNIT_H
+#ifndef PROGRAMS_COMMON_SYSTEMD_UNIT_QUERY_H
+#define PROGRAMS_COMMON_SYSTEMD_UNIT_QUERY_H
 
 #include "service/config/config.h"
 

@@ -1,8 +1,8 @@
 /*
- * programs/common/key_range.h: calculates the bounds of ranges from keys.
+ * programs/common/key_successor.h: calculates the bounds of ranges from keys.
  */
-#ifndef PROGRAMS_COMMON_KEY_RANGE_H
-#define PROGRAMS_COMMON_KEY_RANGE_H
+#ifndef PROGRAMS_COMMON_KEY_SUCCESSOR_H
+#define PROGRAMS_COMMON_KEY_SUCCESSOR_H
 
 #include <varve/options.h>
 #include <varve/slice.h>

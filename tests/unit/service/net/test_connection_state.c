@@ -2,7 +2,7 @@
  * Tests when a stream is cancelled, with times that the test chooses. The connection has no socket,
  * so its client counts as having received all of `sent_bytes`.
  */
-#include "service/net/connection.h"
+#include "service/net/connection_state.h"
 
 #include <sys/socket.h>
 #include <unistd.h>
@@ -70,7 +70,7 @@ TEST(burst_puts_a_slow_client_ahead_by_at_most_the_idle_time)
  * bytes wait in the socket is the server's fault. */
 TEST(an_upload_is_not_cut_off_for_what_the_server_has_not_read)
 {
-    static char bytes[64u << 10]; /* more than BACKLOG_BYTES in net/connection.c */
+    static char bytes[64u << 10]; /* more than BACKLOG_BYTES in net/connection_state.c */
     const struct service_config limits = {.request_timeout_ms = 60000, .body_min_rate = MIN_RATE};
     const struct shortage none = {0};
     int fds[2];

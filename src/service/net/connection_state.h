@@ -1,11 +1,11 @@
 /*
- * service/net/connection.h: one client connection of either port: the phase of its current request,
- * and whether that has exceeded its time limit. A timeout for inactivity would not do, because a
- * client could defeat it by sending a byte now and then. This file uses only the socket and the
- * settings, not the request. For the event loop's thread only.
+ * service/net/connection_state.h: one client connection of either port: the phase of its current
+ * request, and whether that has exceeded its time limit. A timeout for inactivity would not do,
+ * because a client could defeat it by sending a byte now and then. This file uses only the socket
+ * and the settings, not the request. For the event loop's thread only.
  */
-#ifndef SERVICE_NET_CONNECTION_H
-#define SERVICE_NET_CONNECTION_H
+#ifndef SERVICE_NET_CONNECTION_STATE_H
+#define SERVICE_NET_CONNECTION_STATE_H
 
 #include <netinet/in.h>
 #include <stdatomic.h>

@@ -1,5 +1,5 @@
 /* systemd is asked where the unit has its settings, so that those of other drop-ins count too. */
-#include "programs/common/systemd_unit.h"
+#include "programs/common/systemd_unit_query.h"
 
 #include <libgen.h>
 #include <stdio.h>
