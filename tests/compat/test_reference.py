@@ -225,9 +225,12 @@ def is_request_to(route, method, url):
 
 def run_command(command, folder, variables):
     """Repeats the command after `no_quorum`, as a user would. etcd refuses to remove a member in
-    the first seconds after it has joined."""
+    the first seconds after it has joined. Returns the last process, and the number of attempts."""
+    attempts = 0
 
     def attempt():
+        nonlocal attempts
+        attempts += 1
         done = subprocess.run(
             ["sh", "-ec", REPORTING_CURL + "\n" + command],
             cwd=folder,
@@ -239,7 +242,7 @@ def run_command(command, folder, variables):
         )
         return None if done.stdout.rstrip().endswith('"code":"no_quorum"}') else done
 
-    return until(attempt, "this gets only no_quorum: " + command)
+    return until(attempt, "this gets only no_quorum: " + command), attempts
 
 
 class Examples(unittest.TestCase):
@@ -259,8 +262,15 @@ class Examples(unittest.TestCase):
             for command, shown in examples_in(section):
                 for on_page, real in replacements.items():
                     command = command.replace(on_page, real)
-                done = run_command(command, folder, {"URL": url, **variables})
+                done, attempts = run_command(command, folder, {"URL": url, **variables})
 
+                # A removal that got a 503 may have taken effect, and then its repetition gets a
+                # 404. The test of clusters checks that the node is gone.
+                is_repeated_removal = (
+                    section == "DELETE /admin/cluster/nodes/{name}" and attempts > 1
+                )
+                if is_repeated_removal and done.stdout.startswith("HTTP/1.1 404"):
+                    continue
                 self.assertEqual(done.returncode, 0, "%s: %s" % (section, done.stderr))
                 self.assertTrue(
                     is_shown_by(shown, done.stdout),
@@ -303,3 +313,8 @@ class Examples(unittest.TestCase):
         self.run_examples(
             ["Clusters"], first_node.address_url, TOKEN=site.token, CURL_CA_BUNDLE=site.ca_file
         )
+
+        def names():
+            return {node["name"] for node in first_node.request("GET", "/cluster").json()["nodes"]}
+
+        first_node.until(lambda: len(names()) == 2 and "shop2" not in names(), "shop2 is removed")
