@@ -235,6 +235,28 @@ class Access(unittest.TestCase):
             varve(revoker, "token", "revoke", name)
             self.assert_status(401, token, nodes)
 
+    def test_an_old_node_admits_no_token_that_expires_and_works_once_that_is_revoked(self):
+        nodes = open_site(self).group("shop").start().nodes
+        new, old = nodes[0], nodes[-1]
+        kept, revoked = (
+            varve(new, "token", "create", name, "--scopes=write").strip()
+            for name in ("kept", "revoked")
+        )
+        expiring = varve(new, "token", "create", "guest", "--scopes=write", "--ttl=30d").strip()
+
+        # The old release cannot read the list, whether it finds that at its start or later.
+        old.stop()
+        start_with(OLD, old)
+        self.assert_status(200, expiring, [new])
+        self.assert_status(401, expiring, [old])
+        varve(new, "token", "revoke", "revoked")
+        self.assert_status(401, revoked, nodes)
+
+        varve(new, "token", "revoke", "guest")
+
+        self.assert_status(200, kept, nodes)
+        self.assert_status(401, expiring, nodes)
+
 
 class Settings(unittest.TestCase):
     def test_the_settings_that_the_old_release_ships_or_prints_are_accepted(self):
