@@ -8,8 +8,10 @@
 # The stores have NUM (600,000) keys of 16 bytes with values of 100 bytes, which is more than a
 # write buffer. In each of ROUNDS (5) rounds the engines take turns, each time with a new store and
 # process. The runs with several threads (THREADS, 2 and 4) do a third of the reads in total. varve
-# runs twice with one thread, the second time with software checksums, like Debian's LevelDB. Prints
-# a Markdown table of medians with minimum and maximum. Takes about a quarter of an hour on two slow
+# runs twice with one thread, the second time with software checksums, like Debian's LevelDB.
+#
+# Those stores fit into the block cache. The rows "beyond the cache" have ten times as many keys.
+# Prints a Markdown table of medians with minimum and maximum. Takes about half an hour on two slow
 # processors.
 title="engine"
 . "$(dirname "$0")/../support/script.sh"
@@ -43,7 +45,7 @@ run() {
     column=$1 suffix=$2 benchmarks=$3
     shift 3
     [ "$column" = LevelDB ] || set -- "$@" --compression=lz4
-    "$build/tests/bench/varve-bench" "$@" --num="$num" --benchmarks="$benchmarks" --json \
+    "$build/tests/bench/varve-bench" --num="$num" "$@" --benchmarks="$benchmarks" --json \
         --cache-bytes=256M --db="$work/db" >"$work/run.json" || fail "$column: $benchmarks"
     rm -rf "$work/db"
     note_run "$column" "$suffix" "$work/run.json"
@@ -68,6 +70,14 @@ more_threads() {
     done
 }
 
+# beyond_cache COLUMN VARVE-BENCH-ARGUMENT...: by default the data is 2.6 times the block cache.
+beyond_cache() {
+    column=$1
+    shift
+    run "$column" ", beyond the cache" filluniquerandom,readrandom,seekrandom "$@" \
+        --num=$((10 * num)) --reads=$((num / 3 + 1))
+}
+
 install_packages libleveldb-dev librocksdb-dev || fail "LevelDB and RocksDB cannot be installed"
 prepare
 round=0
@@ -77,6 +87,9 @@ while [ $round -lt "$rounds" ]; do
     one_thread "varve, crc in software" --engine=varve --crc=software
     one_thread LevelDB --engine=leveldb
     one_thread RocksDB --engine=rocksdb
+    beyond_cache varve --engine=varve
+    beyond_cache LevelDB --engine=leveldb
+    beyond_cache RocksDB --engine=rocksdb
     more_threads varve --engine=varve
     more_threads LevelDB --engine=leveldb
     more_threads RocksDB --engine=rocksdb

@@ -22,6 +22,7 @@ SHOWN = [
     ("library: put a random key, not synced", "engine", "fillrandom"),
     ("library: get a random key", "engine", "readrandom"),
     ("library: seek to a random key", "engine", "seekrandom"),
+    ("library: get a random key, data beyond the cache", "engine", "readrandom, beyond the cache"),
 ]
 # For each benchmark, its columns in RESULTS.md and their labels in README.md. varve's comes first.
 STORES = {

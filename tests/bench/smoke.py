@@ -224,7 +224,8 @@ def parse_markdown_tables(text):
 
 def may_be_empty(row_name, column, cells):
     if "crc in software" in column:
-        return "threads" in row_name  # engine.sh measures that with one thread only
+        # engine.sh measures that only with one thread, and within the cache.
+        return "threads" in row_name or "beyond the cache" in row_name
     if column.endswith("/RocksDB"):
         return cells["RocksDB"] == "0"  # it has flushed nothing, so there is no ratio
     return False
