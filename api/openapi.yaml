@@ -23,9 +23,10 @@ info:
     In a JSON body, `null` for an optional member means that the member is absent. This does not
     apply where an unset variable could change what the request does. So `null` is a 400 for
     `revision`, for the `value` of a put or a check, for the `by` of an `add`, for the bounds of a
-    `delete_range`, for the prefix of a token, and for the time to live of a `touch`. If a member
-    has two forms, such as `ttl` and `ttl_ms`, one may be `null` when the other has a value. With
-    `"encoding": "json"`, a `value` of `null` is the JSON document `null`.
+    `delete_range`, for the prefix of a token, and for the time to live of a `touch` or a token. If
+    a member has two forms, such as `ttl` and `ttl_ms`, one may be `null` when the other has a
+    value, except in a token. With `"encoding": "json"`, a `value` of `null` is the JSON document
+    `null`.
 
     **Responses.** A body of JSON ends with a line feed, and a raw value is sent exactly as it is.
 
@@ -3727,7 +3728,7 @@ components:
                 code: digest_mismatch
     Unauthorized:
       description: |
-        The token is missing or unknown. If the request has a body, the connection closes.
+        The token is missing, unknown or expired. If the request has a body, the connection closes.
       headers:
         WWW-Authenticate: {$ref: '#/components/headers/Challenge'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}

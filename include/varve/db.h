@@ -14,8 +14,8 @@
  * child may open other stores.
  *
  * libvarve installs a handler for SIGBUS, once in a process, so that a failed write to a mapped WAL
- * becomes VARVE_IO. Any other SIGBUS goes to the action that was set before. Install your own
- * handler before the first varve_open, and do not block SIGBUS in a thread that writes.
+ * is repeated as a normal write. Any other SIGBUS goes to the action that was set before. Install
+ * your own handler before the first varve_open, and do not block SIGBUS in a thread that writes.
  */
 #ifndef VARVE_DB_H
 #define VARVE_DB_H
