@@ -116,6 +116,13 @@ class Life(MembersCase):
         self.assertEqual((health.status, health.json()["status"]), (503, "failed"))
         self.assertEqual(c.node.request("GET", "/health/live").status, 200)
 
+        # The supervisor of etcd has outlived the server that had the store, and still knows the
+        # settings with which to start etcd again.
+        c.member.kill()
+        c.node.until(lambda: "etcd has exited" in c.node.log().rpartition("closed its store")[2])
+        c.node.until(c.member.find)
+        a.node.until(lambda: etcd_members(a.node)["n2"]["state"] != "down")
+
         # Without b, a write needs the vote of c.
         b.kill()
         put(a.node, "with-one-store")
