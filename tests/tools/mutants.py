@@ -238,7 +238,8 @@ MUTANTS = [
      "engine/test_faults_full_disk"),
     ("puts-take-the-reserve", "engine/write/write_controller.c",
      "if (size->puts)\n        RETURN_UNLESS_OK(disk_admission_admit_puts_locked(",
-     "if (size->puts && controller == NULL)\n        RETURN_UNLESS_OK(disk_admission_admit_puts_locked(",
+     "if (size->puts && controller == NULL)\n"
+     "        RETURN_UNLESS_OK(disk_admission_admit_puts_locked(",
      "engine/test_faults_full_disk"),
     ("full-disk-is-not-swept", "engine/jobs/housekeeping_checks.c",
      "    background_schedule_sweep(self->background);\n", "",

@@ -66,7 +66,7 @@ class Service(RouteCase):
         self.assertIsInstance(stats["levels"], list)
 
     def test_every_figure_of_a_single_server_is_in_both_stats_and_metrics(self):
-        """metrics_export.c has a table with a row {section, member, metric, ...} for each figure."""
+        """metrics_export.c has a row {section, member, metric, ...} for each statistic."""
         source = (TOP / "src/service/metrics/metrics_export.c").read_text(encoding="utf-8")
         rows = re.findall(r'\{"(\w+)",\s+"(\w+)",\s+"(varve_\w+)"', source)
         self.assertGreater(len(rows), 50, "the pattern no longer finds the rows of the table")
