@@ -150,6 +150,8 @@ TABLES = {
             "readrandom, compacted",
             "readhot, compacted",
             "readseq, compacted",
+            "readrandom, beyond the cache",
+            "seekrandom, beyond the cache",
             "fillsync, 2 threads",
             "readrandom, 2 threads",
             "readwhilewriting, 2 threads",
