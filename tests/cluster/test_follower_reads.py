@@ -167,7 +167,13 @@ class Growing(unittest.TestCase):
         """A follower and its leader are a majority only of up to three voters. With more, a read
         through a follower could be stale."""
         group = open_site(self).group("g", nodes=3, **LONG_TIMEOUTS).start()
-        node = next(machine.node for machine in group.machines if not machine.member.is_leader())
+
+        # The first machine's node keeps its connections to etcd when the members change. A node
+        # that has joined may renew them, and would then notice the fourth voter in that way.
+        first, second, _ = group.machines
+        if first.member.is_leader():
+            first.member.transfer_leadership(second.member)
+        node = first.node
         until(lambda: reads_without_log_entry(node), "the node has found a follower")
 
         # The node reads nothing meanwhile, so only its check after the next read can notice this.

@@ -59,6 +59,12 @@ class Member:
         status = self.try_request("maintenance/status")
         return "leader" in status and status["leader"] == status["header"]["member_id"]
 
+    def transfer_leadership(self, successor):
+        """This member must be the leader. Returns when `successor` has been elected."""
+        member_id = successor.request("maintenance/status")["header"]["member_id"]
+        self.request("maintenance/transfer-leadership", targetID=member_id)
+        until(successor.is_leader, "the successor leads")
+
     def read(self, revision=0):
         """The response to a read as of this revision, by default the newest."""
         return self.request("kv/range", key="AA==", revision=revision)
