@@ -184,11 +184,20 @@ class Child(Member):
 
     def hang_peer_port(self):
         """etcd's peer port stops accepting once it has run out of file descriptors."""
-        pid = self.pid
-        limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-        resource.prlimit(pid, resource.RLIMIT_NOFILE, (1, limits[1]))
-        until(self.peer_port_hangs, "the peer port is deaf")
-        resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
+
+        def hangs_without_descriptors():
+            pid = self.pid
+            try:
+                limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+                resource.prlimit(pid, resource.RLIMIT_NOFILE, (1, limits[1]))
+                hangs = self.peer_port_hangs()
+                resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
+            except ProcessLookupError:
+                # Every 30 s etcd lists its WAL files, and exits if it cannot. Try its successor.
+                return False
+            return hangs
+
+        until(hangs_without_descriptors, "the peer port is deaf")
 
     def receives_snapshot(self):
         return bool(glob.glob(self.data_dir + "/member/snap/tmp*"))
