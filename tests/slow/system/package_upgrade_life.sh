@@ -75,6 +75,11 @@ set_backup_options() {
     echo "BACKUP_OPTIONS=\"$1\"" >>/etc/varve/backup.env
 }
 
+# keys_and_values [OPTION...]: exports them without their revisions, which a restore does not keep.
+keys_and_values() {
+    varve "$@" export | grep '^{"key"' | cut -d, -f1,2
+}
+
 backup_has_exited_with() {
     [ "$(systemctl show -P ExecMainStatus varve-backup)" = "$1" ]
 }
@@ -143,12 +148,12 @@ sort -o /acknowledged /acknowledged
 varve ls n/ | sort | comm -23 /acknowledged - >/lost
 [ ! -s /lost ]
 wait_for_backup
-varve export >/stored
+keys_and_values >/stored
+[ -s /stored ]
 for release in old new; do
     install_from /$release
     varve-tool restore $bucket /var/tmp/$release
-    varve --url /var/tmp/$release export | grep '^{"key"' >/restored
-    grep '^{"key"' /stored | cmp - /restored
+    keys_and_values --url /var/tmp/$release | cmp /stored -
 done
 echo "note: $(wc -l </acknowledged) acknowledged writes survived" \
     "$(version_in /old) to $(version_in /new) and back"
