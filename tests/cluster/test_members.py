@@ -118,6 +118,7 @@ class Life(MembersCase):
 
         # The supervisor of etcd has outlived the server that had the store, and still knows the
         # settings with which to start etcd again.
+        c.node.until(c.member.find)  # its exec has been delayed
         c.member.kill()
         c.node.until(lambda: "etcd has exited" in c.node.log().rpartition("closed its store")[2])
         c.node.until(c.member.find)
