@@ -133,8 +133,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	pass the last line of a page to *--after*; this also works with *-r*.
 
 	*-v*, *--values* adds a tab and the value; control characters and bytes that are not text are
-	escaped. With *-0* key and value are exact, and each ends with a NUL byte. With *--json* a value
-	is text if it can be, and *encoding* says which.
+	escaped as \\xNN, and in a file or pipe so is the backslash. With *-0* key and value are exact,
+	and each ends with a NUL byte. With *--json* a value is text if it can be, and *encoding* says
+	which.
 
 *count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_]
 	Print how many keys there are.

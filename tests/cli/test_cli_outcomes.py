@@ -385,6 +385,15 @@ class Terminal(SharedServerCase):
         )
         self.assertIn(escape, self.varve_on_terminal("get", "--raw", key)[0])
 
+    def test_a_terminal_shows_backslashes_as_they_are_but_a_piped_listing_escapes_them(self):
+        """Stored JSON must look like JSON. A script must be able to undo the escapes of `ls`."""
+        key, document = self.key("k"), rb'{"name":"JSC \"MASSA\""}'
+        self.varve("put", key, given=document)
+
+        for args in (["get", key], ["ls", "--values", key]):
+            self.assertIn(document, self.varve_on_terminal(*args)[0], args)
+        self.assertIn(rb'JSC \x5c"MASSA', self.varve("ls", "--values", key))
+
     def test_json_on_a_terminal_escapes_a_control_character_that_json_would_allow(self):
         csi = "\x9b"  # means the same as ESC [
         key = self.prefix + csi + "31m"

@@ -94,8 +94,8 @@ size_t escape_write(char *out, size_t size, struct varve_slice text, enum escape
 
         /* Besides what cannot be shown, escape the characters that have a meaning in `form`. */
         const char c = (char)text.data[0];
-        if (input_bytes == 0 || c == '\\' || (c == ' ' && form == ESCAPE_FIELD) ||
-            (c == '"' && form == ESCAPE_JSON)) {
+        if (input_bytes == 0 || (c == '\\' && form != ESCAPE_DISPLAY) ||
+            (c == ' ' && form == ESCAPE_FIELD) || (c == '"' && form == ESCAPE_JSON)) {
             input_bytes = utf8_char_size(text);
             if (input_bytes == 0) /* an invalid byte is escaped by itself */
                 input_bytes = 1;

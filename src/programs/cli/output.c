@@ -84,14 +84,16 @@ static enum varve_status write_bytes(struct varve_slice bytes)
 /* Escapes and writes the text in pieces, so that a large value needs no large buffer. */
 enum varve_status output_escaped(struct varve_slice text)
 {
+    /* A person expects the backslashes of JSON as they are. A script must be able to tell them
+     * from escapes. */
+    const enum escape_form form = output_is_terminal() ? ESCAPE_DISPLAY : ESCAPE_TEXT;
     char line[4 * PIECE_BYTES]; /* a byte may become \xNN */
     while (text.size > 0) {
         /* Do not split a UTF-8 character: step back over up to four continuation bytes. */
         size_t size = min_u64(text.size, PIECE_BYTES);
         while (size < text.size && size > PIECE_BYTES - 4 && (text.data[size] & 0xc0) == 0x80)
             size--;
-        size_t written =
-            escape_write(line, sizeof line, varve_slice_of(text.data, size), ESCAPE_TEXT);
+        size_t written = escape_write(line, sizeof line, varve_slice_of(text.data, size), form);
         RETURN_UNLESS_OK(write_bytes(varve_slice_of(line, written)));
         text = slice_skip(text, size);
     }

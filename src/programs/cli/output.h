@@ -51,7 +51,8 @@ static inline const char *plural_s(uint64_t count)
  * output_end. */
 MUST_CHECK enum varve_status output_value(struct varve_slice value, bool raw);
 MUST_CHECK enum varve_status output_key(struct varve_slice key);
-/* Escapes like output_key on a terminal, wherever the output goes. */
+/* Escapes like output_key on a terminal, wherever the output goes. In a file or pipe it also
+ * escapes backslashes, so that the original can be recovered. */
 MUST_CHECK enum varve_status output_escaped(struct varve_slice text);
 /* On a terminal, control characters are written as \uNNNN, which is equivalent JSON. */
 MUST_CHECK enum varve_status output_json(struct varve_slice json);
