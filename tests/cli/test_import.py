@@ -121,6 +121,7 @@ class BadInput(ImportCase):
             (b"id,a,a\n", 'line 1: the header has two columns named "a"'),
             (b"id;a\n1;2\n", 'the header has "id;a" (--delimiter'),
             (b"a,id\n1\n", 'line 2: the field "id" is missing from this short row'),
+            (b"a,b\n1\n", 'the field "id" is missing; the header has "a", "b"'),
             (b"a,id\n1,\n", 'line 2: the key field "id" is empty'),
             (b"id\n\xe9\n", "line 2: this is not UTF-8"),
             (b'id\n"1\n2\n', "line 2: a quote is not closed"),

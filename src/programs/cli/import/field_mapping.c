@@ -74,6 +74,16 @@ enum varve_status record_fail_with_fields(struct records *records, struct varve_
                       list[0] != '\0' ? list : "no fields");
 }
 
+/* Returns whether the header of a CSV file names this column. False for JSON. */
+static bool has_column(const struct records *records, const char *name)
+{
+    for (size_t i = 0; i < records->header.count; i++) {
+        if (slice_is(csv_cell(&records->header, i), name))
+            return true;
+    }
+    return false;
+}
+
 /* Sets `ret_json` to the JSON text of a field, which must exist. */
 static enum varve_status find_field(struct records *records, struct varve_slice record,
                                     const char *name, struct varve_slice *ret_json)
@@ -83,9 +93,8 @@ static enum varve_status find_field(struct records *records, struct varve_slice 
         return VARVE_OK;
 
     char problem[2 * NAME_BYTES];
-    const bool is_short = records->row.count < records->header.count;
     snprintf(problem, sizeof problem, "the field \"%.*s\" is missing%s", (int)NAME_BYTES, name,
-             is_short ? " from this short row" : "");
+             has_column(records, name) ? " from this short row" : "");
     return record_fail_with_fields(records, record, problem);
 }
 
