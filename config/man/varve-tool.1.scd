@@ -19,7 +19,8 @@ _backup.md_ has the steps of a restore, and _troubleshooting.md_ those of a repa
 	Restart this machine's *varved* with TLS and tokens, open it to the network, and print what a
 	client needs. It needs root and systemd, and can be repeated. Without systemd, use the setting
 	*secret_file*. A later *cluster init* keeps the CA and the tokens. To listen on fewer addresses,
-	set *listen* in _varved.conf_.
+	set *listen* in _varved.conf_. The certificate is for the host name, or instead for _HOST_, and
+	for what *server_names* lists.
 
 # SETTING UP A CLUSTER
 

@@ -119,6 +119,18 @@ static void warn_if_secret_changed(const struct logger *logger, const struct set
     credentials_free(fresh);
 }
 
+/* Warns that a change of server_names does not reach the certificate, if that is derived from the
+ * secret. Like the CA, it is made only at the start. */
+static void warn_if_certificate_is_stale(const struct logger *logger,
+                                         const struct service_config *before,
+                                         const struct service_config *after)
+{
+    if (config_is_secured_by_secret(after) && after->tls_cert_file[0] == '\0' &&
+        strcmp(before->server_names, after->server_names) != 0)
+        logger_print(logger, VARVE_LOG_WARNING,
+                     "reload: the certificate needs a restart to get the new server_names");
+}
+
 void reload_run(struct service *service, struct service_config *written,
                 const struct reload_sources *sources, struct logger *logger)
 {
@@ -140,6 +152,7 @@ void reload_run(struct service *service, struct service_config *written,
         cluster_set_settings(service->cluster, settings_to_compare(settings));
     atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
 
+    warn_if_certificate_is_stale(logger, written, &settings->config);
     config_apply_reloadable(written, &fresh, report_change, logger);
     reload_report_overridden(logger, &fresh);
     reload_report_files(logger, settings);

@@ -346,6 +346,18 @@ class Commands(Secured):
         self.assertRegex(self.daemon.log(), "warning reload: the secret .* needs a restart")
         self.assertEqual(self.status_of_put(self.admin_token), 200)
 
+    def test_a_reload_says_that_the_certificate_gets_new_server_names_only_at_a_restart(self):
+        config = self.dir / "varved.conf"
+        config.write_text("")
+        self.daemon.stop()
+        self.daemon.args += ["--config", config]
+        self.daemon.start()
+
+        config.write_text("server_names = db.example\n")
+        self.reload()
+
+        self.assertIn("warning reload: the certificate needs a restart", self.daemon.log())
+
     def test_a_damaged_list_stops_the_start_and_is_left_as_it_is(self):
         self.create_token("shop", "write", "--prefix", "shop/")
         self.daemon.stop()
