@@ -14,7 +14,7 @@
 enum escape_form {
     ESCAPE_TEXT,  /* \xNN for each escaped byte; the backslash is escaped too */
     ESCAPE_FIELD, /* like ESCAPE_TEXT, but also escapes spaces, which separate log fields */
-    ESCAPE_JSON, /* the inside of a JSON string: \uNNNN, also for the quote and the backslash */
+    ESCAPE_JSON,  /* the inside of a JSON string: \uNNNN, also for the quote and the backslash */
     /* Like ESCAPE_TEXT, but keeps the backslash. Easier to read, but it cannot be undone. */
     ESCAPE_DISPLAY,
 };

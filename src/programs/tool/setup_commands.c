@@ -545,7 +545,8 @@ static void print_client_settings(const struct setup_job *job)
                has_own_certificate ? service->config.peer_ca_file : service->ca_path);
     printf("    a token   sudo varve token create NAME --scopes read,write\n\n");
     if (!has_own_certificate)
-        printf("Other host names and addresses work only if the setting server_names lists them.\n");
+        printf(
+            "Other host names and addresses work only if the setting server_names lists them.\n");
     print_line(stdout, "Whoever has the secret in %s owns this server.", service->secret_path);
 }
 

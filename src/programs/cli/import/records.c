@@ -38,8 +38,9 @@ static enum varve_status check_column_name(struct input *input, struct varve_sli
 
     char shown[ESCAPE_SHORT_BYTES];
     if (json_object_size(seen) == count_before)
-        return input_fail(input, "the header has two columns named \"%s\"; the first line must name each column",
-                          escape_short(name, shown));
+        return input_fail(
+            input, "the header has two columns named \"%s\"; the first line must name each column",
+            escape_short(name, shown));
     return VARVE_OK;
 }
 
