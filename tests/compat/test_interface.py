@@ -67,7 +67,8 @@ def commands():
         """A line may begin with a short option, or repeat the command, as in `backup get`."""
         text = output_of(program(name), *command, "--help")
         before = "".join(f"(?:{word} |(?!{word} ))" for word in (name, *command, "-.,"))
-        return re.findall(rf"(?m)^  {before}([a-z-][a-z0-9-]+)", text)
+        # A word with a dot is a file in an example, not a subcommand.
+        return re.findall(rf"(?m)^  {before}([a-z-][a-z0-9-]+)(?![\w.-])", text)
 
     def listed_with_subcommands(name, command):
         """The options of a subcommand count as options of its command."""
