@@ -245,7 +245,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 
 	Every import checks a file or directory completely before it writes. From a pipe it writes as it
 	reads, and after an error it says how far it got. *--dry-run* only checks. It does not look up
-	which keys exist, nor whether the token may write them.
+	which keys exist, nor whether the token has the scope *write*. A key outside the token's prefix
+	fails the check, with exit status 4. A token that may not read */stats* cannot learn the server's
+	limit for values, so a value above that is refused only when it is sent.
 
 *import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
 	Write the keys that *export* has printed, from _FILE_ or from standard input (*-*). Several

@@ -287,3 +287,44 @@ class Passes(ImportCase):
 
         self.assertIn("not checked", self.varve_stderr(*command, "--dry-run", env=env))
         self.assertEqual(self.varve_stderr(*command, env=env), "1 key written\n")
+
+
+class WithATokenForAPrefix(ImportCase):
+    """The token may read and write the keys under "shop/"."""
+
+    def setUp(self):
+        super().setUp()
+        token, path = "shop-secret-0123456789", self.dir + "/tokens"
+        tokens.write_private(path, "shop read,write %s prefix=shop/\n" % tokens.digest(token))
+        self.url = start_daemon(self, "--token-file", path).url
+        self.env = {"VARVE_CLIENT_TOKEN": token}
+
+    def test_a_key_outside_the_prefix_stops_the_import_before_it_writes(self):
+        allowed = b"".join(b"shop/%d,v\n" % number for number in range(BATCH_KEYS))
+        command = ["import", "--csv", self.file_with(allowed + b"shopping,v\n")]
+
+        for options in [], ["--dry-run"]:
+            message = self.varve_stderr(*command, *options, env=self.env, code=VarveExit.REFUSED)
+
+            self.assertIn("line %d: " % (BATCH_KEYS + 1), message)
+            self.assertIn('this token may use only the keys that begin with "shop/"', message)
+        self.assertEqual(self.varve("count", "shop/", env=self.env), b"0\n")
+
+    def test_the_prefix_applies_to_the_key_that_strip_and_add_have_made(self):
+        for key, options, code in (
+            ("a", ["--add", "shop/"], VarveExit.OK),
+            ("b", ["--add", "shop/new/"], VarveExit.OK),
+            ("op/c", ["--add", "sh"], VarveExit.OK),
+            ("old/shop/d", ["--strip", "old/"], VarveExit.OK),
+            ("shop/e", ["--add", "new/"], VarveExit.REFUSED),
+            ("shop/f", ["--strip", "shop/"], VarveExit.REFUSED),
+            ("ip/g", ["--add", "sh"], VarveExit.REFUSED),
+            ("op/h", ["--add", "st"], VarveExit.REFUSED),
+        ):
+            with self.subTest(key):
+                path = self.file_with(key.encode() + b",v\n")
+                for mode in ["--dry-run"], []:
+                    self.varve("import", "--csv", path, *options, *mode, env=self.env, code=code)
+
+        stored = self.varve("ls", "shop/", env=self.env)
+        self.assertEqual(stored, b"shop/a\nshop/c\nshop/d\nshop/new/b\n")

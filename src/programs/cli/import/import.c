@@ -15,6 +15,7 @@
 #include "programs/cli/api_request.h"
 #include "programs/cli/import/field_mapping.h"
 #include "programs/cli/import/loader.h"
+#include "json/base64.h"
 #include "json/batch.h"
 #include "json/scanner.h"
 
@@ -30,6 +31,7 @@ struct import {
     uint64_t file_bytes; /* 0: unknown */
     bool is_directory;
     struct buf key_template;
+    struct buf token_prefix;    /* the memory of loading.token_prefix */
     struct csv_dialect dialect; /* its delimiter is 0 unless the options say that this is CSV */
     struct loader_options loading;
 };
@@ -370,12 +372,15 @@ static enum cli_exit report_failure(const struct pass *pass, enum varve_status s
     const struct input *input = &pass->input;
     if (status == VARVE_CANCELLED)
         return CLI_INTERRUPTED;
-    if (status != VARVE_INVALID)
+    if (status != VARVE_INVALID && status != VARVE_DENIED)
         return cli_fail(CLI_OTHER, "%s: %s", pass->name, status_reason(status));
+
+    /* A key outside the token's prefix gives the same exit status as if the server had seen it. */
+    const enum cli_exit result = status == VARVE_DENIED ? CLI_REFUSED : CLI_USAGE;
     if (input->record_line == 0)
-        return cli_fail(CLI_USAGE, "%s: %s", pass->name, input->problem);
-    return cli_fail(pass->is_cut_off ? CLI_OTHER : CLI_USAGE, "%s: line %" PRIu64 ": %s",
-                    pass->name, input->record_line, input->problem);
+        return cli_fail(result, "%s: %s", pass->name, input->problem);
+    return cli_fail(pass->is_cut_off ? CLI_OTHER : result, "%s: line %" PRIu64 ": %s", pass->name,
+                    input->record_line, input->problem);
 }
 
 /* Reads the whole input, and checks or writes it as import->loading says. Prints the summary,
@@ -437,15 +442,38 @@ static size_t ask_for_value_limit(const struct store *store)
     return is_known ? min_u64(value_bytes, body_bytes) : 0;
 }
 
-/* Checks the whole input without writing, also against the store's limit for values. */
+/* Appends the prefix of the client's token to `out`. Returns false if the server does not tell. */
+static bool ask_for_token_prefix(struct varve_client *client, struct buf *out)
+{
+    if (api_request(client, "/token", &(struct request){.method = "GET"}) != VARVE_OK)
+        return false;
+    json_t *token = api_parse(buf_slice(&client->response));
+    const bool is_known =
+        token != NULL &&
+        base64url_decode(varve_slice_str(member_text(token, "prefix64")), out) == VARVE_OK;
+    json_decref(token);
+    return is_known;
+}
+
+/* Checks the whole input without writing, also against the store's limit for values and the
+ * token's prefix. */
 static enum cli_exit check_input(struct import *import)
 {
-    /* A token with a prefix may not read the limit, but must still be able to import. */
-    const size_t limit = ask_for_value_limit(import->cli->store);
-    if (limit != 0)
+    const struct store *store = import->cli->store;
+    const size_t limit = ask_for_value_limit(store);
+    if (limit != 0) { /* then there is no prefix, because such a token may not read the limit */
         import->loading.value_bytes_max = limit;
-    else if (GIVEN(import->cli, dry_run))
+        return run_pass(import);
+    }
+
+    /* Go on without what cannot be learned: the server checks each write in any case. */
+    const bool is_dry = GIVEN(import->cli, dry_run);
+    if (is_dry)
         cli_note("the sizes of values are not checked, because the server's /stats cannot be read");
+    if (ask_for_token_prefix(store->client, &import->token_prefix))
+        import->loading.token_prefix = buf_slice(&import->token_prefix);
+    else if (is_dry)
+        cli_note("the token's prefix is not checked, because the server's /token cannot be read");
     return run_pass(import);
 }
 
@@ -545,6 +573,7 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
     if (result == CLI_OK)
         result = open_and_import(&import);
     buf_deinit(&import.key_template);
+    buf_deinit(&import.token_prefix);
     return result;
 }
 

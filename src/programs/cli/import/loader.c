@@ -182,6 +182,15 @@ static enum varve_status track_key(struct loader *loader, struct input *input,
     return VARVE_OK;
 }
 
+/* Returns whether `head`, followed by `tail`, begins with `prefix`. */
+static bool joined_begins(struct varve_slice head, struct varve_slice tail,
+                          struct varve_slice prefix)
+{
+    if (head.size >= prefix.size)
+        return slice_begins(head, prefix);
+    return slice_begins(prefix, head) && slice_begins(tail, slice_skip(prefix, head.size));
+}
+
 /* Fails unless the store can take the put, once --strip and --add have changed its key. */
 static enum varve_status check_put(const struct loader_options *options, struct input *input,
                                    const struct varve_client_op *put)
@@ -196,6 +205,14 @@ static enum varve_status check_put(const struct loader_options *options, struct 
     if (put->value.size > options->value_bytes_max)
         return input_fail(input, "the value is too large: the store takes at most %zu bytes",
                           options->value_bytes_max);
+
+    const struct varve_slice stripped = slice_skip(put->key, options->strip.size);
+    if (!joined_begins(options->add, stripped, options->token_prefix)) {
+        char text[ESCAPE_SHORT_BYTES];
+        input_fail(input, "this token may use only the keys that begin with \"%s\"",
+                   escape_short(options->token_prefix, text));
+        return status_raise(VARVE_DENIED);
+    }
     return VARVE_OK;
 }
 

@@ -16,7 +16,8 @@ enum duplicate_rule {
 
 struct loader_options {
     struct cli *cli;
-    struct varve_slice strip, add; /* borrowed prefixes */
+    struct varve_slice strip, add;   /* borrowed prefixes */
+    struct varve_slice token_prefix; /* borrowed; empty if the token has none, or it is unknown */
     enum duplicate_rule duplicates;
     size_t value_bytes_max;
     bool writes; /* false: it only checks */
@@ -27,7 +28,8 @@ struct loader_options {
 struct loader *loader_create(const struct loader_options *options);
 
 /* Checks and copies a put, which comes from the current record of `input`. Fails as input.h
- * describes, or with VARVE_CANCELLED after Ctrl-C or a failed batch, which has been reported. */
+ * describes, or with VARVE_CANCELLED after Ctrl-C or a failed batch, which has been reported.
+ * VARVE_DENIED: the key lies outside the token's prefix, and `input` describes that too. */
 MUST_CHECK enum varve_status loader_add(struct loader *loader, struct input *input,
                                         struct varve_client_op put);
 
