@@ -41,10 +41,6 @@ def read_by_python(path):
 
 
 class Import(harness.ProcessCase):
-    def setUp(self):
-        super().setUp()
-        self.daemon.start()
-
     def varve(self, *args, launcher=()):
         """Returns the CompletedProcess of a command that must succeed, however long it takes."""
         done = subprocess.run(
