@@ -171,9 +171,15 @@ LOCKING = r"pthread_(?:mutex|cond|rwlock|spin|barrier|key|once)\w*"
 OWNED_CALLS = [
     (
         "service",
-        r"\b(?:epoll_\w+|accept4?|p?select|ppoll|MHD_run_wait)\s*\(",
+        r"\b(?:epoll_(?!ctl)\w+|accept4?|p?select|ppoll|MHD_run_wait)\s*\(",
         "src/service/net/event_loop.c src/service/proxy/peer_call.c",
         "only the event loop waits for sockets; peer_call.c keeps a set of them for it",
+    ),
+    (
+        "service",
+        r"\bepoll_ctl\s*\(",
+        "src/service/net/event_loop.c src/service/proxy/peer_call.c src/service/http/mhd.c",
+        "only the owner of an epoll set changes it; libmicrohttpd's belongs to mhd.c",
     ),
     (
         "service",

@@ -85,7 +85,7 @@ static uint64_t precise_now_us(struct event_loop *loop)
 static void *on_target(void *context, const char *target, struct MHD_Connection *connection)
 {
     struct event_loop *loop = context;
-    struct http_connection *client = mhd_begin_request(loop, connection);
+    struct http_connection *client = mhd_connection_of(connection);
     http_loop_of(loop)->has_progressed = true;
     if (client == NULL || target == NULL || !skip_cookies(connection))
         return NULL;
@@ -378,13 +378,13 @@ static void on_tick(struct event_loop *loop, struct connection *peer)
         long_poll_wake(exchange);
 }
 
-/* Handles an event on a socket that the loop watches: a TLS handshake can continue, or the client
- * of a request that may sleep has gone. */
+/* Handles an event on a socket that the loop watches: a TLS handshake or a chunked body can
+ * continue, or the client of a request that may sleep has gone. */
 static void on_event(struct event_loop *loop, struct connection *peer, uint32_t events)
 {
     struct exchange *exchange = http_connection_of(peer)->request;
-    if (exchange == NULL) {
-        mhd_resume_handshake(loop, peer, events);
+    if (exchange == NULL || peer->phase == CONNECTION_BODY) {
+        mhd_resume_receiving(loop, peer);
         return;
     }
     cancel_set(&exchange->work.cancel, CANCEL_CLIENT_GONE);
@@ -426,7 +426,11 @@ static bool serve(struct event_loop *loop)
 static enum varve_status init(struct event_loop *loop)
 {
     static const struct mhd_calls calls = {
-        .on_target = on_target, .on_request = on_request, .on_completed = on_completed};
+        .on_target = on_target,
+        .on_request = on_request,
+        .on_completed = on_completed,
+        .on_chunk_line_too_long = response_refuse_chunk_line,
+    };
     return mhd_start(loop, &calls);
 }
 

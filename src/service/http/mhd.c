@@ -20,6 +20,7 @@
 #include <errno.h>
 #include <gnutls/gnutls.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -39,6 +40,11 @@
 #define LINGER_ITERATIONS 32u
 /* Walking past this many suspended connections costs as much as one iteration of the loop. */
 #define CONNECTIONS_WALKED_PER_ITERATION 32u
+/* A chunked body that makes no progress is suspended after the first number of runs if it has no
+ * input, and refused after the second if it always had some. libmicrohttpd reads at least 128 bytes
+ * in a run, so the runs in between are enough for 6 KiB of chunk extensions or trailers. */
+#define STALLED_RUNS_TO_SUSPEND 16u
+#define STALLED_RUNS_TO_REFUSE 64u
 
 /* Up to version 1.0.1, skip_cookies in http.c keeps libmicrohttpd from parsing cookies. Later
  * versions may parse every Cookie field, as 1.0.10 does, and have no option against that. */
@@ -107,28 +113,57 @@ enum lifecycle_action request_wait_close(struct event_loop *loop, struct request
 }
 
 /*
- * TLS handshakes. In epoll mode libmicrohttpd treats a socket as ready until its handshake is
- * complete, and retries the handshake without a pause. So such a connection is suspended, and the
- * event loop watches its socket, level-triggered.
+ * Connections on which libmicrohttpd may spin: it asks to be run again at once, although it cannot
+ * make progress. They are checked after each run. One that waits for its client is suspended, and
+ * the event loop watches its socket, level-triggered. There are two kinds:
+ *
+ * - A TLS handshake. In epoll mode the library treats the socket as ready until that is complete.
+ * - A chunked body, before version 1.0. If a chunk's size line fills the connection's memory, the
+ *   library neither reads nor refuses the rest, and parses that line again in every run. It does
+ *   not report this, so such a body looks like one that pauses, until more input waits in vain.
  *
  * libmicrohttpd documents suspending a connection only from a request handler, but it calls no
- * handler during a handshake. Suspending between two runs is also safe: the library has no thread
- * of its own, and has reported every connection that it released.
+ * handler in either case. Suspending between two runs is also safe: the library has no thread of
+ * its own, and has reported every connection that it released.
  */
 
-static void handshake_add(struct http_loop *http, struct http_connection *connection)
+static void spin_checks_add(struct http_loop *http, struct http_connection *connection)
 {
-    connection->next_handshake = http->handshakes;
-    http->handshakes = connection;
+    connection->stalled_runs = 0;
+    if (connection->has_spin_check)
+        return;
+    connection->has_spin_check = true;
+    connection->next_spin_check = http->spin_checks;
+    http->spin_checks = connection;
 }
 
-static void handshake_remove(struct http_loop *http, const struct http_connection *connection)
+static void spin_checks_remove(struct http_loop *http, const struct http_connection *connection)
 {
-    struct http_connection **link = &http->handshakes;
-    while (*link != NULL && *link != connection)
-        link = &(*link)->next_handshake;
-    if (*link != NULL)
-        *link = connection->next_handshake;
+    if (!connection->has_spin_check)
+        return;
+    struct http_connection **link = &http->spin_checks;
+    while (*link != connection)
+        link = &(*link)->next_spin_check;
+    *link = connection->next_spin_check;
+}
+
+/* Returns the connection's TLS session, or NULL if it has none. */
+static gnutls_session_t tls_session_of(const struct http_connection *connection)
+{
+    const union MHD_ConnectionInfo *info =
+        MHD_get_connection_info(connection->handle, MHD_CONNECTION_INFO_GNUTLS_SESSION);
+    return info != NULL ? info->tls_session : NULL;
+}
+
+/* Suspends the connection until its socket has one of `events`. Returns false if the socket cannot
+ * be watched; the library then keeps the connection. */
+static bool suspend_until(struct event_loop *loop, struct http_connection *connection,
+                          uint32_t events)
+{
+    if (!event_loop_watch(loop, &connection->peer, events))
+        return false;
+    MHD_suspend_connection(connection->handle);
+    return true;
 }
 
 /* Returns whether the TLS handshake is complete; only then does GnuTLS describe the session. If
@@ -143,30 +178,90 @@ static bool handshake_is_complete(gnutls_session_t session)
     return exists;
 }
 
-/* Suspends a connection whose TLS handshake waits for the socket, and has the loop watch that
- * socket. Otherwise, and if the socket cannot be watched, libmicrohttpd retries the handshake
- * without a pause. */
-static void handshake_suspend(struct event_loop *loop, struct http_connection *connection)
+/* Suspends a connection whose TLS handshake waits for the socket. */
+static void check_handshake(struct event_loop *loop, struct http_connection *connection)
 {
-    gnutls_session_t session =
-        MHD_get_connection_info(connection->handle, MHD_CONNECTION_INFO_GNUTLS_SESSION)
-            ->tls_session;
+    gnutls_session_t session = tls_session_of(connection);
     if (handshake_is_complete(session))
         return;
     connection_limit_input(&connection->peer);
     if (connection->peer.shut)
         return;
     const bool wants_to_read = gnutls_record_get_direction(session) == 0;
-    if (event_loop_watch(loop, &connection->peer, wants_to_read ? EPOLLIN : EPOLLOUT))
-        MHD_suspend_connection(connection->handle);
+    (void)suspend_until(loop, connection, wants_to_read ? EPOLLIN : EPOLLOUT);
 }
 
-void mhd_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events)
+/* Returns whether a read would return data, or the end of the connection. */
+static bool has_input(const struct http_connection *connection)
+{
+    gnutls_session_t session = tls_session_of(connection);
+    struct pollfd polled = {.fd = connection->peer.fd, .events = POLLIN};
+    return (session != NULL && gnutls_record_check_pending(session) > 0) || poll(&polled, 1, 0) > 0;
+}
+
+/* Makes libmicrohttpd close a connection that it no longer reads. Only a hang-up in its epoll set
+ * does that. After a suspension the library returns a socket to the set only when a read has
+ * emptied it, so this adds it, with the pointer that all versions before 1.0 use. The call fails if
+ * the socket is in the set already. */
+static void close_unread(struct event_loop *loop, struct http_connection *connection)
+{
+    struct epoll_event hang_up = {.events = EPOLLONESHOT, .data.ptr = connection->handle};
+    connection_shut(&connection->peer);
+    (void)epoll_ctl(loop->library_fd, EPOLL_CTL_ADD, connection->peer.fd, &hang_up);
+}
+
+/* Suspends or refuses a chunked body that has made no progress for some runs. Returns whether it
+ * has to be checked after the next run too. */
+static bool check_chunked_body(struct http_loop *http, struct http_connection *connection)
+{
+    /* The library reads one TLS record in a run, however small, so that counts as progress too. */
+    const uint64_t progress = connection->peer.body_bytes + connection->peer.tls_input.read_bytes;
+    connection->stalled_runs = progress == connection->progress ? connection->stalled_runs + 1 : 0;
+    connection->progress = progress;
+    if (connection->stalled_runs < STALLED_RUNS_TO_SUSPEND)
+        return true;
+    if (!has_input(connection))
+        return !suspend_until(&http->loop, connection, EPOLLIN);
+    if (connection->stalled_runs < STALLED_RUNS_TO_REFUSE)
+        return true;
+
+    http->calls->on_chunk_line_too_long(connection->request);
+    close_unread(&http->loop, connection);
+    return false;
+}
+
+/* Checks the connections on which the library may spin, and keeps those that need another check. */
+static void run_spin_checks(struct http_loop *http)
+{
+    for (struct http_connection **link = &http->spin_checks; *link != NULL;) {
+        struct http_connection *connection = *link;
+        const enum connection_phase phase = connection->peer.phase;
+        if (phase == CONNECTION_NEW)
+            check_handshake(&http->loop, connection);
+
+        /* In any other phase only a request handler may suspend the connection. */
+        connection->has_spin_check =
+            phase == CONNECTION_BODY && check_chunked_body(http, connection);
+        if (connection->has_spin_check)
+            link = &connection->next_spin_check;
+        else
+            *link = connection->next_spin_check;
+    }
+}
+
+void mhd_expect_chunks(struct event_loop *loop, struct connection *peer)
+{
+    /* From 1.0 on, the library refuses a line that is too long by itself. */
+    if (!smuggling_library_is_strict())
+        spin_checks_add(http_loop_of(loop), http_connection_of(peer));
+}
+
+void mhd_resume_receiving(struct event_loop *loop, struct connection *peer)
 {
     struct http_connection *connection = http_connection_of(peer);
     event_loop_unwatch(loop, peer);
     MHD_resume_connection(connection->handle);
-    handshake_add(http_loop_of(loop), connection);
+    spin_checks_add(http_loop_of(loop), connection);
 }
 
 /* Connections. */
@@ -181,12 +276,11 @@ void mhd_add(struct event_loop *loop, int fd, const struct sockaddr *address, so
 /* Gives the connection the current certificate, which it keeps until it closes. */
 static void begin_tls(struct http_loop *http, struct http_connection *connection)
 {
-    const union MHD_ConnectionInfo *info =
-        MHD_get_connection_info(connection->handle, MHD_CONNECTION_INFO_GNUTLS_SESSION);
+    gnutls_session_t session = tls_session_of(connection);
     connection->settings = settings_ref(http->loop.settings);
-    if (info != NULL && tls_use(connection->settings->tls, info->tls_session,
-                                &connection->peer.tls_input) == VARVE_OK)
-        handshake_add(http, connection);
+    if (session != NULL &&
+        tls_use(connection->settings->tls, session, &connection->peer.tls_input) == VARVE_OK)
+        spin_checks_add(http, connection);
     else
         connection_shut(&connection->peer);
 }
@@ -221,7 +315,7 @@ static void end_connection(struct http_loop *http, struct http_connection *conne
     if (connection->request != NULL)
         http->calls->on_completed(&http->loop, connection->handle, &connection->request,
                                   MHD_REQUEST_TERMINATED_WITH_ERROR);
-    handshake_remove(http, connection);
+    spin_checks_remove(http, connection);
     const bool may_send = !connection->request_read || connection_has_unread(&connection->peer);
     event_loop_remove(&http->loop, &connection->peer, may_send);
     settings_unref(connection->settings);
@@ -239,14 +333,9 @@ static void on_connection(void *context, struct MHD_Connection *handle, void **s
         end_connection(http, *socket_context);
 }
 
-struct http_connection *mhd_begin_request(struct event_loop *loop, struct MHD_Connection *handle)
+struct http_connection *mhd_connection_of(struct MHD_Connection *handle)
 {
-    struct http_connection *connection =
-        MHD_get_connection_info(handle, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
-    /* The handshake is over. From now on only a request handler may suspend the connection. */
-    if (connection != NULL && connection->peer.phase == CONNECTION_NEW)
-        handshake_remove(http_loop_of(loop), connection);
-    return connection;
+    return MHD_get_connection_info(handle, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
 }
 
 /* With TLS, libmicrohttpd sets TCP_CORK once, and then sets TCP_NODELAY whenever data has to go
@@ -267,10 +356,9 @@ bool mhd_run(struct event_loop *loop)
     struct http_loop *http = http_loop_of(loop);
     MHD_UNSIGNED_LONG_LONG timeout_ms = 0;
     const uint64_t serial = http->serial;
-    http->has_progressed = http->handshakes != NULL; /* their progress calls no handler */
+    http->has_progressed = http->spin_checks != NULL; /* their progress may call no handler */
     MHD_run(http->daemon);
-    for (; http->handshakes != NULL; http->handshakes = http->handshakes->next_handshake)
-        handshake_suspend(loop, http->handshakes);
+    run_spin_checks(http);
     mailbox_submit(&loop->mailbox, loop->service);
 
     /* Beside a lingering request, the library may have other work that no event announces. */

@@ -22,11 +22,13 @@ struct peer_calls;
 
 /* libmicrohttpd's callbacks for a request, with the event loop as context. on_target runs when the
  * request line has been received. on_request runs when more of the request has been received, or
- * its wait is over. on_completed runs when the request has ended. */
+ * its wait is over. on_completed runs when the request has ended. on_chunk_line_too_long runs
+ * outside of the library, just before the connection is closed, and may tell the client why. */
 struct mhd_calls {
     void *(*on_target)(void *loop, const char *target, struct MHD_Connection *connection);
     MHD_AccessHandlerCallback on_request;
     MHD_RequestCompletedCallback on_completed;
+    void (*on_chunk_line_too_long)(struct exchange *exchange);
 };
 
 struct http_connection {
@@ -35,14 +37,19 @@ struct http_connection {
     struct settings *settings;     /* reference that keeps the TLS certificate alive; may be NULL */
     void *request;                 /* borrowed: the request in progress; NULL: none */
     bool request_read;             /* the last request has been received completely */
-    struct http_connection *next_handshake;
+
+    bool has_spin_check; /* it is in its loop's list `spin_checks` */
+    struct http_connection *next_spin_check;
+    uint64_t progress;     /* a sum of byte counts that changes while a chunked body advances */
+    unsigned stalled_runs; /* libmicrohttpd's runs since that has changed */
 };
 
 struct http_loop {
     struct event_loop loop;
     const struct mhd_calls *calls;
     struct MHD_Daemon *daemon;
-    struct http_connection *handshakes; /* TLS handshakes for libmicrohttpd's current or next run */
+    /* The TLS handshakes and chunked bodies to check after libmicrohttpd's current or next run. */
+    struct http_connection *spin_checks;
     /* libmicrohttpd's last run did more than call the handlers of lingering requests. All callbacks
      * but those calls set it. */
     bool has_progressed;
@@ -73,14 +80,17 @@ void mhd_stop(struct event_loop *loop);
 
 /* Gives libmicrohttpd an accepted socket. */
 void mhd_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size);
-/* Resumes a connection whose TLS handshake has waited for its socket. */
-void mhd_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events);
+/* Keeps libmicrohttpd from spinning on the chunked body that the connection is about to receive.
+ * Call it again after the request has waited in the middle of its body. */
+void mhd_expect_chunks(struct event_loop *loop, struct connection *peer);
+/* Resumes a connection whose TLS handshake or chunked body has waited for its socket. */
+void mhd_resume_receiving(struct event_loop *loop, struct connection *peer);
 /* Lets libmicrohttpd serve each ready connection once, and submits the writes of all of them.
  * Returns true if it should run again without waiting for an event. */
 bool mhd_run(struct event_loop *loop);
 
-/* Returns the connection on which a request begins, or NULL if it has to be closed. */
-struct http_connection *mhd_begin_request(struct event_loop *loop, struct MHD_Connection *handle);
+/* Returns the state of libmicrohttpd's connection, or NULL if it has none and has to be closed. */
+struct http_connection *mhd_connection_of(struct MHD_Connection *handle);
 
 /* State of a request that waits for the store, a worker or a scanner. Zeroed means not waiting. */
 struct request_wait {

@@ -602,15 +602,11 @@ enum MHD_Result response_send(struct exchange *exchange)
 
 #define BARE_RESPONSE(code) "HTTP/1.1 " code "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
 
-/* Writes a 414 or a 431 directly to the socket, which is safe because earlier responses have been
- * sent completely. The connection closes even if that write fails. */
-enum MHD_Result response_refuse_directly(struct exchange *exchange)
+/* Records a response and writes its `text` directly to the socket, which is safe because earlier
+ * responses have been sent completely. The connection closes even if that write fails. */
+static void send_directly(struct exchange *exchange, unsigned status, const char *text)
 {
-    const bool is_target = exchange->raw_target.size > LIMIT_TARGET_BYTES;
-    const char *text = is_target ? BARE_RESPONSE("414 URI Too Long")
-                                 : BARE_RESPONSE("431 Request Header Fields Too Large");
-    exchange->response.status =
-        is_target ? MHD_HTTP_URI_TOO_LONG : MHD_HTTP_REQUEST_HEADER_FIELDS_TOO_LARGE;
+    exchange->response.status = status;
     response_record(exchange);
     const union MHD_ConnectionInfo *tls =
         MHD_get_connection_info(exchange->wait.connection, MHD_CONNECTION_INFO_GNUTLS_SESSION);
@@ -618,5 +614,19 @@ enum MHD_Result response_refuse_directly(struct exchange *exchange)
         (void)gnutls_record_send(tls->tls_session, text, strlen(text));
     else
         (void)send(exchange->peer->fd, text, strlen(text), MSG_NOSIGNAL);
+}
+
+enum MHD_Result response_refuse_directly(struct exchange *exchange)
+{
+    if (exchange->raw_target.size > LIMIT_TARGET_BYTES)
+        send_directly(exchange, MHD_HTTP_URI_TOO_LONG, BARE_RESPONSE("414 URI Too Long"));
+    else
+        send_directly(exchange, MHD_HTTP_REQUEST_HEADER_FIELDS_TOO_LARGE,
+                      BARE_RESPONSE("431 Request Header Fields Too Large"));
     return MHD_NO;
+}
+
+void response_refuse_chunk_line(struct exchange *exchange)
+{
+    send_directly(exchange, MHD_HTTP_BAD_REQUEST, BARE_RESPONSE("400 Bad Request"));
 }
