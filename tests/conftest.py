@@ -5,6 +5,7 @@ the folders build* at the top of the sources. The other programs come from the s
 their own variables are set.
 
 It also adds to the report of a failure: the name of the subTest, and the log of the shared daemon.
+A run that has skipped all its tests exits with 77, so that Meson reports it as skipped.
 """
 
 import contextlib
@@ -26,6 +27,7 @@ PROGRAMS = {
     "LOCKSTEP": "tests/server/lockstep",
     "FAULTS": "tests/support/c/faults.so",
 }
+EXIT_SKIPPED = 77
 PLAIN_SUBTEST = unittest.TestCase.subTest
 
 
@@ -70,6 +72,22 @@ def pytest_configure():
 
 def pytest_report_header():
     return "varved: " + os.environ.get("VARVED", "not built")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_collection():
+    harness.IS_COLLECTING = True
+    yield
+    harness.IS_COLLECTING = False
+
+
+def pytest_sessionfinish(session):
+    # A worker of pytest-xdist has no reporter, and its status does not matter.
+    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
+    if reporter is None or session.exitstatus != pytest.ExitCode.OK:
+        return
+    if reporter.stats.get("skipped") and not reporter.stats.get("passed"):
+        session.exitstatus = EXIT_SKIPPED
 
 
 @pytest.fixture(autouse=True, scope="module")

@@ -22,6 +22,7 @@ from chromium import Browser, Tab
 from harness import (
     TOP,
     WAIT_TIMEOUT_S,
+    LazyModule,
     clean_env,
     client_context,
     require_module,
@@ -29,8 +30,7 @@ from harness import (
     until,
 )
 
-require_module("urllib3")
-varve = require_module("varve")
+varve = LazyModule("varve", needs=["urllib3"])
 
 HERE = pathlib.Path(__file__).parent
 ALL_BYTES = bytes(range(256)).decode("latin-1")
@@ -117,7 +117,9 @@ def invoke(target, name, args, options):
 class PythonDriver:
     """`call` passes any name that is no method of this class on to the client itself."""
 
-    open_client = staticmethod(varve.connect)
+    @staticmethod
+    def open_client(urls, **options):
+        return varve.connect(urls, **options)
 
     def __init__(self, ca_file=None):
         self.options = {"ssl_context": client_context(ca_file)} if ca_file else {}

@@ -6,9 +6,9 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from documents import examples_of
-from harness import percent, require_module
+from harness import LazyModule, percent
 
-jsonschema = require_module("jsonschema")
+jsonschema = LazyModule("jsonschema")
 
 JSON = "application/json"
 RAW = "application/octet-stream"

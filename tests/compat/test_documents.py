@@ -7,11 +7,11 @@ import unittest
 import pytest
 
 from documents import OpenApi, examples_of, path_of, problem_kinds, read_text, run_tool
-from harness import require_module
+from harness import LazyModule
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
-jsonschema = require_module("jsonschema")
+jsonschema = LazyModule("jsonschema")
 
 PROBLEM = "application/problem+json"
 # These codes are documented in the introduction, because they belong to no operation.

@@ -17,11 +17,11 @@ import pytest
 
 from documents import OpenApi, path_of, read_json, read_text, read_yaml, run_tool
 from generate import Generator
-from harness import Case, free_port, require_module, require_program
+from harness import Case, LazyModule, free_port, require_program
 
 pytestmark = pytest.mark.integration
 
-yaml = require_module("yaml")
+yaml = LazyModule("yaml")
 
 RULES = "config/monitoring/varve.rules.yml"
 RULES_TEST = "tests/compat/rules_test.yml"

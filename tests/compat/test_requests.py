@@ -13,13 +13,13 @@ import server_states
 from cluster import LONG_TIMEOUTS, open_site
 from documents import OpenApi
 from generate import JSON, Generator, encode
-from harness import RAW, Case, Daemon, require, require_module
+from harness import RAW, Case, Daemon, LazyModule, require
 from http_client import Response, make_request, parse_head
 from tokens import TOKENS, bearer, token_lines, write_private
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
-jsonschema = require_module("jsonschema")
+jsonschema = LazyModule("jsonschema")
 
 PROBLEM = "application/problem+json"
 NDJSON = "application/x-ndjson"  # the contentSchema of its schema describes each line

@@ -87,9 +87,11 @@ run_pytest() {
         "$root/tests/$1"
 }
 
-# start_varved: starts the daemon on $work/data and port $port, and waits until it is ready.
-port=$((20000 + $$ % 10000)) # so that two scripts can run at once
+# Two scripts can run at once. The port is below the ephemeral ones, which begin at 16000 in gVisor.
+port=$((10000 + $$ % 5000))
 address=127.0.0.1:$port
+
+# start_varved: starts the daemon on $work/data and port $port, and waits until it is ready.
 start_varved() {
     "$VARVED" --listen "$address" --data-dir "$work/data" 2>>"$work/varved.log" &
     daemon=$!

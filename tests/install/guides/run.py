@@ -20,7 +20,6 @@ import os
 import re
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -30,6 +29,10 @@ import urllib.error
 import urllib.request
 
 TOP = os.path.abspath(os.path.join(os.path.dirname(__file__), "../../.."))
+sys.path.append(os.path.join(TOP, "tests/support/python"))
+
+import harness
+
 ADDRESS = "127.0.0.1:7070"
 OTHER_ADDRESS = "127.0.0.1:7071"
 BACKUPS = "/var/lib/varve-backups"
@@ -83,9 +86,7 @@ def pair_blocks(blocks):
 
 
 def free_address():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return "127.0.0.1:%d" % probe.getsockname()[1]
+    return "127.0.0.1:%d" % harness.free_port()
 
 
 class Runner:

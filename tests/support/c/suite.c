@@ -7,7 +7,10 @@
 
 #include "budget.h"
 
+#define EXIT_SKIPPED 77 /* Meson's status for a skipped test */
+
 static struct suite_entry *entries;
+static int skipped_cases; /* stays 0 if Check forks, which it does not under Meson */
 
 void suite_register(struct suite_entry *entry)
 {
@@ -26,6 +29,7 @@ bool suite_require(bool is_there, const char *what)
 
     /* Check cannot skip a test. tools/count.py reads this line, which has the form of pytest's. */
     printf("SKIPPED [1] %s: needs %s\n", tcase_name(), what);
+    skipped_cases++;
     return false;
 }
 
@@ -67,7 +71,9 @@ int suite_run(SFun setup, SFun teardown)
     }
     SRunner *runner = srunner_create(suite);
     srunner_run_all(runner, CK_ENV);
-    bool passed = srunner_ntests_run(runner) > 0 && srunner_ntests_failed(runner) == 0;
+    const int cases = srunner_ntests_run(runner), failed_cases = srunner_ntests_failed(runner);
     srunner_free(runner);
-    return passed ? EXIT_SUCCESS : EXIT_FAILURE;
+    if (cases == 0 || failed_cases > 0)
+        return EXIT_FAILURE;
+    return skipped_cases == cases ? EXIT_SKIPPED : EXIT_SUCCESS;
 }

@@ -90,7 +90,8 @@ void suite_register(struct suite_entry *entry);
 bool suite_require(bool is_there, const char *what);
 
 /* Runs the tests, with `setup` before and `teardown` after each; both may be NULL. Returns the
- * program's exit code, which is a failure if a test failed or none ran. */
+ * program's exit code, which is a failure if a test failed or none ran, and 77 if all were
+ * skipped. */
 int suite_run(SFun setup, SFun teardown);
 
 #endif

@@ -6,9 +6,9 @@ import re
 import subprocess
 from typing import NamedTuple
 
-from harness import TOP, require_module, require_program
+from harness import TOP, LazyModule, require_program
 
-yaml = require_module("yaml")
+yaml = LazyModule("yaml")
 
 ROOT = str(TOP)
 CONTRACT_COLLECTION = "tests/compat/postman/contract.postman_collection.json"

@@ -8,6 +8,7 @@ import atexit
 import base64
 import contextlib
 import ctypes
+import functools
 import os
 import pathlib
 import random
@@ -42,7 +43,7 @@ LOG_TAIL_BYTES = 8000
 # A daemon stops at once, and has several event loops on any machine. It keeps a connection that a
 # test has opened, however long that test takes until its first request.
 DEFAULTS = {"VARVE_DRAIN_DELAY": "0", "VARVE_HTTP_THREADS": "2", "VARVE_HEADER_TIMEOUT": "10m"}
-PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
+PORT_LOWEST, PORT_END = 10000, 65536  # above the ports of well-known servers, and of the quickstart
 PORTS_PER_BLOCK = 50
 OPEN_FILES = 8192
 
@@ -50,6 +51,8 @@ BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/support/c/budget.h
 SEED = int(os.environ.get("VARVE_SEED") or 1)
 # Whether no other test runs beside this one. conftest.py sets it from the marker races_timer.
 RUNS_ALONE = True
+# Whether pytest is importing the files of the tests. conftest.py sets it.
+IS_COLLECTING = False
 
 # UBSan's report begins with a place in the source. That tells it from the "runtime error" of a
 # panic in etcd, whose output is in a node's log too.
@@ -88,6 +91,8 @@ if not hasattr(unittest.TestCase, "enterContext"):
 def require(condition, missing):
     """Skips the test unless `condition` is true. `missing` says what this machine lacks. With
     VARVE_REQUIRE_ALL=1 the test fails instead, so that the full suite leaves nothing out."""
+    # pytest would report the file as skipped even if none of its tests is selected.
+    assert not IS_COLLECTING, "only a test may require something; for a module, use LazyModule"
     if condition:
         return
     if os.environ.get("VARVE_REQUIRE_ALL") == "1":
@@ -106,6 +111,23 @@ def require_module(name):
     """Imports and returns a module that is not part of Python."""
     require(find_spec(name), "the Python module %s is not installed" % name)
     return import_module(name)
+
+
+class LazyModule:
+    """Stands in for a module that is not part of Python, at the top of a file. The first test that
+    uses it requires it, after the modules that it `needs`."""
+
+    def __init__(self, name, needs=()):
+        self._names = (*needs, name)
+
+    @functools.cached_property
+    def _module(self):
+        return [require_module(name) for name in self._names][-1]
+
+    def __getattr__(self, name):
+        if IS_COLLECTING:  # pytest inspects all names of a file
+            raise AttributeError(name)
+        return getattr(self._module, name)
 
 
 def require_built(variable):
@@ -147,7 +169,7 @@ def budget_choose(small, standard, large):
 
 def not_under_tsan(why):
     """Marks a slow test in which ThreadSanitizer would see nothing that it does not see in others.
-    tests/run.sh sets TSAN_OPTIONS only for that build."""
+    tests/gate.sh sets TSAN_OPTIONS only for that build."""
     return unittest.skipIf("TSAN_OPTIONS" in os.environ, why)
 
 
@@ -174,17 +196,35 @@ def can_bind(unbound, port):
         return False
 
 
+def ephemeral_ports():
+    """The ports from which the kernel chooses for outgoing connections. gVisor's begin at 16000."""
+    try:
+        lowest, highest = pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()
+    except OSError:
+        lowest, highest = 32768, 60999  # Linux's default
+    return range(int(lowest), int(highest) + 1)
+
+
+def port_blocks(offsets, ephemeral):
+    """The first port of each block, in random order. Blocks that reach into the range `ephemeral`
+    come last: while a server is down, any outgoing connection could take its port there."""
+    span = max(offsets) + PORTS_PER_BLOCK
+    firsts = list(range(PORT_LOWEST, PORT_END - span + 1, PORTS_PER_BLOCK))
+    random.SystemRandom().shuffle(firsts)
+    return sorted(firsts, key=lambda first: ephemeral.start - span < first < ephemeral.stop)
+
+
 def own_ports(offsets):
     """Yields ports that no other process of the tests uses. The same holds for the ports at
     `offsets` above them. A process owns a block of ports by binding a socket to the first."""
-    source = random.SystemRandom()
-    while True:
-        claims = [socket.socket() for _ in offsets]
-        for claim in claims:
-            atexit.register(claim.close)
-        first = source.randrange(PORT_LOWEST, PORT_HIGHEST, PORTS_PER_BLOCK)
-        if all(can_bind(claim, first + offset) for claim, offset in zip(claims, offsets)):
-            yield from range(first + 1, first + PORTS_PER_BLOCK)
+    for first in port_blocks(offsets, ephemeral_ports()):
+        with contextlib.ExitStack() as stack:
+            claims = [stack.enter_context(socket.socket()) for _ in offsets]
+            if not all(can_bind(claim, first + offset) for claim, offset in zip(claims, offsets)):
+                continue
+            atexit.register(stack.pop_all().close)
+        yield from range(first + 1, first + PORTS_PER_BLOCK)
+    raise AssertionError("the tests have used up all ports")
 
 
 ONE_PORT, WITH_ETCD = (0,), (0, 100, 200)  # a node's etcd listens this far above its port
