@@ -17,7 +17,7 @@ if ! has_apt; then
     exit 1
 fi
 # shellcheck disable=SC2086 # a list of names
-install_packages $build_packages python3-setuptools python3-wheel
+install_debian_packages $build_packages python3-setuptools python3-wheel
 
 name=varve-$(sed -n "s/^  version: '\(.*\)',$/\1/p" "$top/meson.build")-linux-$(uname -m)
 work=$(mktemp -d)

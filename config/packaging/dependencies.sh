@@ -1,6 +1,7 @@
 # shellcheck shell=sh
-# Read by quickstart.sh, cluster.sh and tests/run.sh: the packages of Debian 12 and 13 that varve
-# needs, and how to get those that are missing. On other systems, it only says what is missing.
+# Read by the scripts that build or test varve: the packages of Debian 12 and 13 that it needs, and
+# how to get those that are missing. On other systems, it only says what is missing. Nothing here
+# removes a package.
 
 # libcurl only recommends ca-certificates, but without them it refuses every https:// URL.
 # shellcheck disable=SC2034 # for those who read this file
@@ -9,16 +10,6 @@ build_packages="gcc libc6-dev binutils meson ninja-build pkgconf libmicrohttpd-d
     nettle-dev libgmp-dev libb64-dev libsystemd-dev libxxhash-dev liblz4-dev
     libzstd-dev libcurl4-openssl-dev ca-certificates libedit-dev scdoc
     python3-yaml"
-
-# Says which of the packages named are not installed.
-missing_packages() {
-    for package; do
-        case " $(dpkg-query -W -f='${db:Status-Status} ' "$package" 2>/dev/null)" in
-        *" installed "*) ;;
-        *) printf ' %s' "$package" ;;
-        esac
-    done
-}
 
 # Whether as_root works. sudo asks for a password only on a terminal.
 can_be_root() {
@@ -39,59 +30,96 @@ has_apt() {
     command -v dpkg-query >/dev/null && command -v apt-get >/dev/null
 }
 
-# Each check_* function prints a line for every thing that is missing, and nothing else.
+# What the machine has. Each check_* function prints a line for every thing that is missing, and
+# nothing else.
+
 check_programs() {
     for program; do
         command -v "$program" >/dev/null || echo "  the program $program"
     done
 }
 
-# check_header LIBRARY HEADER
-check_header() {
+# compile_with COMPILER HEADER [FLAG...]: builds an empty program that includes HEADER. On failure,
+# prints the compiler's messages.
+compile_with() (
+    compiler=$1 header=$2
+    shift 2
+    output=$(mktemp 2>&1) || { echo "$output" && exit 1; }
+    trap 'rm -f "$output"' EXIT
     # shellcheck disable=SC2086 # a command with its arguments, and lists of flags
-    echo "#include <$2>" | ${CC:-gcc} ${CPPFLAGS:-} ${CFLAGS:-} -E - >/dev/null 2>&1 ||
-        echo "  the library $1"
-}
+    printf '#include <stdio.h>\n#include <%s>\nint main(void) { return 0; }\n' "$header" |
+        $compiler ${CPPFLAGS:-} ${CFLAGS:-} -w -x c - -x none ${LDFLAGS:-} "$@" -o "$output" 2>&1
+)
 
-# check_library NAME [OLDEST_VERSION], by the name that pkg-config knows.
+# check_compiles LIBRARY HEADER [FLAG...]: a library counts only if the compiler can use it. One
+# with its own C library or for another processor does not see those of the system.
+check_compiles() (
+    library=$1
+    shift
+    messages=$(compile_with "${CC:-gcc}" "$@") && exit
+    if [ "${CC:-gcc}" != gcc ] && compile_with gcc "$@" >/dev/null; then
+        echo "  the library $library, but only for the compiler in CC ($CC); gcc finds it"
+    else
+        echo "  the library $library"
+    fi
+    printf '%s\n' "$messages" | grep -m 1 -i -e error -e cannot -e 'not found' | sed 's/^/    /'
+)
+
+# check_library NAME HEADER [OLDEST_VERSION], by the name that pkg-config knows.
 check_library() {
-    "${PKG_CONFIG:-pkg-config}" --atleast-version="${2:-0}" "$1" 2>/dev/null ||
-        echo "  the library $1${2:+, $2 or later}"
+    if ! "${PKG_CONFIG:-pkg-config}" --atleast-version="${3:-0}" "$1" 2>/dev/null; then
+        echo "  the library $1${3:+, $3 or later}"
+        return
+    fi
+    # shellcheck disable=SC2046 # a list of flags
+    check_compiles "$1" "$2" $("${PKG_CONFIG:-pkg-config}" --cflags --libs "$1")
 }
 
-# Looks for what a Debian package would provide. Packages that are not listed pass: the build does
-# without libsystemd and scdoc, and the tests look for their other tools themselves.
+# check_package_contents PACKAGE: looks for what a Debian package would provide. Fails, without a
+# word, for a package that is not listed here: the build does without libsystemd and scdoc, and the
+# tests look for their other tools themselves.
 check_package_contents() {
     case $1 in
     gcc)
-        compiler=${CC:-gcc}
-        check_programs "${compiler%% *}"
+        # shellcheck disable=SC2086 # a command with its arguments
+        ${CC:-gcc} --version >/dev/null 2>&1 || echo "  the compiler ${CC:-gcc}"
         ;;
-    meson | curl | python3) check_programs "$1" ;;
+    meson)
+        printf '0.59\n%s\n' "$(meson --version 2>/dev/null)" | sort -c -V 2>/dev/null ||
+            echo "  the program meson, 0.59 or later"
+        ;;
+    curl | python3) check_programs "$1" ;;
     binutils) check_programs ar objcopy ;;
     ninja-build) check_programs ninja ;;
     pkgconf) check_programs "${PKG_CONFIG:-pkg-config}" ;;
     protobuf-c-compiler) check_programs protoc-c ;;
     python3-yaml) python3 -c 'import yaml' 2>/dev/null || echo "  the Python module yaml" ;;
-    libc6-dev) check_header libc stdio.h ;;
-    libb64-dev) check_header libb64 b64/cencode.h ;;
-    check) check_library check ;;
-    libcurl4-openssl-dev) check_library libcurl 7.81 ;;
-    libexpat1-dev) check_library expat ;;
-    libgmp-dev) check_library gmp ;;
-    libgnutls28-dev) check_library gnutls ;;
-    libjansson-dev) check_library jansson ;;
-    libmicrohttpd-dev) check_library libmicrohttpd 0.9.75 ;;
-    nettle-dev) check_library nettle && check_library hogweed ;;
-    libedit-dev | liblz4-dev | libnghttp2-dev | libprotobuf-c-dev | libxxhash-dev | libzstd-dev)
-        check_library "${1%-dev}"
+    libc6-dev) check_compiles libc stdio.h ;;
+    libb64-dev) check_compiles libb64 b64/cencode.h -lb64 ;;
+    check) check_library check check.h ;;
+    libcurl4-openssl-dev) check_library libcurl curl/curl.h 7.81 ;;
+    libedit-dev) check_library libedit histedit.h ;;
+    libexpat1-dev) check_library expat expat.h ;;
+    libgmp-dev) check_library gmp gmp.h ;;
+    libgnutls28-dev) check_library gnutls gnutls/gnutls.h ;;
+    libjansson-dev) check_library jansson jansson.h ;;
+    liblz4-dev) check_library liblz4 lz4.h ;;
+    libmicrohttpd-dev) check_library libmicrohttpd microhttpd.h 0.9.75 ;;
+    libnghttp2-dev) check_library libnghttp2 nghttp2/nghttp2.h ;;
+    libprotobuf-c-dev) check_library libprotobuf-c protobuf-c/protobuf-c.h ;;
+    libxxhash-dev) check_library libxxhash xxhash.h ;;
+    libzstd-dev) check_library libzstd zstd.h ;;
+    nettle-dev)
+        check_library nettle nettle/sha2.h
+        check_library hogweed nettle/ecc.h
         ;;
+    *) return 1 ;;
     esac
 }
 
-# For systems without apt: names all that is missing of these packages, and fails if anything is.
+# require_package_contents PACKAGE...: names all that is missing of them, and fails if anything is.
 require_package_contents() {
-    missing=$(for package; do check_package_contents "$package"; done)
+    missing=$(for package; do check_package_contents "$package" || true; done)
     [ -n "$missing" ] || return 0
     cat >&2 <<END
 These are missing:
@@ -102,26 +130,85 @@ END
     return 1
 }
 
-# install_packages PACKAGE...: asks nothing, and touches neither apt nor the network when all is
-# there.
-install_packages() {
-    if ! has_apt; then
-        require_package_contents "$@"
-        return
-    fi
-    missing=$(missing_packages "$@")
+# Debian's packages.
+
+# is_installed PACKAGE: any build of libcurl counts. They conflict, so only one can be installed.
+is_installed() {
+    [ "$1" != libcurl4-openssl-dev ] || set -- 'libcurl4-*-dev'
+    dpkg-query -W -f='${db:Status-Status}\n' "$1" 2>/dev/null | grep -qx installed
+}
+
+# has_substitute PACKAGE: whether the machine has its contents from elsewhere, such as /usr/local.
+has_substitute() {
+    case $1 in
+    # Another Python does not count, because Debian's takes precedence as soon as it is installed.
+    python3*) false ;;
+    # One that belongs to another package manager would not find Debian's libraries.
+    pkgconf) pkg-config --variable=pc_path pkg-config 2>/dev/null | grep -q /usr/share/pkgconfig ;;
+    *) lacks=$(check_package_contents "$1") && [ -z "$lacks" ] ;;
+    esac
+}
+
+# run_apt ARGUMENT...: runs apt-get as root. It asks nothing, and waits for another apt to finish.
+run_apt() {
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=120 \
+        -o Dpkg::Use-Pty=0 "$@" </dev/null
+}
+
+# A dead source makes apt fail, but the other lists are updated, and may be all that is needed.
+update_package_lists() {
+    run_apt -qq update || echo "Continuing with the package lists that apt has."
+}
+
+# apt_install [OPTION...] [PACKAGE...]: installs, unless that would remove a package. Sets
+# $apt_output to what apt has printed.
+apt_install() {
+    apt_output=$(run_apt -q -y --no-remove --no-install-recommends install "$@" 2>&1)
+}
+
+# After an interrupted installation, apt refuses to work, and $apt_output names one of these two
+# commands. Fails if apt has another reason.
+finish_interrupted_installation() {
+    case $apt_output in
+    *"dpkg --configure -a"* | *"--fix-broken install"*) ;;
+    *) return 1 ;;
+    esac
+    echo "Finishing an installation that was interrupted"
+    # dpkg fails for a package whose dependencies were not unpacked yet. apt then supplies them.
+    as_root env DEBIAN_FRONTEND=noninteractive dpkg --configure -a </dev/null >/dev/null 2>&1 || true
+    apt_install --fix-broken
+}
+
+# install_debian_packages PACKAGE...: installs those that dpkg does not have. It touches neither apt
+# nor the network if all are there.
+install_debian_packages() {
+    missing=$(for package; do is_installed "$package" || printf ' %s' "$package"; done)
     [ -n "$missing" ] || return 0
     if ! can_be_root; then
         echo "Packages are missing, and only root can install them. This does it:" >&2
-        echo "apt-get install --no-install-recommends$missing" >&2
+        echo "apt-get install --no-remove --no-install-recommends$missing" >&2
         return 1
     fi
+
     echo "Installing:$missing"
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=120 update \
-        </dev/null || return 1
+    update_package_lists
     # shellcheck disable=SC2086 # a list of names
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends \
-        -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 install $missing </dev/null >/dev/null
+    apt_install $missing || { finish_interrupted_installation && apt_install $missing; } && return
+    echo "These packages are missing, and apt cannot install them:$missing" >&2
+    printf '%s\n' "apt's reason:" "$apt_output" | sed '2,$s/^/  | /' >&2
+    return 1
+}
+
+# install_packages PACKAGE...: makes sure that the machine has the contents of these packages. Where
+# there is apt, it installs what is missing. Otherwise it says what that is, and fails.
+install_packages() {
+    if has_apt; then
+        # shellcheck disable=SC2046 # a list of names
+        install_debian_packages $(for package; do
+            is_installed "$package" || has_substitute "$package" || echo "$package"
+        done) || return 1
+    fi
+    require_package_contents "$@"
 }
 
 # extract_packages FOLDER PACKAGE...: downloads packages and unpacks their files there. That is for
@@ -129,10 +216,13 @@ install_packages() {
 extract_packages() (
     mkdir -p "$1" && cd "$1" || exit 1
     shift
-    if [ -z "$(apt-cache pkgnames "$1")" ] && can_be_root; then
-        as_root apt-get -qq -o DPkg::Lock::Timeout=120 update </dev/null || exit 1
+    set -- -qq -o APT::Sandbox::User=root download "$@"
+
+    # apt's lists may be absent, or name versions that the mirror no longer has.
+    if ! apt-get "$@" </dev/null 2>/dev/null; then
+        ! can_be_root || update_package_lists
+        apt-get "$@" </dev/null || exit 1
     fi
-    apt-get -qq -o APT::Sandbox::User=root download "$@" </dev/null || exit 1
     for package in ./*.deb; do
         dpkg-deb --extract "$package" . || exit 1
     done

@@ -8,8 +8,12 @@ mkdir -p "${1:-packages}"
 folder=$(cd "${1:-packages}" && pwd)
 
 . "$top/config/packaging/dependencies.sh"
+if ! has_apt; then
+    echo "config/packaging/package.sh: this needs Debian" >&2
+    exit 1
+fi
 # shellcheck disable=SC2086 # a list of names
-install_packages $build_packages build-essential debhelper
+install_debian_packages $build_packages build-essential debhelper
 
 version=$(sed -n "s/^  version: '\(.*\)',$/\1/p" "$top/meson.build")
 # As in 0.5.0-0debian12: the packages of two systems need different names, and a distribution's own
@@ -27,6 +31,7 @@ sed -i "s/^archived=.*/archived=$(sh "$top/config/packaging/commit.sh")/" config
 mv config/packaging/debian debian
 # shellcheck disable=SC2086 # a list of names
 sed -i "s/@build_packages@/$(echo $build_packages | sed 's/ /, /g')/" debian/control
+sed -i 's/libcurl4-openssl-dev/& | libcurl-dev/' debian/control # any build of libcurl will do
 
 extract_packages debian/etcd etcd-server
 etcd_version=$(dpkg-deb --show --showformat='${source:Version}' debian/etcd/etcd-server_*.deb)
