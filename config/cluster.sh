@@ -33,13 +33,15 @@ mkdir -p "${BUILD_DIR:=$top}"
 cd "$BUILD_DIR"
 PATH=$PWD/build-tools:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 
+. "$top/config/packaging/shared_build.sh"
+lock_builds
 if [ -z "${VARVED:-}" ]; then
-    BUILD_DIR=$PWD sh "$top/config/quickstart.sh" --version
-    varved=$PWD/build/src/programs/varved
+    build_to_try_out
+    varved=$PWD/$build/src/programs/varved
 fi
-. "$top/config/packaging/dependencies.sh"
 install_packages curl
 install_etcd || fail "cannot get etcd"
+unlock_builds
 
 varve=${varved%/*}/varve
 data=cluster-data

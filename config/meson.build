@@ -18,6 +18,8 @@ install_subdir('../api/guides', install_dir: doc_dir / 'api')
 install_subdir('../api/postman', install_dir: doc_dir / 'api')
 install_data('../api/openapi.yaml', '../api/reference.md', install_dir: doc_dir / 'api')
 
+generated_documents = []
+
 # Manual pages, where scdoc is there to make them. Some take a text from a program or a file.
 scdoc = find_program('scdoc', native: true, required: false)
 pages = {'varved.conf.5': files('varved.conf')}
@@ -28,7 +30,8 @@ pages += {'varve.1': files('man/varve.1.scd')}
 foreach page, origin : scdoc.found() ? pages : {}
   source = custom_target(page + '.scd', output: page + '.scd', capture: true,
     input: ['man/page.py', 'man' / page + '.scd', origin], command: ['python3', '@INPUT@'])
-  custom_target(page, input: source, output: page, feed: true, capture: true, command: scdoc,
+  generated_documents += custom_target(page, input: source, output: page, feed: true,
+    capture: true, command: scdoc,
     install: true, install_dir: get_option('mandir') / 'man' + page.split('.')[-1])
 endforeach
 
@@ -45,7 +48,7 @@ install_data('completion/completion.zsh', rename: '_varve-programs',
 if meson.can_run_host_binaries()
   foreach place : [['bash', 'bash-completion/completions', 'varve'],
       ['zsh', 'zsh/site-functions', '_varve'], ['fish', 'fish/vendor_completions.d', 'varve.fish']]
-    custom_target('completion-' + place[0], output: place[2], capture: true,
+    generated_documents += custom_target('completion-' + place[0], output: place[2], capture: true,
       command: [varve_exe, 'completion', place[0]],
       install: true, install_dir: data_dir / place[1])
   endforeach

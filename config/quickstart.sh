@@ -6,7 +6,7 @@
 # nothing: it names all that is missing, and stops.
 #
 # BUILD_DIR names another folder for build and data, for sources that cannot be written to. CC names
-# another compiler.
+# another compiler, and CFLAGS gives it further flags. tests/run.sh uses the same build.
 set -eu
 top=$(cd "$(dirname "$0")/.." && pwd)
 mkdir -p "${BUILD_DIR:=$top}"
@@ -14,17 +14,14 @@ cd "$BUILD_DIR"
 
 # Debian's own programs, whatever else the machine has in its path.
 PATH=/usr/sbin:/usr/bin:/sbin:/bin:$PATH
-CC=${CC:-gcc}
-export PATH CC
+export PATH
 
-. "$top/config/packaging/dependencies.sh"
-# shellcheck disable=SC2086 # a list of names
-install_packages $build_packages
+. "$top/config/packaging/shared_build.sh"
+lock_builds
+build_to_try_out
 # Only the examples need curl.
-command -v curl >/dev/null || install_packages curl || echo "Continuing without curl."
-
-[ -f build/build.ninja ] || meson setup build "$top" -Dbuildtype=release -Dtests=false
-ninja -C build
+install_packages curl || echo "Continuing without curl."
+unlock_builds
 
 # The address is varved's own default.
 VARVE_DATA_DIR=${VARVE_DATA_DIR:-data}
@@ -33,11 +30,11 @@ if [ $# -eq 0 ] && [ -z "${VARVE_BACKUP_DIR:-}${VARVE_CONFIG:-}" ]; then
     mkdir -p backups
     export VARVE_BACKUP_DIR=backups
 fi
-address=$(build/src/programs/varved "$@" --print-config 2>/dev/null | sed -n 's/^listen = //p')
+address=$("$build/src/programs/varved" "$@" --print-config 2>/dev/null | sed -n 's/^listen = //p')
 if [ -n "$address" ]; then
     echo "To try it, in another terminal:"
     echo "  curl -X PUT http://$address/raw/hello -d world"
     echo "  curl http://$address/raw/hello"
     echo "The console, in a browser: http://$address/ui"
 fi
-exec build/src/programs/varved "$@"
+exec "$build/src/programs/varved" "$@"

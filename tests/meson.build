@@ -1,7 +1,9 @@
 # Plain `meson test` runs the default suite: the tests in C with small budgets, and the tests in
-# Python that are marked as quick. `meson test --setup full` runs all. Time limits only end a hang.
+# Python that are marked as quick. It leaves the longest ones to the gate: the suites simulation and
+# fuzz, and the marker lengthy. `meson test --setup full` runs all. Time limits only end a hang.
 # Those of the default suite also allow for a sandbox, where a test may take twenty times as long.
-add_test_setup('quick', is_default: true, exclude_suites: ['python', 'mutants', 'smoke'],
+add_test_setup('quick', is_default: true,
+  exclude_suites: ['python', 'mutants', 'smoke', 'simulation', 'fuzz'],
   env: {'VARVE_BUDGET': 'small'}, timeout_multiplier: 30)
 add_test_setup('full', exclude_suites: ['python-quick'], timeout_multiplier: 4)
 
@@ -21,11 +23,11 @@ subdir('slow')
 subdir('tools')
 
 # The tests in Python. pytest finds them, and conftest.py finds these programs beside varved.
-python_needs = [varved_exe, varve_exe, varve_tool_exe, varve_bench_exe, varved_next_exe,
-  counters_exe, lockstep_exe, faults_module]
+python_needs = [varved_exe, varve_exe, varve_tool_exe, varve_bench_exe, faults_module]
 if get_option('b_sanitize') == 'none'
   python_needs += [varve_lib, varve_client_lib] # they cannot have a sanitizer's static runtime
 endif
+all_python_needs = python_needs + [varved_next_exe, counters_exe, lockstep_exe]
 python_env = {
   'VARVED': varved_exe.full_path(),
   'PYTHONDONTWRITEBYTECODE': '1',
@@ -35,8 +37,18 @@ python_env = {
 }
 pytest = find_program('tools/pytest.sh')
 
-foreach folder : ['cluster', 'cli', 'server', 'clients', 'compat']
-  test('python-' + folder, pytest, args: ['-m', 'quick and not full_only', folder],
+# The default suite cannot end before its longest run does, so the large folders are divided.
+quick_runs = {
+  'cluster': ['cluster'],
+  'cli-commands': ['cli/test_cli.py'],
+  'cli': ['cli', '--ignore=cli/test_cli.py'],
+  'server-routes': ['server/routes'],
+  'server': ['server', '--ignore=server/routes'],
+  'clients': ['clients'],
+  'compat': ['compat'],
+}
+foreach name, paths : quick_runs
+  test('python-' + name, pytest, args: ['-m', 'quick and not full_only and not lengthy', paths],
     workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
     suite: 'python-quick', priority: 3, timeout: 180)
 endforeach
@@ -49,10 +61,10 @@ endforeach
 test('python', pytest,
   args: ['-k', 'not races_timer', '--numprocesses=5', '--dist=loadscope', '--max-worker-restart=0',
          '--durations=10'],
-  workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
+  workdir: meson.current_source_dir(), depends: all_python_needs, env: python_env,
   suite: ['python', 'concurrent'], is_parallel: false, priority: -1, timeout: 900)
 
 # Tests that race a timer run one at a time, so that no other test can make them lose.
 test('python-timers', pytest, args: ['-k', 'races_timer', '--durations=10'],
-  workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
+  workdir: meson.current_source_dir(), depends: all_python_needs, env: python_env,
   suite: ['python', 'concurrent', 'timers'], is_parallel: false, priority: -2, timeout: 1500)

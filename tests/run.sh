@@ -1,612 +1,87 @@
 #!/bin/sh
-# Installs what is missing on Debian 12 and 13, builds, and runs the tests.
+# Checks that varve works on this machine: installs what is missing on Debian 12 and 13, builds, and
+# runs the default suite, which is plain `meson test`. A test is skipped, with its reason, if the
+# machine lacks what it needs. The last line has the number of test cases. Exits 1 if any failed.
 #
-#   tests/run.sh [quick|gate|all|long] [PART...] [--list]
+#   tests/run.sh
+#   tests/run.sh [gate|all|long] [PART...] [--list]     the other suites; see gate.sh
 #
-#   quick  The default: checks that varve works on this machine. It makes a release build, and runs
-#          plain `meson test` there. A test is skipped, with its reason, if the machine lacks what
-#          it needs.
-#   gate   What each commit must pass after quick: the lint, both compilers, the crash tests, the
-#          tests in Python that are marked gate, the installation and the guides. The sanitizers
-#          run the tests of quick. What the machine lacks is a failure, so this needs root.
-#   all    All tests but the scripts of tests/slow, in several builds.
-#   long   The same, but tests with random cases run for hours, and from a new seed, which is
-#          printed. The other suites have fixed seeds.
-#
-# gate, all and long consist of the parts in the list below, which run one after the other. If PARTS
-# are named, only those run, and only their packages are installed. The complete output of a part is
-# in build-log/. tests/README.md says how long each suite takes. Two parts run only if named:
-#
-#   coverage  Prints which share of the lines in src a suite executes.
-#   format    Formats the sources in C, Python and JavaScript in place.
-#
-# The last line has the number of test cases. Exits 1 if any failed. --list only prints what would
-# run.
-#
-# BUILD_DIR selects another directory for builds and logs, for sources that are read-only.
-# VARVE_SEED selects another seed. VARVE_BUDGET_S is the number of seconds after which a part is
-# killed, and counts as failed. quick builds with CC if it is set.
+# It shares the release build in ./build with config/quickstart.sh. BUILD_DIR selects another
+# directory for builds and logs, for sources that are read-only. CC selects another compiler, and
+# VARVE_SEED another seed.
 set -u
 top=$(cd "$(dirname "$0")/.." && pwd) || exit 1
-mkdir -p "${BUILD_DIR:=$top}" && cd "$BUILD_DIR" || exit 1
-BUILD_DIR=$PWD
-export BUILD_DIR
+case $* in
+"" | quick) ;;
+*) exec sh "$top/tests/gate.sh" "$@" ;;
+esac
+. "$top/tests/tools/environment.sh"
 
-# Debian's own programs have precedence over others in the path, and compiler settings are ignored.
-PATH=$PWD/build-tools:$PWD/build-tools/npm/node_modules/.bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
-CK_FORK=no
-LC_ALL=C.UTF-8
-PYTHONDONTWRITEBYTECODE=1
-export PATH CK_FORK LC_ALL PYTHONDONTWRITEBYTECODE
-unset CFLAGS CPPFLAGS LDFLAGS DESTDIR PKG_CONFIG_PATH PKG_CONFIG_LIBDIR LD_LIBRARY_PATH TSAN_OPTIONS
-
-gate_parts="lint gcc clang asan tsan integration install readme"
-all_parts="$gate_parts systemd"
-known_parts="$all_parts coverage format"
-
-. "$top/config/packaging/dependencies.sh"
-# The packages that a part needs in addition to those of the build.
-packages_of() {
-    case $1 in
-    lint | format)
-        echo clang-format python3 shellcheck
-        has_node || echo nodejs npm
-        ;;
-    gcc | asan | tsan) echo check python3 curl openssl ;;
-    clang) echo check clang-19 clang-tidy-19 python3 ;;
-    integration)
-        echo check python3 curl openssl
-        echo wget rclone git # clients of /raw/
-        echo chromium # for the console
-        echo spin # checks the model of a cluster's reads
-        echo mypy python3-build python3-pip python3-setuptools python3-wheel # for api/clients
-        echo python3-typeshed python3-gunicorn python3-uvicorn python3-fastapi # the same
-        echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
-        echo jq # for the guide to moving in
-        [ "$suite" = gate ] || echo golang-go # for the guide to other languages
-        has_node || echo nodejs npm
-        ;;
-    install) echo check clang-19 python3 bash-completion zsh fish ;;
-    readme)
-        echo python3 curl openssl
-        has_node || echo nodejs
-        ;;
-    systemd) echo check python3 systemd procps iproute2 curl openssl ;;
-    coverage) echo gcovr && packages_of integration ;;
-    esac
-    # varve-bench is tested with its peers, and resp_listen with clients of Redis.
-    echo libleveldb-dev librocksdb-dev liblmdb-dev redis-tools python3-redis
-    echo ccache # for share_objects, and as a client of /raw/
-    echo python3-pytest python3-pytest-xdist python3-jsonschema
-    echo python3-urllib3 python3-aiohttp # the client for Python
-    echo python3-botocore # checks the signatures of requests to S3
+# Only what the build needs is essential. Tests that lack a tool are skipped, and say so.
+# shellcheck disable=SC2086 # lists of names
+install_tools() {
+    install_packages $build_packages check python3-pytest curl openssl \
+        python3-urllib3 python3-aiohttp ||
+        install_packages $build_packages check 2>/dev/null || return 1
+    install_etcd || echo "Continuing without etcd."
 }
 
-# Puts a server's programs into build-tools, unless it is in the path. Its package, which has the
-# same name, is only extracted, because installing it would start the server.
-fetch_server() {
-    command -v "$1" >/dev/null && return 0
-    echo "Fetching $1"
-    extract_packages build-tools/package "$1" &&
-        find build-tools/package/usr/*bin -type f -exec mv {} build-tools \; &&
-        rm -r build-tools/package
+# Whether ./build has been given any option but those of the tests, as by `meson configure`.
+has_other_options() {
+    grep -s ' = ' build/meson-private/cmd_line.txt | grep -qvE '^(tests|test_.*|bench_.*) = '
 }
 
-# An extracted HAProxy needs the libraries that its package depends on.
-fetch_haproxy() {
-    command -v haproxy >/dev/null && return 0
-    # shellcheck disable=SC2046 # a list of names
-    fetch_server haproxy &&
-        install_packages $(apt-cache depends haproxy | sed -n 's/^ *Depends: \(lib.*\)/\1/p')
+# Whether the tests can use ./build without changing what its user has chosen.
+can_share_build() {
+    [ -e build ] || return 0
+    # Files of root's would be in the owner's way.
+    [ -n "$(find -H build -prune -user "$(id -u)")" ] && is_writable build || return 1
+    ! is_set_up_by_hand build && ! has_other_options || return 1
+    # An empty record is left by a command that did not finish configuring.
+    has_this_setup build || [ ! -s build/configured-with ]
 }
 
-# Whether Node.js 18 or later and npm are installed.
-has_node() {
-    command -v npm >/dev/null &&
-        node -e 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)' 2>/dev/null
+# claim FOLDER: keeps other runs and other compilers out of it, until this run ends. Meson does not
+# pass the descriptor on to the tests, so no stray process keeps the lock.
+claim() {
+    mkdir -p "$1" && exec 8<"$1" && { flock -n 8 || [ $? -ne 1 ]; }
 }
 
-# Installs exactly the versions in the lock file. That file is copied last, as a sign that the
-# installation is complete.
-install_node_tools() {
-    cmp -s "$top/tests/tools/package-lock.json" build-tools/npm/installed-lock.json && return 0
-    echo "Installing what tests/tools/package-lock.json names"
-    mkdir -p build-tools/npm &&
-        cp "$top/tests/tools/package.json" "$top/tests/tools/package-lock.json" build-tools/npm &&
-        npm ci --prefix build-tools/npm --ignore-scripts --no-audit --no-fund --loglevel=error \
-            </dev/null &&
-        link_runtimes &&
-        cp "$top/tests/tools/package-lock.json" build-tools/npm/installed-lock.json
-}
-
-# Puts Deno and Bun into the path. Their main packages need a script for that, which is not run. So
-# package.json names the packages for each processor, of which npm installs those that fit.
-link_runtimes() (
-    cd build-tools/npm/node_modules/.bin || exit 1
-    for program in ../@deno/*/deno ../@oven/*/bin/bun; do
-        if [ ! -x "$program" ]; then
-            echo "npm has not installed ${program##*/} for this machine" >&2
-            exit 1
-        fi
-        ln -sf "$program" . || exit 1
-    done
-)
-
-# step NAME COMMAND...: runs the command as one test. Its output goes to a file, and to the log
-# if the command fails. If the time limit ends the command, run_part finds the file.
-step() {
-    name=$1
-    shift
-    if "$@" >"$step_log" 2>&1; then
-        echo "$name: 1 passed, 0 failed, 0 skipped"
-        rm "$step_log"
-    else
-        cat "$step_log"
-        rm "$step_log"
-        echo "$name: 0 passed, 1 failed, 0 skipped"
-        return 1
-    fi
-}
-
-# set_up DIRECTORY COMPILER OPTION...: configures a build, again if these have changed.
-set_up() {
-    directory=$1 compiler=$2
-    shift 2
-    if [ "$(cat "$directory/run-options" 2>/dev/null)" != "$compiler $*" ]; then
-        rm -rf "$directory"
-        output=$(CC=$compiler meson setup "$directory" "$top" "$@" 2>&1) || {
-            echo "$output"
-            return 1
-        }
-        echo "$compiler $*" >"$directory/run-options"
-    fi
-    output=$(ninja -C "$directory" build.ninja 2>&1) || {
-        echo "$output"
-        return 1
-    }
-}
-
-# gold links faster than the default linker. In Debian 13 it is in a separate package.
-linker() {
-    if command -v ld.gold >/dev/null; then
-        echo -fuse-ld=gold
-    fi
-}
-
-# quick, gcc and readme compile the same sources with the same options, except -Werror. With ccache
-# as their compiler, that is done only once.
-share_objects() {
-    export CCACHE_DIR="$PWD/build-tools/objects" CCACHE_DEPEND=1 CCACHE_IGNOREOPTIONS=-Werror
-}
-
-# The release build. The tests are only optimised as much as exact warnings about lengths require.
-# It has its own shell, because the part integration tests ccache with other settings.
-build_release() (
-    share_objects
-    set_up build-gcc "ccache gcc" -Dbuildtype=release -Dwerror=true \
-        -Dtest_args=-O1,-finline-small-functions,-ftree-vrp,-fipa-cp,-fipa-vrp \
-        "-Dtest_link_args=$(linker)" && ninja -C build-gcc --quiet
-)
-
-# Builds in $directory what the tests of $suites need.
-build_needed() {
-    # shellcheck disable=SC2046,SC2086 # lists
-    ninja -C "$directory" --quiet $(python3 "$top/tests/tools/needed.py" "$directory" $suites)
-}
-
-# Builds only what the tests of $suites need. Debug information is limited to line numbers, and the
-# sources of the tests are not optimised, which minimises the total time for building and testing.
-# gcc's warnings are off, because they are not exact in instrumented code, and the part gcc has
-# them. Checks that never return compile faster, and with a static runtime a program starts faster.
-build_sanitized() {
-    set_up "$1" gcc -Dbuildtype=debugoptimized -Doptimization=1 -Dtest_args=-O0 "-Db_sanitize=$2" \
-        '-Dc_args=-g1 -w -fno-sanitize-recover=all' \
-        "-Dc_link_args=-static-libasan -static-libubsan -static-libtsan $(linker)" || return 1
-    build_needed
-}
-
-# run_tests NAME DIRECTORY [OPTION...]: runs `meson test` with these options, and counts the cases.
-run_tests() {
-    name=$1 directory=$2
-    shift 2
-    rm -f "$directory"/meson-logs/testlog*.json
-    case $suite in
-    gate) set -- "$@" --setup full --no-suite timers ;;
-    all) set -- "$@" --setup full ;;
-    long) set -- "$@" --setup full --timeout-multiplier 0 ;; # the part's own limit applies
-    esac
-    processes=$(($(nproc) + 1))
-    $launcher meson test -C "$directory" --no-rebuild --num-processes "$processes" "$@" \
-        >"$step_log" 2>&1
-    rm "$step_log"
-    python3 "$top/tests/tools/count.py" "$name" "$directory"
-}
-
-# select_python ALL GATE: selects the tests in Python by their markers, which pytest.ini explains.
-# The gate takes the second expression, and the other suites the first.
-select_python() {
-    [ "$suite" != gate ] || shift
-    export PYTEST_ADDOPTS="-m '$1'"
-}
-
-# at_top COMMAND...: runs it at the top of the sources, where the linters find their settings.
-at_top() (
-    cd "$top" && "$@"
-)
-
-# find_sources EXPRESSION...: runs find on the files that we write by hand. It does not ask git,
-# because the sources may come from an archive.
-find_sources() {
-    at_top find .ci api config include src systemd tests \
-        \( -name data -o -name node_modules -o -name build \) -prune -o -type f \( "$@" \)
-}
-
-# A script is recognised by its name, or by its first line.
-run_shellcheck() {
-    {
-        find_sources \( -name '*.sh' -o -name '*.bash' \) -print
-        find_sources ! -name '*.*' -exec awk 'FNR == 1 && /^#!.*sh$/ { print FILENAME }' {} +
-    } | at_top xargs -n 8 -P "$(nproc)" shellcheck --format=gcc
-}
-
-# run_ruff check|format
-run_ruff() {
-    find_sources -name '*.py' -exec env NODE_PATH="$BUILD_DIR/build-tools/npm/node_modules" \
-        node tests/tools/ruff.js "$1" {} +
-}
-
-part_format() {
-    step clang-format find_sources -name '*.[ch]' \
-        -exec "$(command -v clang-format-14 || echo clang-format)" -i {} +
-    step biome at_top biome format --write
-    step ruff run_ruff format
-}
-
-part_lint() {
-    python3 "$top/tests/tools/lint.py"
-    step shellcheck run_shellcheck
-    step biome at_top biome ci --error-on-warnings --colors=off
-    step ruff run_ruff check
-    step lint-itself pytest "$top/tests/tools/test_lint.py"
-    step count-itself pytest "$top/tests/tools/test_count.py"
-    step conftest-itself pytest "$top/tests/tools/test_conftest.py"
-    step mutants-itself pytest "$top/tests/tools/test_mutation_testing.py"
-    step workflows pytest "$top/tests/tools/test_workflows.py"
-}
-
-part_gcc() {
-    share_objects # mutants are compiled too
-    select_python "not integration" "gate and not integration"
-    suites="--no-suite mutants-python"
-    if [ "$suite" = gate ]; then
-        # The default suite has just run the other tests in C, with their small budgets.
-        suites="--suite crash --suite smoke --suite mutants --suite python"
-    fi
-    # shellcheck disable=SC2086 # a list
-    step gcc-build build_release && run_tests gcc build-gcc $suites
-}
-
-# clang's warnings and its static analyser; the part gcc has already built everything. Debian 12 and
-# 13 both have clang 19, so the findings are the same on both.
-part_clang() {
-    step clang-sources generate_sources && step clang-tidy run_clang_tidy
-}
-
-# Leaves out the lines of progress, one for each file, which would bury the findings.
-run_clang_tidy() {
-    output=$(run-clang-tidy-19 -quiet -p build-clang 2>&1) && return 0
-    printf '%s\n' "$output" | grep -v -e '^\[ *[0-9]*/' -e ' generated\.$' -e '^$'
+# Sets $build to the folder of this run.
+choose_build() {
+    build=build
+    can_share_build && claim "$build" && return
+    build="build-quick"
+    echo "Using $build, because build is not writable, is in use, or has other settings."
+    claim "$build" && return
+    echo "tests/run.sh: another run uses $PWD/$build" >&2
     return 1
 }
 
-# Builds only the generated sources and their headers: the files that compile_commands.json names
-# within the build. They get a copy of the settings, because BUILD_DIR may be outside the sources.
-generate_sources() {
-    set_up build-clang clang-19 -Dbuildtype=release -Doptimization=0 -Dwerror=true || return 1
-    # shellcheck disable=SC2046 # a list
-    ninja -C build-clang --quiet \
-        $(sed -n 's/^ *"file": "\([^./].*\)",$/\1/p' build-clang/compile_commands.json) &&
-        cp "$top/.clang-tidy" build-clang
-}
-
-# Selects the small variants of tests, except in long runs. In instrumented code each step is slow.
-make_small() {
-    if [ "$suite" != long ]; then
-        export VARVE_BUDGET=small
-    fi
-}
-
-# Mutants test the tests, which the part gcc has done already. Complete runs of varve-bench are
-# skipped too, because LevelDB and RocksDB are not instrumented. The quarantine for freed memory has
-# only 32 MiB: with the default of 256 MiB much time is spent on page faults.
-part_asan() {
-    ASAN_OPTIONS=detect_leaks=1:detect_stack_use_after_return=1:abort_on_error=0
-    ASAN_OPTIONS=$ASAN_OPTIONS:quarantine_size_mb=32
-    UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1
-    export ASAN_OPTIONS UBSAN_OPTIONS
-    make_small
-    select_python "not integration" "quick and not full_only and not integration"
-    suites="--no-suite mutants --no-suite smoke"
+# The release as users build it, with the machine's own compiler, whose new warnings are no errors.
+# The tests themselves are not optimised, which saves more time than it costs.
+build_tests() {
+    configure_build "$build" -Dtests=true -Dtest_args=-O0,-w "-Dtest_link_args=$(linker)" \
+        -Dbench_leveldb=disabled -Dbench_rocksdb=disabled -Dbench_lmdb=disabled || return 1
+    targets=$(python3 "$top/tests/tools/needed.py" "$build") || return 1
     # shellcheck disable=SC2086 # a list
-    step asan-build build_sanitized build-asan address,undefined &&
-        run_tests asan build-asan $suites
-}
+    set -- ninja -C "$build" product $targets
 
-# ThreadSanitizer's memory layout does not work with strong address randomisation.
-part_tsan() {
-    TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1
-    export TSAN_OPTIONS
-    make_small
-    if setarch -R true 2>/dev/null; then
-        launcher="setarch -R"
-    fi
-    select_python concurrent "concurrent and quick and not full_only"
-    # Here a cluster needs half a processor to start.
-    PYTEST_ADDOPTS="$PYTEST_ADDOPTS --maxprocesses=4"
-    suites="--suite concurrent"
-    # shellcheck disable=SC2086 # a list
-    step tsan-build build_sanitized build-tsan thread &&
-        run_tests tsan build-tsan $suites
-}
-
-# A user needs a namespace to mount the small file system that gets full.
-allow_mounts() {
-    if [ "$(id -u)" -ne 0 ] && unshare --mount --map-root-user true 2>/dev/null; then
-        launcher="unshare --mount --map-root-user"
-    fi
-}
-
-part_integration() {
-    allow_mounts
-    select_python integration "integration and gate"
-    # Each of these tests has browsers, linters or many servers of its own.
-    PYTEST_ADDOPTS="$PYTEST_ADDOPTS --maxprocesses=3"
-    step integration-build build_release &&
-        run_tests integration build-gcc --suite python --suite mutants-python
-}
-
-part_install() {
-    step install-build build_release &&
-        sh "$top/tests/install/run.sh" "$PWD/build-gcc"
-}
-
-part_readme() {
-    share_objects
-    CC="ccache gcc" python3 "$top/tests/install/guides/run.py"
-}
-
-# The units contain the path of an installed program. It is replaced by that of the program that was
-# just built, in quotes, since it may have spaces. Then the guides to clusters, access and shards
-# are followed, with these units.
-part_systemd() {
-    step systemd-build build_release || return 1
-    units=$(mktemp -d) || return 1
-    programs=$PWD/build-gcc/src/programs
-    for unit in build-gcc/systemd/*.service "$top"/systemd/*.socket; do
-        [ -e "$unit" ] || continue
-        sed -E "s#^(Exec[A-Za-z]*=)([-@:+!]*)/[^ ]*/(varve[^ ]*)#\1\"\2$programs/\3\"#" \
-            "$unit" >"$units/${unit##*/}"
-    done
-    for unit in "$units"/*.service; do
-        step "verify-$(basename "$unit" | tr -c 'a-z0-9.\n' -)" verify_unit "$unit"
-    done
-    rm -r "$units"
-    for guide in cluster access shards; do
-        PATH=$programs:$PATH python3 -B "$top/tests/install/guides/$guide.py" || return
-    done
-}
-
-# systemd-analyze exits with 0 after a warning, so any output counts as a failure.
-verify_unit() {
-    output=$(systemd-analyze verify --man=no "$1" 2>&1)
-    status=$?
-    echo "$output"
-    [ "$status" -eq 0 ] && [ -z "$output" ]
-}
-
-# A process writes its counts when it exits, so one that a test kills adds nothing. One that cannot
-# write them, because it has run out of descriptors or changed its user, must not say so.
-part_coverage() {
-    export GCOV_ERROR_FILE=/dev/null
-    make_small
-    allow_mounts
-    suites="--no-suite mutants --no-suite smoke"
-    rm -rf build-coverage/coverage
-    step coverage-build build_instrumented || return 1
-    find build-coverage -name '*.gcda' -delete
-    # shellcheck disable=SC2086 # a list
-    run_tests coverage build-coverage $suites
-    step coverage-report sh "$top/tests/tools/coverage.sh" build-coverage
-}
-
-build_instrumented() {
-    set_up build-coverage gcc -Dbuildtype=debug -Db_coverage=true \
-        '-Dc_args=-g1 -fprofile-update=atomic' && build_needed
-}
-
-# Adds up the counts in a log: passed, failed, skipped.
-count_log() {
-    awk '/^[a-z0-9.-]+: [0-9]+ passed, [0-9]+ failed, [0-9]+ skipped$/ {
-            passed += $2; failed += $4; skipped += $6
-        }
-        END { print passed + 0, failed + 0, skipped + 0 }' "$1"
-}
-
-# Runs a part in its own shell, so that its time can be limited. Prints a line about it, and adds
-# its counts to $passed, $failed and $skipped.
-run_part() {
-    part=$1 log=build-log/$1.log step_log=build-log/$1.step
-    begin=$(date +%s)
-    timeout -k 15 "$limit_s" sh "$top/tests/run.sh" "$suite" --only "$part" \
-        >"$log" 2>&1 </dev/null 9>&- &
-    # Ctrl-C does not reach the part, because timeout gives it a process group of its own.
-    trap 'kill $!; exit 130' INT TERM HUP
-    wait $!
-    status=$?
-    if [ -f "$step_log" ]; then
-        cat "$step_log" >>"$log"
-        rm "$step_log"
-    fi
-
-    # A part that has ended badly without counting a failure gets one.
-    # shellcheck disable=SC2046 # three numbers: passed, failed, skipped
-    set -- $(count_log "$log")
-    reason=
-    case $status in
-    124 | 137) reason="out of time" ;; # timeout has sent SIGTERM, or SIGKILL
-    0) [ $(($1 + $2)) -gt 0 ] || reason="nothing ran" ;;
-    *) [ "$2" -gt 0 ] || reason="ended with status $status" ;;
-    esac
-    if [ -n "$reason" ]; then
-        set -- "$1" $(($2 + 1)) "$3"
-    fi
-    passed=$((passed + $1)) failed=$((failed + $2)) skipped=$((skipped + $3))
-
-    printf '%-11s %5d passed, %d failed, %d skipped  (%d s)%s\n' \
-        "$part" "$1" "$2" "$3" $(($(date +%s) - begin)) "${reason:+  $reason}"
-    if [ "$2" -gt 0 ]; then
-        tail -n 60 "$log" | sed 's/^/    | /'
-        echo "    | (all of it: $log)"
-    fi
-    if [ "$part" = coverage ]; then
-        cat build-coverage/coverage/summary.txt 2>/dev/null
-    fi
-}
-
-# is_in WORD LIST
-is_in() {
-    case " $2 " in
-    *" $1 "*) ;;
-    *) return 1 ;;
-    esac
-}
-
-# Installs what the parts in $chosen need.
-install_tools() {
-    # shellcheck disable=SC2046,SC2086 # lists of names
-    install_packages $build_packages \
-        $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || return 1
-    for part in $chosen; do
-        if ! is_in "$part" "lint format install readme"; then
-            # In Debian 12, promtool comes with prometheus.
-            install_etcd && fetch_server prometheus && fetch_server promtool || return 1
-        fi
-        if is_in "$part" "lint format integration coverage"; then
-            install_node_tools || return 1
-        fi
-        if is_in "$part" "integration coverage"; then
-            fetch_server nginx || return 1
-            [ "$suite" = gate ] || fetch_haproxy || return 1
-        fi
-    done
-}
-
-# Keeps a second run out. Tests start with descriptor 9 closed, so no stray process keeps the lock.
-lock_builds() {
-    mkdir -p build-log
-    exec 9>build-log/lock
-    if ! flock -n 9; then
-        echo "tests/run.sh: another run uses these build directories" >&2
-        exit 2
-    fi
-}
-
-# On a terminal, ninja overwrites its line of progress. Elsewhere it prints one for each step, of
-# which every hundredth is enough. The second call has the status.
-build_with_progress() {
-    [ -t 1 ] || ninja -C "$1" | grep --line-buffered '^\[[0-9]*00/'
-    ninja -C "$1"
-}
-
-run_default_suite() {
-    # Only what the build needs is essential. Tests that lack a tool are skipped, and say so.
-    # shellcheck disable=SC2086 # a list of names
-    install_packages $build_packages check python3-pytest curl openssl \
-        python3-urllib3 python3-aiohttp ||
-        require_package_contents $build_packages check 2>/dev/null || return 1
-    install_etcd || echo "Continuing without etcd."
-    lock_builds
-
-    # The release as users build it, with the machine's own compiler, whose new warnings are no
-    # errors. The tests themselves are not optimised, which saves more time than it costs.
+    # On a terminal, ninja overwrites its line of progress. Elsewhere it prints one for each step,
+    # of which every hundredth is enough. The second call has the status, and shows any error.
     echo "Building"
-    if [ -z "${CC:-}" ] && command -v ccache >/dev/null; then
-        share_objects
-        CC="ccache gcc"
-    fi
-    set_up build-quick "${CC:-gcc}" -Dbuildtype=release -Dtest_args=-O0,-w \
-        -Dbench_leveldb=disabled -Dbench_rocksdb=disabled -Dbench_lmdb=disabled \
-        "-Dtest_link_args=$(linker)" && build_with_progress build-quick || return 1
-
-    # Many tests wait more than they compute. A fixed number keeps the need for temporary space and
-    # memory the same on large machines.
-    rm -f build-quick/meson-logs/testlog*.json
-    meson test -C build-quick --no-rebuild --num-processes 7 9>&-
-    status=$?
-    python3 "$top/tests/tools/count.py" "" build-quick && [ "$status" -eq 0 ]
+    [ -t 1 ] || "$@" | grep --line-buffered '^\[[0-9]*00/'
+    "$@"
 }
 
-suite=quick
-case ${1-} in
-quick | gate | all | long)
-    suite=$1
-    shift
-    ;;
-esac
-if [ "$suite" != quick ]; then
-    unset CC # each part selects its compiler
-fi
-
-# run_part starts the script in this way.
-if [ "${1-}" = --only ]; then
-    launcher='' step_log=build-log/$2.step
-    "part_$2"
-    exit
-fi
-
-chosen='' list_only=false
-for part; do
-    if [ "$part" = --list ]; then
-        list_only=true
-    elif is_in "$part" "$known_parts"; then
-        chosen="$chosen $part"
-    else
-        echo "tests/run.sh: no part is called $part; there are: $known_parts" >&2
-        exit 2
-    fi
-done
-if [ -z "$chosen" ]; then
-    case $suite in
-    gate) chosen=$gate_parts ;;
-    all | long) chosen=$all_parts ;;
-    esac
-fi
-
-if "$list_only"; then
-    # shellcheck disable=SC2086 # a list
-    printf '%s\n' ${chosen:-"meson test"}
-    exit
-fi
-if [ -z "$chosen" ]; then
-    run_default_suite
-    exit
-fi
-
-unset VARVE_BUDGET
-limit_s=${VARVE_BUDGET_S:-7200} # it only ends a hang
-if [ "$suite" = long ]; then
-    limit_s=${VARVE_BUDGET_S:-43200}
-    VARVE_SEED=${VARVE_SEED:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
-    export VARVE_BUDGET=long VARVE_SEED
-fi
-export VARVE_REQUIRE_ALL=1
-
-install_tools || exit 1
+# Meson could build what the tests need by itself, but then the lock would be held while they run.
 lock_builds
-echo "suite $suite${VARVE_SEED:+, seed $VARVE_SEED}"
-passed=0 failed=0 skipped=0
-for part in $chosen; do
-    run_part "$part"
-done
-echo "$passed passed, $failed failed, $skipped skipped"
-[ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
+install_tools && choose_build && build_tests || exit 1
+unlock_builds
+
+# Many tests wait more than they compute. A fixed number keeps the need for temporary space and
+# memory the same on large machines.
+rm -f "$build"/meson-logs/testlog*.json
+meson test -C "$build" --no-rebuild --num-processes 7
+status=$?
+python3 "$top/tests/tools/count.py" "" "$build" && [ "$status" -eq 0 ]

@@ -30,6 +30,7 @@ class SlipCase(OffsiteCase):
 
 
 @pytest.mark.quick
+@pytest.mark.lengthy
 class Guesses(SlipCase):
     def test_only_create_makes_a_backup(self):
         guesses = ["list", "lsit", "status", "restore", "craete", "monday", "undo", "to", "--json"]
@@ -50,6 +51,7 @@ class Guesses(SlipCase):
 
 class Pruning(SlipCase):
     @pytest.mark.quick
+    @pytest.mark.lengthy
     def test_a_keep_that_is_missing_ambiguous_or_tiny_is_refused(self):
         """Other backup tools take 6m for six months. Here it would erase nearly all backups."""
         for options in (
@@ -72,6 +74,7 @@ class Pruning(SlipCase):
             self.assertFalse(self.folder.exists())
 
     @pytest.mark.quick
+    @pytest.mark.lengthy
     def test_the_folder_of_another_program_is_refused_instead_of_pruned(self):
         (self.folder / "files").mkdir(parents=True)
         (self.folder / "files" / ("ab" * 32)).write_text("named by its SHA-256, as ours are")
@@ -108,6 +111,7 @@ class Pruning(SlipCase):
         self.assertRegex(sender.log(), "2 of them bases; .* " + oldest_time_left)
 
     @pytest.mark.quick
+    @pytest.mark.lengthy
     def test_the_unit_gives_its_keep_before_the_options_of_the_operator(self):
         """The last value counts, so in the other order the unit would shorten a longer period."""
         unit = (harness.TOP / "systemd/varve-backup.service").read_text(encoding="utf-8")
@@ -116,6 +120,7 @@ class Pruning(SlipCase):
 
 
 @pytest.mark.quick
+@pytest.mark.lengthy
 class Place(SlipCase):
     """Pruning deletes files, so `varve backup to` takes only an empty place or its own."""
 
@@ -189,6 +194,7 @@ class Place(SlipCase):
 
 
 @pytest.mark.quick
+@pytest.mark.lengthy
 class Replace(SlipCase):
     """`self.store` is the daemon's directory, and has the key "a" at revision 1. `self.backup` is a
     single backup of it. A replaced store is renamed to STORE.old-1."""
@@ -401,6 +407,7 @@ class Replace(SlipCase):
 
 
 @pytest.mark.quick
+@pytest.mark.lengthy
 class Undo(SlipCase):
     """The keys 0815 and user/1 were deleted, and then the key "later" was put."""
 

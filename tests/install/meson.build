@@ -1,4 +1,4 @@
-# run.sh is a part of its own in tests/run.sh. This check needs no installation. The
+# run.sh is a part of its own in tests/gate.sh. This check needs no installation. The
 # shared libraries cannot be linked with the static runtime of a sanitizer.
 if get_option('b_sanitize') == 'none'
   test('install-hardened', find_program('sh'),

@@ -1,46 +1,37 @@
 #!/usr/bin/python3
-"""Prints the files that chosen tests need, relative to the build directory, for ninja to build.
+"""Prints the files that `meson test` needs, relative to the build directory, for ninja to build.
 
-Usage: needed.py DIRECTORY [--suite NAME]... [--no-suite NAME]...
+Usage: needed.py DIRECTORY [OPTION...]
+
+The options select tests, as in `meson test`. Meson could build them itself, but not without running
+the tests, and version 1.7 builds all tests, whichever suites are selected.
 """
 
-import argparse
 import json
 import os
+import re
 import subprocess
+import sys
 
 
-def introspect(directory, what):
-    done = subprocess.run(
-        ["meson", "introspect", what, directory], stdout=subprocess.PIPE, check=True
-    )
-    return json.loads(done.stdout)
+def meson(*arguments):
+    return subprocess.check_output(["meson", *arguments], text=True)
 
 
-def is_chosen(suites, wanted, unwanted):
-    """Whether `meson test` would run a test of these suites, which are named PROJECT:SUITE."""
-    names = {suite.rpartition(":")[2] for suite in suites}
-    return not names & unwanted and (not wanted or bool(names & wanted))
+def main(directory, *options):
+    root = os.path.realpath(directory)
 
+    # Each line ends with a test's name, after its project and suites.
+    listed = meson("test", "-C", root, "--list", "--no-rebuild", *options)
+    names = set(re.findall(r"[^\s:]+$", listed, re.M))
 
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("directory")
-    parser.add_argument("--suite", action="append", default=[])
-    parser.add_argument("--no-suite", action="append", default=[])
-    arguments = parser.parse_args()
-    root = os.path.realpath(arguments.directory)
-    depends = {
-        target
-        for test in introspect(root, "--tests")
-        if is_chosen(test["suite"], set(arguments.suite), set(arguments.no_suite))
-        for target in test["depends"]
-    }
-    for target in introspect(root, "--targets"):
+    tests = json.loads(meson("introspect", "--tests", root))
+    depends = {target for test in tests if test["name"] in names for target in test["depends"]}
+    for target in json.loads(meson("introspect", "--targets", root)):
         if target["id"] in depends:
             for name in target["filename"]:
                 print(os.path.relpath(name, root))
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])

@@ -16,7 +16,7 @@ from harness import ACCEPT_NDJSON, Daemon
 from http_client import make_request
 from probes import limit_receive_buffer, metrics_text
 
-pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
+pytestmark = [pytest.mark.quick, pytest.mark.lengthy, pytest.mark.concurrent]
 
 VALUE = random.Random(1).randbytes(6 * MIB)  # more than the kernel buffers for a stalled client
 LIMIT = 16 * MIB  # large responses get 14 MiB of it, which is room for two such values

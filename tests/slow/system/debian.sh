@@ -1,11 +1,13 @@
 #!/bin/sh
 # Both README commands work on a new Debian system, from the source archive: for root, for a user
 # with sudo, and for a user who has neither sudo nor write access to the sources, after root has run
-# the command that they print.
+# the command that they print. The second command compiles nothing in src again. The variant gnutls
+# is root on a system that has libcurl4-gnutls-dev, which must stay, and lacks the exec bits of the
+# sources, as after unpacking a ZIP file.
 #
 #   tests/slow/system/debian.sh [RELEASE/USER...]
 #
-# The default is bookworm and trixie, each with the users root, sudo and plain. SUITE holds the
+# The default is bookworm and trixie, each with root, sudo, plain and gnutls. SUITE holds the
 # arguments of tests/run.sh: each system takes about five minutes with quick (the default), and
 # forty with all. SHOW_LOGS names a directory that keeps the logs of the suites.
 title="Debian"
@@ -24,13 +26,19 @@ install_for() {
 }
 
 [ $# -gt 0 ] ||
-    set -- bookworm/root bookworm/sudo bookworm/plain trixie/root trixie/sudo trixie/plain
+    set -- bookworm/root bookworm/sudo bookworm/plain bookworm/gnutls \
+        trixie/root trixie/sudo trixie/plain trixie/gnutls
 for one; do
     start_system "${one%/*}" "${one#*/}"
     chroot "$system" useradd visitor || fail "useradd"
     user=visitor folder=$varve
     case $one in
     */root) user=root ;;
+    */gnutls)
+        user=root
+        install libcurl4-gnutls-dev
+        find "$system$varve" -type f -exec chmod a-x {} +
+        ;;
     */sudo)
         install sudo
         echo "visitor ALL=(ALL) NOPASSWD: ALL" >"$system/etc/sudoers.d/visitor"
@@ -51,6 +59,10 @@ for one; do
     as $user "$folder/build/src/programs/varved" --version | grep -qF "commit $commit)" ||
         fail "$one: --version does not name the commit"
     as $user BUILD_DIR="$folder" sh -c "sh $varve/$suite" >"$layer/suite" 2>&1
+    [ -z "$(find "$system$folder/build/src" -name '*.o' -newer "$layer/quickstart")" ] &&
+        [ ! -e "$system$folder/build-quick" ] || fail "$one: the sources were compiled twice"
+    [ "${one#*/}" != gnutls ] || as root dpkg -L libcurl4-gnutls-dev >/dev/null ||
+        fail "$one: libcurl4-gnutls-dev was removed"
     if [ -n "${SHOW_LOGS:-}" ]; then
         mkdir -p "$SHOW_LOGS/$one" &&
             cp "$layer/suite" "$system$folder"/build-log/*.log "$SHOW_LOGS/$one"

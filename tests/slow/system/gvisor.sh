@@ -49,7 +49,7 @@ must sandboxed sh -ec '
     kill $!; wait $!' "$work/curl.sh"
 grep -qF '"value":"Ada"' "$work/log" || fail "the curl commands: $(cat "$work/log")"
 
-must sandboxed env VARVED="$PWD/build-quick/src/programs/varved" VARVE_REQUIRE_ALL=1 \
+must sandboxed env VARVED="$PWD/build/src/programs/varved" VARVE_REQUIRE_ALL=1 \
     sh tests/tools/pytest.sh tests/server/http/test_transfer_deadlines.py
 
 must sandboxed sh tests/run.sh
