@@ -1,4 +1,5 @@
-# Runs the default suite and the gate for each commit. nightly.yml and weekly.yml run more.
+# Runs what .ci/run does for each commit, but side by side: the default suite, and each part of the
+# gate. cluster.yml, nightly.yml and weekly.yml run more.
 name: CI
 
 on:
@@ -15,13 +16,23 @@ concurrency:
 
 jobs:
   test:
-    name: Debian ${{ matrix.debian }}
+    name: ${{ matrix.suite }} on Debian ${{ matrix.debian }}
     runs-on: ubuntu-latest
     timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
         debian: [12, 13]
+        suite:
+          - quick
+          - gate lint
+          - gate gcc
+          - gate clang
+          - gate asan
+          - gate tsan
+          - gate integration
+          - gate install
+          - gate readme
     container:
       image: debian:${{ matrix.debian }}
       # The tests mount file systems and create network namespaces. An init process reaps the
@@ -32,4 +43,4 @@ jobs:
         with:
           persist-credentials: false
       # It installs what it needs.
-      - run: .ci/run
+      - run: sh tests/run.sh ${{ matrix.suite }}

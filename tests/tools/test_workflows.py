@@ -22,3 +22,12 @@ def test_each_slow_script_runs_weekly_or_is_listed_as_an_exception():
     exceptions = re.findall(r"`(\w+/\w+)`", (TOP / "tests/slow/README.md").read_text())
 
     assert slow_scripts(*weekly, *exceptions) == slow_scripts()
+
+
+def test_each_commit_runs_the_default_suite_and_every_part_of_the_gate():
+    workflow = yaml.safe_load((TOP / ".github/workflows/ci.yml").read_text())
+    suites = workflow["jobs"]["test"]["strategy"]["matrix"]["suite"]
+
+    parts = subprocess.check_output(["sh", TOP / "tests/run.sh", "gate", "--list"], text=True)
+
+    assert suites == ["quick", *("gate " + part for part in parts.split())]

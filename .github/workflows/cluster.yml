@@ -1,0 +1,36 @@
+# Runs all tests that start a cluster, for each commit that changes the code of clusters or shards.
+# The gate has only a few of them.
+name: Cluster
+
+on:
+  push:
+    branches: [main]
+    paths: ["src/cluster/**", "src/shards/**"]
+  pull_request:
+    paths: ["src/cluster/**", "src/shards/**"]
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    name: Debian ${{ matrix.debian }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: [12, 13]
+    container:
+      image: debian:${{ matrix.debian }}
+      options: --privileged --init # as in ci.yml
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # It installs what it needs.
+      - run: sh tests/run.sh all cluster
