@@ -378,8 +378,8 @@ static void on_tick(struct event_loop *loop, struct connection *peer)
         long_poll_wake(exchange);
 }
 
-/* Handles an event on a socket that the loop watches: a TLS handshake or a chunked body can
- * continue, or the client of a request that may sleep has gone. */
+/* Handles an event on a socket that the loop watches: a TLS handshake or a body can continue, or
+ * the client of a request that may sleep has gone. */
 static void on_event(struct event_loop *loop, struct connection *peer, uint32_t events)
 {
     struct exchange *exchange = http_connection_of(peer)->request;
@@ -429,7 +429,7 @@ static enum varve_status init(struct event_loop *loop)
         .on_target = on_target,
         .on_request = on_request,
         .on_completed = on_completed,
-        .on_chunk_line_too_long = response_refuse_chunk_line,
+        .on_unreadable_body = response_refuse_unreadable_body,
     };
     return mhd_start(loop, &calls);
 }

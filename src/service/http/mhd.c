@@ -40,9 +40,9 @@
 #define LINGER_ITERATIONS 32u
 /* Walking past this many suspended connections costs as much as one iteration of the loop. */
 #define CONNECTIONS_WALKED_PER_ITERATION 32u
-/* A chunked body that makes no progress is suspended after the first number of runs if it has no
- * input, and refused after the second if it always had some. libmicrohttpd reads at least 128 bytes
- * in a run, so the runs in between are enough for 6 KiB of chunk extensions or trailers. */
+/* A body that makes no progress is suspended after the first number of runs if it waits for its
+ * socket, and refused after the second if it never did. libmicrohttpd reads at least 128 bytes in
+ * a run, so the runs in between are enough for 6 KiB of chunk extensions or trailers. */
 #define STALLED_RUNS_TO_SUSPEND 16u
 #define STALLED_RUNS_TO_REFUSE 64u
 
@@ -118,9 +118,9 @@ enum lifecycle_action request_wait_close(struct event_loop *loop, struct request
  * the event loop watches its socket, level-triggered. There are two kinds:
  *
  * - A TLS handshake. In epoll mode the library treats the socket as ready until that is complete.
- * - A chunked body, before version 1.0. If a chunk's size line fills the connection's memory, the
- *   library neither reads nor refuses the rest, and parses that line again in every run. It does
- *   not report this, so such a body looks like one that pauses, until more input waits in vain.
+ * - A body, before version 1.0. If the header or a chunk's size line fills the connection's memory,
+ *   the library neither reads nor refuses the rest, and tries again in every run. It does not
+ *   report this, so such a body looks like one that pauses, until more input waits in vain.
  *
  * libmicrohttpd documents suspending a connection only from a request handler, but it calls no
  * handler in either case. Suspending between two runs is also safe: the library has no thread of
@@ -191,12 +191,20 @@ static void check_handshake(struct event_loop *loop, struct http_connection *con
     (void)suspend_until(loop, connection, wants_to_read ? EPOLLIN : EPOLLOUT);
 }
 
-/* Returns whether a read would return data, or the end of the connection. */
-static bool has_input(const struct http_connection *connection)
+/* Returns the epoll events that the library may be waiting for: input, or room for a 100 Continue.
+ * Returns 0 if the socket has both, or is broken. */
+static uint32_t missing_events(const struct http_connection *connection)
 {
+    struct pollfd polled = {.fd = connection->peer.fd, .events = POLLIN | POLLOUT};
+    (void)poll(&polled, 1, 0); /* after a failure both are missing, which is safe */
+    if ((polled.revents & (POLLHUP | POLLERR)) != 0)
+        return 0;
+
     gnutls_session_t session = tls_session_of(connection);
-    struct pollfd polled = {.fd = connection->peer.fd, .events = POLLIN};
-    return (session != NULL && gnutls_record_check_pending(session) > 0) || poll(&polled, 1, 0) > 0;
+    const bool has_input = (polled.revents & POLLIN) != 0 ||
+                           (session != NULL && gnutls_record_check_pending(session) > 0);
+    const bool has_room = (polled.revents & POLLOUT) != 0;
+    return (has_input ? 0 : EPOLLIN) | (has_room ? 0 : EPOLLOUT);
 }
 
 /* Makes libmicrohttpd close a connection that it no longer reads. Only a hang-up in its epoll set
@@ -210,22 +218,27 @@ static void close_unread(struct event_loop *loop, struct http_connection *connec
     (void)epoll_ctl(loop->library_fd, EPOLL_CTL_ADD, connection->peer.fd, &hang_up);
 }
 
-/* Suspends or refuses a chunked body that has made no progress for some runs. Returns whether it
- * has to be checked after the next run too. */
-static bool check_chunked_body(struct http_loop *http, struct http_connection *connection)
+/* Suspends or refuses a body that has made no progress for some runs. Returns whether it has to
+ * be checked after the next run too. */
+static bool check_body(struct http_loop *http, struct http_connection *connection)
 {
+    if (connection->peer.body_bytes >= connection->checked_body_bytes)
+        return false;
+
     /* The library reads one TLS record in a run, however small, so that counts as progress too. */
     const uint64_t progress = connection->peer.body_bytes + connection->peer.tls_input.read_bytes;
     connection->stalled_runs = progress == connection->progress ? connection->stalled_runs + 1 : 0;
     connection->progress = progress;
     if (connection->stalled_runs < STALLED_RUNS_TO_SUSPEND)
         return true;
-    if (!has_input(connection))
-        return !suspend_until(&http->loop, connection, EPOLLIN);
+
+    const uint32_t events = missing_events(connection);
+    if (events != 0)
+        return !suspend_until(&http->loop, connection, events);
     if (connection->stalled_runs < STALLED_RUNS_TO_REFUSE)
         return true;
 
-    http->calls->on_chunk_line_too_long(connection->request);
+    http->calls->on_unreadable_body(connection->request);
     close_unread(&http->loop, connection);
     return false;
 }
@@ -240,8 +253,7 @@ static void run_spin_checks(struct http_loop *http)
             check_handshake(&http->loop, connection);
 
         /* In any other phase only a request handler may suspend the connection. */
-        connection->has_spin_check =
-            phase == CONNECTION_BODY && check_chunked_body(http, connection);
+        connection->has_spin_check = phase == CONNECTION_BODY && check_body(http, connection);
         if (connection->has_spin_check)
             link = &connection->next_spin_check;
         else
@@ -249,11 +261,16 @@ static void run_spin_checks(struct http_loop *http)
     }
 }
 
-void mhd_expect_chunks(struct event_loop *loop, struct connection *peer)
+void mhd_expect_body(struct event_loop *loop, struct connection *peer, bool is_chunked)
 {
-    /* From 1.0 on, the library refuses a line that is too long by itself. */
-    if (!smuggling_library_is_strict())
-        spin_checks_add(http_loop_of(loop), http_connection_of(peer));
+    /* From 1.0 on, the library itself refuses a request that has filled the memory. */
+    if (smuggling_library_is_strict())
+        return;
+
+    /* Without chunks nothing stays in the memory, so the first byte shows that there is room. */
+    struct http_connection *connection = http_connection_of(peer);
+    connection->checked_body_bytes = is_chunked ? UINT64_MAX : 1;
+    spin_checks_add(http_loop_of(loop), connection);
 }
 
 void mhd_resume_receiving(struct event_loop *loop, struct connection *peer)

@@ -22,13 +22,13 @@ struct peer_calls;
 
 /* libmicrohttpd's callbacks for a request, with the event loop as context. on_target runs when the
  * request line has been received. on_request runs when more of the request has been received, or
- * its wait is over. on_completed runs when the request has ended. on_chunk_line_too_long runs
+ * its wait is over. on_completed runs when the request has ended. on_unreadable_body runs
  * outside of the library, just before the connection is closed, and may tell the client why. */
 struct mhd_calls {
     void *(*on_target)(void *loop, const char *target, struct MHD_Connection *connection);
     MHD_AccessHandlerCallback on_request;
     MHD_RequestCompletedCallback on_completed;
-    void (*on_chunk_line_too_long)(struct exchange *exchange);
+    void (*on_unreadable_body)(struct exchange *exchange);
 };
 
 struct http_connection {
@@ -40,15 +40,16 @@ struct http_connection {
 
     bool has_spin_check; /* it is in its loop's list `spin_checks` */
     struct http_connection *next_spin_check;
-    uint64_t progress;     /* a sum of byte counts that changes while a chunked body advances */
-    unsigned stalled_runs; /* libmicrohttpd's runs since that has changed */
+    uint64_t checked_body_bytes; /* a body is checked until so much of it has been received */
+    uint64_t progress;           /* a sum of byte counts that changes while a body advances */
+    unsigned stalled_runs;       /* libmicrohttpd's runs since that has changed */
 };
 
 struct http_loop {
     struct event_loop loop;
     const struct mhd_calls *calls;
     struct MHD_Daemon *daemon;
-    /* The TLS handshakes and chunked bodies to check after libmicrohttpd's current or next run. */
+    /* The TLS handshakes and bodies to check after libmicrohttpd's current or next run. */
     struct http_connection *spin_checks;
     /* libmicrohttpd's last run did more than call the handlers of lingering requests. All callbacks
      * but those calls set it. */
@@ -80,10 +81,10 @@ void mhd_stop(struct event_loop *loop);
 
 /* Gives libmicrohttpd an accepted socket. */
 void mhd_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size);
-/* Keeps libmicrohttpd from spinning on the chunked body that the connection is about to receive.
- * Call it again after the request has waited in the middle of its body. */
-void mhd_expect_chunks(struct event_loop *loop, struct connection *peer);
-/* Resumes a connection whose TLS handshake or chunked body has waited for its socket. */
+/* Keeps libmicrohttpd from spinning on the body that the connection is about to receive. Call it
+ * again after the request has waited in the middle of its body. */
+void mhd_expect_body(struct event_loop *loop, struct connection *peer, bool is_chunked);
+/* Resumes a connection whose TLS handshake or body has waited for its socket. */
 void mhd_resume_receiving(struct event_loop *loop, struct connection *peer);
 /* Lets libmicrohttpd serve each ready connection once, and submits the writes of all of them.
  * Returns true if it should run again without waiting for an event. */

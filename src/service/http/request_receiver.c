@@ -91,8 +91,8 @@ static enum varve_status request_body_begin(struct exchange *exchange)
 {
     exchange->body_resource = choose_body_resource(exchange);
     RETURN_UNLESS_OK(check_size(exchange));
-    if (exchange->framing.chunked)
-        mhd_expect_chunks(exchange->loop, exchange->peer);
+    if (exchange->framing.chunked || exchange->framing.length > 0)
+        mhd_expect_body(exchange->loop, exchange->peer, exchange->framing.chunked);
     if (exchange->drops_body)
         return VARVE_OK;
     RETURN_UNLESS_OK(body_digest_new(&exchange->fields, &exchange->digest, &exchange->problem));
@@ -203,8 +203,7 @@ void request_body_continue(struct exchange *exchange)
     assert(exchange->peer != NULL); /* its connection was suspended, and so could not close */
     const enum varve_status status = scheduler_take_back(&exchange->scheduler);
     connection_enter(exchange->peer, CONNECTION_BODY, exchange->loop->now_ms);
-    if (exchange->framing.chunked)
-        mhd_expect_chunks(exchange->loop, exchange->peer);
+    mhd_expect_body(exchange->loop, exchange->peer, exchange->framing.chunked);
     if (status == VARVE_OK || exchange->has_problem)
         return;
 

@@ -626,7 +626,7 @@ enum MHD_Result response_refuse_directly(struct exchange *exchange)
     return MHD_NO;
 }
 
-void response_refuse_chunk_line(struct exchange *exchange)
+void response_refuse_unreadable_body(struct exchange *exchange)
 {
     send_directly(exchange, MHD_HTTP_BAD_REQUEST, BARE_RESPONSE("400 Bad Request"));
 }

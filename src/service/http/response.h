@@ -15,9 +15,9 @@ enum MHD_Result response_send(struct exchange *exchange);
 /* Refuses a request whose header is so large that libmicrohttpd may have no memory left for a
  * response header. Returns MHD_NO. */
 enum MHD_Result response_refuse_directly(struct exchange *exchange);
-/* Sends a 400 in the middle of a chunked body, where libmicrohttpd accepts no response. The caller
- * must close the connection. */
-void response_refuse_chunk_line(struct exchange *exchange);
+/* Sends a 400 in the middle of a body, where libmicrohttpd accepts no response. The caller must
+ * close the connection. */
+void response_refuse_unreadable_body(struct exchange *exchange);
 /* Counts the request in the metrics, and logs it if the settings ask for that. The two functions
  * above call it, except for the stream of a scan, which is recorded at its end. */
 void response_record(struct exchange *exchange);

@@ -1,15 +1,29 @@
-"""A chunked body cannot make an event loop spin. libmicrohttpd before 1.0 would, once a chunk's
-size line has filled the connection's memory; see service/http/mhd.c."""
+"""A body cannot make an event loop spin. libmicrohttpd before 1.0 would, once the header or a
+chunk's size line has filled the connection's memory; see service/http/mhd.c."""
 
 import contextlib
 import pathlib
+import socket
+import subprocess
+import tempfile
 import time
+import unittest
 
 import pytest
 
 from constants import KIB, MIB
-from harness import CHUNKED, RAW, Daemon, ProcessCase, TlsCase
-from http_client import make_request
+from harness import (
+    CHUNKED,
+    RAW,
+    Daemon,
+    ProcessCase,
+    TlsCase,
+    clean_env,
+    socket_path,
+    until,
+    varved_path,
+)
+from http_client import ANSWER_TIMEOUT_S, make_request
 from probes import server_stats
 from tokens import bearer_token, token_lines, use_token_file
 
@@ -32,12 +46,13 @@ ENDLESS_LINES = {
 # One loop serves all connections, and no time limit closes one during a test.
 SETTINGS = {
     "VARVE_HTTP_THREADS": "1",
+    "VARVE_HEADER_TIMEOUT": "10m",
     "VARVE_REQUEST_TIMEOUT": "10m",
     "VARVE_RESPONSE_MIN_RATE": "0",
 }
 
 
-class ChunkLines(ProcessCase):
+class OverTcp(ProcessCase):
     env = SETTINGS
 
     def send_on_new_connection(self, data):
@@ -137,10 +152,28 @@ class ChunkLines(ProcessCase):
             conn.close()
         self.wait_until_all_connections_are_closed()
 
+    @pytest.mark.lengthy
+    def test_a_header_that_exactly_fills_the_memory_causes_no_spin(self):
+        """Each parameter takes 64 bytes of the memory, which the limit of a header does not count.
+        One of these sizes leaves nothing for the body."""
+        target = "/health?" + "&" * 100
+        filled = CONNECTION_MEMORY_BYTES - 100 * 64
+        start = b"GET %s HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\nX: " % target.encode()
+
+        conns = [
+            self.send_on_new_connection(start.ljust(size, b"p") + b"\r\n\r\n")
+            for size in range(filled - 600, filled)
+        ]
+
+        self.wait_until_the_server_is_idle()
+        for conn in conns:
+            conn.close()
+        self.wait_until_all_connections_are_closed()
+
 
 @pytest.mark.lengthy
 @pytest.mark.concurrent
-class ChunkLinesOverTls(TlsCase, ChunkLines):
+class OverTls(TlsCase, OverTcp):
     def test_a_trailer_may_come_in_records_of_one_byte(self):
         """libmicrohttpd reads one record in a run, so input waits for many runs."""
         conn = self.send_on_new_connection(PUT + FIRST_CHUNK + b"0\r\nX: ")
@@ -150,7 +183,7 @@ class ChunkLinesOverTls(TlsCase, ChunkLines):
         self.assertEqual(conn.response().status, 200)
 
 
-class ChunkLinesWithLimits(ProcessCase):
+class WithLimits(ProcessCase):
     def setUp(self):
         budget = {
             "VARVE_BODIES_IN_FLIGHT_BYTES": "1MiB",
@@ -194,3 +227,58 @@ class ChunkLinesWithLimits(ProcessCase):
         waiter.close()
         holder.close()
         self.daemon.until(lambda: server_stats(self.daemon)["connections"] == 1)  # the one asking
+
+
+@pytest.mark.lengthy
+class OverUnixSocket(unittest.TestCase):
+    """Such a socket takes a fixed number of small responses, so a test can fill it exactly."""
+
+    MISS = make_request("GET", "/raw/absent")
+
+    def setUp(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        self.path = socket_path(self, folder, "socket")
+        with socket.socket(socket.AF_UNIX) as listener:
+            listener.bind(self.path)
+            listener.listen()
+            hand_over = 'LISTEN_PID=$$ LISTEN_FDS=1 exec "$@" 3<&0 </dev/null'  # as systemd does
+            command = ["sh", "-c", hand_over, "sh", varved_path(), "--data-dir", folder + "/data"]
+            process = subprocess.Popen(command, stdin=listener, env=clean_env(SETTINGS))
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        until(lambda: b" 404 " in self.request_miss(self.connect()), "the store is open")
+
+    def connect(self):
+        client = self.enterContext(socket.socket(socket.AF_UNIX))
+        client.settimeout(ANSWER_TIMEOUT_S)
+        client.connect(self.path)
+        return client
+
+    def request_miss(self, client):
+        client.sendall(self.MISS)
+        return client.recv(4 * KIB)
+
+    def wait_until_responses_stall(self, client):
+        """Runs libmicrohttpd until it sends the client no more. Returns how many responses wait."""
+        other, count = self.connect(), None
+        while True:
+            for _ in range(RUNS_TO_REFUSE + 1):
+                self.request_miss(other)
+            before, count = count, client.recv(MIB, socket.MSG_PEEK).count(b"HTTP/1.1 404")
+            if count == before:
+                return count
+
+    def test_100_continue_is_sent_once_the_client_has_read_earlier_responses(self):
+        probe = self.connect()
+        probe.sendall(self.MISS * 1000)  # their responses are more than the socket takes
+        capacity = self.wait_until_responses_stall(probe)
+        client = self.connect()
+        put = make_request("PUT", "/kv/a", b"", [*CHUNKED, ("Expect", "100-continue")])
+        client.sendall(self.MISS * capacity + put)
+        self.wait_until_responses_stall(client)
+
+        received = b""
+        while b"100 Continue" not in received:
+            piece = client.recv(MIB)
+            self.assertTrue(piece, "the server has closed the connection")
+            received += piece
