@@ -10,6 +10,7 @@
 # BUILD_DIR names another folder for build and data. VARVED names a finished varved, so that nothing
 # is built; varve and varve-tool must lie beside it.
 set -eu
+unset CDPATH # with it, cd prints the folder
 top=$(cd "$(dirname "$0")/.." && pwd)
 
 fail() {
@@ -34,14 +35,15 @@ cd "$BUILD_DIR"
 PATH=$PWD/build-tools:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 
 . "$top/config/packaging/shared_build.sh"
-lock_builds
-if [ -z "${VARVED:-}" ]; then
-    build_to_try_out
-    varved=$PWD/$build/src/programs/varved
-fi
-install_packages curl
-install_etcd || fail "cannot get etcd"
-unlock_builds
+# shellcheck disable=SC2317 # with_build_lock calls it
+prepare() {
+    if [ -z "${VARVED:-}" ]; then
+        build_to_try_out || return 1
+        varved=$PWD/$build/src/programs/varved
+    fi
+    install_packages curl && install_etcd
+}
+with_build_lock prepare || fail "cannot get varved, curl and etcd"
 
 varve=${varved%/*}/varve
 data=cluster-data

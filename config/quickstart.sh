@@ -8,6 +8,7 @@
 # BUILD_DIR names another folder for build and data, for sources that cannot be written to. CC names
 # another compiler, and CFLAGS gives it further flags. tests/run.sh uses the same build.
 set -eu
+unset CDPATH # with it, cd prints the folder
 top=$(cd "$(dirname "$0")/.." && pwd)
 mkdir -p "${BUILD_DIR:=$top}"
 cd "$BUILD_DIR"
@@ -17,11 +18,12 @@ PATH=/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 export PATH
 
 . "$top/config/packaging/shared_build.sh"
-lock_builds
-build_to_try_out
-# Only the examples need curl.
-install_packages curl || echo "Continuing without curl."
-unlock_builds
+prepare() {
+    build_to_try_out || return 1
+    # Only the examples need curl.
+    install_packages curl || echo "Continuing without curl."
+}
+with_build_lock prepare
 
 # The address is varved's own default.
 VARVE_DATA_DIR=${VARVE_DATA_DIR:-data}

@@ -29,6 +29,7 @@
 # VARVE_SEED selects another seed. VARVE_BUDGET_S is the number of seconds after which a part is
 # killed, and counts as failed.
 set -u
+unset CDPATH # with it, cd prints the folder
 top=$(cd "$(dirname "$0")/.." && pwd) || exit 1
 . "$top/tests/tools/environment.sh"
 unset CC # each part selects its compiler
@@ -204,6 +205,7 @@ run_tests() {
 # The gate takes the second expression, and the other suites the first.
 select_python() {
     [ "$suite" != gate ] || shift
+    # shellcheck disable=SC2089 # the quotes are for pytest
     export PYTEST_ADDOPTS="-m '$1'"
 }
 
@@ -346,11 +348,12 @@ part_integration() {
         run_tests integration build-gcc --suite python --suite mutants-python
 }
 
-# The files in other folders that start a cluster import the package of that name.
+# In other folders, a test that starts a cluster uses the package of that name, or its open_site.
 part_cluster() {
     allow_mounts
-    files=$(cd "$top/tests" && grep -rlE --include='test_*.py' '^(from|import) cluster\b' \
+    files=$(cd "$top/tests" && grep -rlE --include='test_*.py' '^from cluster\b|open_site' \
         cli clients compat install server | xargs)
+    # shellcheck disable=SC2090 # pytest splits it
     export PYTEST_ADDOPTS="cluster $files"
     step cluster-build build_release && run_tests cluster build-gcc --suite python
 }
@@ -554,9 +557,7 @@ fi
 export VARVE_REQUIRE_ALL=1
 
 claim_builds
-lock_builds
-install_tools || exit 1
-unlock_builds
+with_build_lock install_tools || exit 1
 echo "suite $suite${VARVE_SEED:+, seed $VARVE_SEED}"
 passed=0 failed=0 skipped=0
 for part in $chosen; do

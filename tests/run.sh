@@ -10,6 +10,7 @@
 # directory for builds and logs, for sources that are read-only. CC selects another compiler, and
 # VARVE_SEED another seed.
 set -u
+unset CDPATH # with it, cd prints the folder
 top=$(cd "$(dirname "$0")/.." && pwd) || exit 1
 case $* in
 "" | quick) ;;
@@ -20,9 +21,12 @@ esac
 # Only what the build needs is essential. Tests that lack a tool are skipped, and say so.
 # shellcheck disable=SC2086 # lists of names
 install_tools() {
-    install_packages $build_packages check python3-pytest curl openssl \
-        python3-urllib3 python3-aiohttp ||
-        install_packages $build_packages check 2>/dev/null || return 1
+    if ! install_packages $build_packages check python3-pytest curl openssl \
+        python3-urllib3 python3-aiohttp; then
+        # A second command for apt would only confuse, but say which essentials are still missing.
+        install_packages $build_packages check 2>/dev/null ||
+            require_package_contents $build_packages check || return 1
+    fi
     install_etcd || echo "Continuing without etcd."
 }
 
@@ -33,29 +37,27 @@ has_other_options() {
 
 # Whether the tests can use ./build without changing what its user has chosen.
 can_share_build() {
-    [ -e build ] || return 0
     # Files of root's would be in the owner's way.
-    [ -n "$(find -H build -prune -user "$(id -u)")" ] && is_writable build || return 1
+    is_writable build && [ -n "$(find -H build -prune -user "$(id -u)")" ] || return 1
     ! is_set_up_by_hand build && ! has_other_options || return 1
-    # An empty record is left by a command that did not finish configuring.
+    # The record is absent or empty unless a command has finished configuring the folder.
     has_this_setup build || [ ! -s build/configured-with ]
 }
 
 # claim FOLDER: keeps other runs and other compilers out of it, until this run ends. Meson does not
 # pass the descriptor on to the tests, so no stray process keeps the lock.
 claim() {
-    mkdir -p "$1" && exec 8<"$1" && { flock -n 8 || [ $? -ne 1 ]; }
+    exec 8<"$1" && { flock -n 8 || [ $? -ne 1 ]; }
 }
 
-# Sets $build to the folder of this run.
+# Sets $build to the folder of this run. Fails with status 75 (EX_TEMPFAIL) if that is in use.
 choose_build() {
     build=build
     can_share_build && claim "$build" && return
     build="build-quick"
+    mkdir -p "$build" || return 1
+    claim "$build" || return 75
     echo "Using $build, because build is not writable, is in use, or has other settings."
-    claim "$build" && return
-    echo "tests/run.sh: another run uses $PWD/$build" >&2
-    return 1
 }
 
 # The release as users build it, with the machine's own compiler, whose new warnings are no errors.
@@ -65,7 +67,7 @@ build_tests() {
         -Dbench_leveldb=disabled -Dbench_rocksdb=disabled -Dbench_lmdb=disabled || return 1
     targets=$(python3 "$top/tests/tools/needed.py" "$build") || return 1
     # shellcheck disable=SC2086 # a list
-    set -- ninja -C "$build" product $targets
+    set -- compile "$build" product $targets
 
     # On a terminal, ninja overwrites its line of progress. Elsewhere it prints one for each step,
     # of which every hundredth is enough. The second call has the status, and shows any error.
@@ -75,9 +77,15 @@ build_tests() {
 }
 
 # Meson could build what the tests need by itself, but then the lock would be held while they run.
-lock_builds
-install_tools && choose_build && build_tests || exit 1
-unlock_builds
+prepare() {
+    install_tools && choose_build && build_tests 8<&-
+}
+
+until with_build_lock prepare; do
+    [ $? -eq 75 ] || exit 1
+    echo "Waiting for another run of the tests in $build"
+    flock "$build" true || exit 1
+done
 
 # Many tests wait more than they compute. A fixed number keeps the need for temporary space and
 # memory the same on large machines.

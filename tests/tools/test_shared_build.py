@@ -80,7 +80,8 @@ class Project:
         log = self.top / f"log-{len(self.processes)}"
         with open(log, "wb") as file:
             process = subprocess.Popen(
-                ["sh", self.top / script],
+                ["sh", script],
+                cwd=self.top,
                 env={"PATH": os.environ["PATH"], **variables},
                 stdin=subprocess.PIPE,
                 stdout=file,
@@ -196,6 +197,50 @@ def test_a_killed_command_does_not_break_the_next(project, first, second, stage)
     project.run(first)
 
     assert project.builds() == ["build"]
+
+
+def test_a_program_whose_linker_was_killed_is_linked_again(project):
+    """As after a power outage. The tests run Meson, which declares all outputs up to date."""
+    project.run(QUICKSTART)
+    (project.top / "build/compiling-since").touch()
+    program = project.top / "build/src/programs/varved"
+    later = (project.top / "build/compiling-since").stat().st_mtime + 0.01
+    program.write_bytes(b"")
+    os.utime(program, (later, later))
+
+    project.run(TESTS)
+
+    assert "mark 0" in project.run(QUICKSTART)
+
+
+def test_a_daemon_that_the_compiler_starts_does_not_keep_the_lock(project):
+    """sccache starts one. This one lives until the test ends."""
+    compiler = project.top.parent / "cc"
+    compiler.write_text(f'sh "{project.top}/stage.sh" daemon >/dev/null 2>&1 &\nexec gcc "$@"\n')
+    (project.top / "hold-daemon").touch()
+    project.run(QUICKSTART, status=1, CC=f"sh {compiler}", CFLAGS="-DMARK=undeclared")
+
+    project.run(TESTS, CC=f"sh {compiler}")
+    project.run(TESTS, CC=f"sh {compiler}")
+
+    assert "Waiting" not in project.run(QUICKSTART)
+
+
+def test_a_run_of_the_tests_waits_if_both_folders_are_in_use(project):
+    running = [project.start_and_hold(TESTS, "test") for _ in ("build", "build-quick")]
+
+    third = project.start(TESTS)
+    until(lambda: "Waiting for another run" in third.output(), third.output)
+    project.run(QUICKSTART)  # is not kept waiting
+    project.release("test")
+
+    for process in (*running, third):
+        finish(process)
+
+
+def test_the_commands_work_with_a_search_path_for_cd(project):
+    for script in (QUICKSTART, TESTS):
+        project.run(script, CDPATH=".")
 
 
 def test_the_quickstart_follows_each_change_of_its_flags(project):
