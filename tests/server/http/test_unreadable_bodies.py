@@ -3,6 +3,7 @@ chunk's size line has filled the connection's memory; see service/http/mhd.c."""
 
 import contextlib
 import pathlib
+import signal
 import socket
 import subprocess
 import tempfile
@@ -178,7 +179,9 @@ class OverTls(TlsCase, OverTcp):
         """libmicrohttpd reads one record in a run, so input waits for many runs."""
         conn = self.send_on_new_connection(PUT + FIRST_CHUNK + b"0\r\nX: ")
 
-        conn.send_slowly(b"b" * 10 * RUNS_TO_REFUSE + b"\r\n\r\n")
+        self.daemon.signal(signal.SIGSTOP)  # so that all records wait in the socket
+        conn.send_slowly(b"b" * 2 * RUNS_TO_REFUSE + b"\r\n\r\n")
+        self.daemon.signal(signal.SIGCONT)
 
         self.assertEqual(conn.response().status, 200)
 
