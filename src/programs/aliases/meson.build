@@ -2,7 +2,9 @@
 # they have a folder of their own, for PATH.
 alias_dir = get_option('libexecdir') / 'varve'
 foreach name : ['db', 'lsm', 'lsm-cli', 'olive-cli', 'lsm-stress', 'lsm-dump', 'lsm-wal-dump']
-  configure_file(input: name, output: name, copy: true)
+  # Not a plain copy, because sources from a ZIP file may have lost their exec bits.
+  configure_file(input: name, output: name,
+    command: ['install', '-m', '755', '@INPUT@', '@OUTPUT@'])
   install_data(name, install_dir: alias_dir, install_mode: 'rwxr-xr-x')
 endforeach
 
