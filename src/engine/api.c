@@ -73,8 +73,9 @@ enum varve_status varve_write(struct varve_db *db, struct varve_batch *batch, en
         return status_raise(VARVE_CLOSED);
     if (varve_batch_count(batch) == 0) {
         /* Nothing is written, so the conditions are checked like a read, without a commit. */
+        const uint64_t time_ms = core_read_time_ms(&db->core);
         RETURN_UNLESS_OK(conditions_observe(&db->lookups, batch, /* must_not_wait */ false));
-        if (!conditions_hold_observed(batch, core_store_time_ms(&db->core)))
+        if (!conditions_hold_observed(batch, time_ms))
             return VARVE_CONFLICT;
         revision = batch->conditions.sequence;
     } else {

@@ -22,11 +22,13 @@ struct value_pin {
 _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
                "the pin must fit into a value's reserved words");
 
-/* Decodes the entry that the lookup has found into `ret_put`. Returns VARVE_NOT_FOUND if it is a
- * tombstone, or has expired by `now_ms`, where 0 stands for the current time. */
-static enum varve_status found_entry_decode(const struct lookup *lookup, uint64_t now_ms,
-                                            struct put *ret_put)
+/* Finds the lookup's entry, and decodes it into `ret_put`. Returns VARVE_NOT_FOUND if there is
+ * none, if it is a tombstone, or if it has expired by `*time_ms`. If that is 0 and the entry has an
+ * expiry, it is set to the read time. */
+static enum varve_status live_entry_find(struct lookup *lookup, uint64_t *time_ms,
+                                         struct put *ret_put)
 {
+    RETURN_UNLESS_OK(lookup_find(lookup));
     if (entry_tag_kind(lookup->tag) == ENTRY_DELETE)
         return VARVE_NOT_FOUND;
     RETURN_UNLESS_OK(put_decode(lookup->value, ret_put));
@@ -34,9 +36,9 @@ static enum varve_status found_entry_decode(const struct lookup *lookup, uint64_
     const uint64_t expires_ms = ret_put->attributes.expires_at_ms;
     if (expires_ms == 0) /* it never expires, which saves reading the clock */
         return VARVE_OK;
-    if (now_ms == 0)
-        now_ms = core_store_time_ms(lookup->env->core);
-    if (!expiry_has_passed(expires_ms, now_ms))
+    if (*time_ms == 0)
+        *time_ms = core_read_time_ms(lookup->env->core);
+    if (!expiry_has_passed(expires_ms, *time_ms))
         return VARVE_OK;
 
     /* The key must stay expired after a crash, so the store may have to save its time first. */
@@ -150,9 +152,22 @@ enum varve_status varve_get_with(struct varve_db *db, struct varve_slice key,
     }
     lookup.target = lookup_target(target, key, sequence);
 
-    enum varve_status status = lookup_find(&lookup);
-    if (status == VARVE_OK)
-        status = found_entry_decode(&lookup, time_ms, &put);
+    struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
+    const uint64_t fixed_time_ms = time_ms;
+    enum varve_status status = live_entry_find(&lookup, &time_ms, &put);
+
+    /* The entry has expired by a time that was read after the sequence. A commit in between may
+     * have renewed it before that time, so look again, with the same time and a newer sequence. */
+    if (status == VARVE_NOT_FOUND && time_ms != fixed_time_ms &&
+        sequence != atomic_load(&db->versions.read_state.visible)) {
+        fetcher->release(fetcher, &lookup.ref);
+        read_state_stripe_unref(stripe);
+        stripe = read_state_slot_stripe(&db->versions.read_state, &sequence);
+        lookup.read_state = stripe->read_state;
+        lookup.target = lookup_target(target, key, sequence);
+        status = live_entry_find(&lookup, &time_ms, &put);
+    }
+
     if (status == VARVE_OK && wants_value)
         status = lookup_read_value(&lookup, &put); /* a large value has a block of its own */
 
@@ -164,7 +179,6 @@ enum varve_status varve_get_with(struct varve_db *db, struct varve_slice key,
         ret_value->read_bytes = lookup.read_bytes;
 
     /* Release the block and the read state, except for the one that the value has taken over. */
-    struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
     fetcher->release(fetcher, &lookup.ref);
     read_state_stripe_unref(stripe);
     get_counters_add(&lookup, status);

@@ -230,6 +230,17 @@ uint64_t core_store_time_ms(struct core *core)
     return time_ms;
 }
 
+uint64_t core_read_time_ms(struct core *core)
+{
+    const uint64_t now_ms = core_store_time_ms(core);
+    return core_is_replica(core) ? now_ms : store_clock_read_time(&core->clock, now_ms);
+}
+
+uint64_t core_drop_time_ms(struct core *core)
+{
+    return core_is_replica(core) ? core_durable_time_ms(core) : core_read_time_ms(core);
+}
+
 enum varve_status core_expiry_seen(struct core *core, uint64_t expires_ms, bool may_wait)
 {
     /* Nothing needs saving if the time in the manifest has passed the expiry. A full or failed disk

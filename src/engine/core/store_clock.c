@@ -269,6 +269,47 @@ int64_t store_clock_offset_ms(const struct store_clock *clock)
     return atomic_load_explicit(&clock->clock_offset_ms, memory_order_relaxed);
 }
 
+/* The lowest bit of `read_time`. Time and flag share a word, so that a hold cannot begin at a time
+ * which a reader has passed already. */
+#define READ_TIME_IS_HELD 1u
+
+/* Advances the read time to `now_ms` unless it is held, and returns it. `hold` is
+ * READ_TIME_IS_HELD to hold it from then on, or 0. */
+static uint64_t read_time_advance(struct store_clock *clock, uint64_t now_ms, uint64_t hold)
+{
+    uint64_t word = atomic_load(&clock->read_time);
+    for (;;) {
+        const uint64_t time_ms = word / 2;
+        if ((word & READ_TIME_IS_HELD) != 0 && now_ms < time_ms + STORE_CLOCK_HOLD_MS)
+            return time_ms;
+
+        /* Readers change the word only once in a millisecond, so they seldom contend for it. */
+        const uint64_t next = max_u64(time_ms, now_ms) * 2 + hold;
+        if (next == word || atomic_compare_exchange_weak(&clock->read_time, &word, next))
+            return next / 2;
+    }
+}
+
+uint64_t store_clock_read_time(struct store_clock *clock, uint64_t now_ms)
+{
+    return read_time_advance(clock, now_ms, 0);
+}
+
+uint64_t store_clock_latest_read_time(const struct store_clock *clock)
+{
+    return atomic_load(&clock->read_time) / 2;
+}
+
+uint64_t store_clock_hold(struct store_clock *clock, uint64_t now_ms)
+{
+    return read_time_advance(clock, now_ms, READ_TIME_IS_HELD);
+}
+
+void store_clock_release(struct store_clock *clock)
+{
+    atomic_fetch_and(&clock->read_time, ~(uint64_t)READ_TIME_IS_HELD);
+}
+
 void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms)
 {
     const bool is_sane =

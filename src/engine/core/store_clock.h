@@ -16,6 +16,8 @@
 
 /* Reads may rely on a store time that is this far beyond the saved one (core_expiry_seen). */
 #define STORE_CLOCK_LEASE_MS 1000u
+/* A commit holds the read time back for at most this long. */
+#define STORE_CLOCK_HOLD_MS 1000u
 /* Sums of times below this do not overflow, not even in microseconds. */
 #define STORE_CLOCK_MS_MAX ((int64_t)1 << 52)
 
@@ -26,6 +28,7 @@ struct store_clock {
     _Atomic int64_t latest_ms;        /* the latest time that was returned */
     _Atomic int64_t base_ms;          /* <= 0; store time is at least the wall clock plus this */
     _Atomic int64_t clock_offset_ms;  /* store time minus the wall clock, 0 while they agree */
+    _Atomic uint64_t read_time;       /* the latest read time times two, plus one if it is held */
     _Atomic uint64_t steps;           /* jumps of the wall clock since the store was opened */
     atomic_bool unsaved;              /* the manifest should get the time soon */
     bool downtime_is_unknown; /* the wall clock did not show how long the store was closed */
@@ -52,6 +55,20 @@ void store_clock_pass_lease(struct store_clock *clock);
 
 /* Store time minus the wall clock; 0 while they agree. */
 int64_t store_clock_offset_ms(const struct store_clock *clock);
+
+/*
+ * The read time: the store time at which readers judge expiry. It never goes back. It stands still
+ * while a commit is under way that has found a key alive, so that no reader sees that key expire
+ * before the commit renews it. See "Read time" in README.md. `now_ms` is from store_clock_ms.
+ */
+
+uint64_t store_clock_read_time(struct store_clock *clock, uint64_t now_ms);
+/* Returns the latest read time that any thread has got. */
+uint64_t store_clock_latest_read_time(const struct store_clock *clock);
+/* Stops the read time until store_clock_release, but for at most STORE_CLOCK_HOLD_MS, and returns
+ * it. If it stands still already, that hold continues. Only for the commit leader. */
+uint64_t store_clock_hold(struct store_clock *clock, uint64_t now_ms);
+void store_clock_release(struct store_clock *clock);
 
 /*
  * A replica's clock runs by uptime alone, and only these functions and store_clock_offset_ms are

@@ -48,7 +48,7 @@ void version_set_deinit(struct version_set *versions);
 static inline struct snapshots_keep version_set_keep(struct version_set *versions)
 {
     return snapshots_keep(&versions->snapshots, &versions->read_state.visible,
-                          core_durable_time_ms(versions->core));
+                          core_drop_time_ms(versions->core));
 }
 
 /* Sets the current time in an edit, so that entries that have expired by now stay expired. */

@@ -55,10 +55,20 @@ void iterators_deinit(struct iterators *iterators)
     mutex_deinit(&iterators->mu.lock);
 }
 
+/* Registers a snapshot of the present. */
 static void snapshot_add(struct version_set *versions, struct varve_snapshot *snapshot)
 {
-    snapshots_add(&versions->snapshots, &versions->read_state.visible,
-                  core_store_time_ms(versions->core), snapshot);
+    struct core *core = versions->core;
+    for (;;) {
+        snapshots_add(&versions->snapshots, &versions->read_state.visible, core_read_time_ms(core),
+                      snapshot);
+        if (snapshot->time_ms >= store_clock_latest_read_time(&core->clock))
+            return;
+
+        /* The time has advanced before the sequence was read. So the snapshot might have a commit
+         * that has found a key expired, and still show that key. */
+        snapshots_remove(&versions->snapshots, snapshot);
+    }
 }
 
 enum varve_status iterators_snapshot(struct iterators *iterators,

@@ -28,6 +28,7 @@ struct varve_batch {
         size_t count;
         uint64_t sequence;       /* the visible sequence when the keys were last read */
         unsigned reads;          /* number of times the keys were read */
+        bool needs_time_held;    /* validation has found a key that is about to expire */
         varve_check_fn check_fn; /* NULL: the write is never cancelled */
         void *context;
     } conditions;

@@ -34,18 +34,15 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
 /* Refuses the group's requests that contain a put, and keeps those that only delete. */
 static void group_refuse_puts(struct commit_group *group, bool sync_by_default)
 {
-    struct commit_group deletes = {.requests = group->requests,
-                                   .began_us = group->began_us,
-                                   .conditional = group->conditional};
+    group->size = (struct write_size){0};
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         if (!pending_of(r)->sealed.puts) {
-            commit_group_count(&deletes, r, sync_by_default);
+            commit_group_count(group, r, sync_by_default);
             continue;
         }
         pending_of(r)->decision = COMMIT_REFUSED;
         r->status = status_raise(VARVE_NO_SPACE);
     }
-    *group = deletes;
 }
 
 /* Makes room for the group. If the disk is full, refuses its puts and tries again for the rest. */
@@ -60,18 +57,23 @@ static enum varve_status group_find_room_locked(struct commit_env *env, struct c
     return env->find_room(env, &group->size);
 }
 
+/* The state against which the members of a group are validated. */
+struct validation {
+    struct read_state *read_state;
+    uint64_t last_sequence;
+    uint64_t time_ms;         /* at which expiry is judged */
+    struct key_index pending; /* the writes of the members that have been accepted so far */
+};
+
 /* Validates the conditions of one request. The decision is COMMIT_ACCEPTED, COMMIT_CONFLICT, or
- * COMMIT_AGAIN if the request has to read its condition keys again. `pending` has the writes of the
- * group's earlier members. */
+ * COMMIT_AGAIN if the request has to read its condition keys again. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
-                                                const struct read_state *read_state,
-                                                uint64_t last_sequence,
-                                                const struct key_index *pending,
+                                                const struct validation *state,
                                                 enum commit_decision *ret_decision)
 {
     /* The keys were read before the request was queued, and later writes are looked up in the
      * memtables. If a flush has taken some of those writes away, the read is stale. */
-    if (!conditions_are_covered(batch, read_state, last_sequence)) {
+    if (!conditions_are_covered(batch, state->read_state, state->last_sequence)) {
         if (batch->conditions.reads < CONDITION_READS_MAX) {
             *ret_decision = COMMIT_AGAIN;
             return VARVE_OK;
@@ -83,51 +85,62 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
 
     bool hold = false;
     RETURN_UNLESS_OK(
-        conditions_validate(batch, read_state, pending, core_store_time_ms(env->core), &hold));
+        conditions_validate(batch, state->read_state, &state->pending, state->time_ms, &hold));
     *ret_decision = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
     return VARVE_OK;
 }
 
+/* Decides whether a request joins the members that `group->size` counts so far, and records that in
+ * the request. Refuses it with VARVE_BUSY if the store would have too many range tombstones. */
+static void member_decide_locked(struct commit_env *env, struct commit_group *group,
+                                 struct varve_write_request *request, struct validation *state)
+{
+    struct pending *pending = pending_of(request);
+    struct varve_batch *batch = request->batch;
+    const size_t ranges = group->size.ranges + pending->sealed.ranges;
+    enum varve_status status = VARVE_OK;
+    if (pending->sealed.ranges > 0 &&
+        read_state_range_count(state->read_state) + ranges > RANGE_TOMBSTONES_MAX)
+        status = status_raise(VARVE_BUSY);
+    else if (batch->conditions.count > 0)
+        status = member_validate_locked(env, batch, state, &pending->decision);
+
+    /* The conditions of later members must see what this one writes. */
+    if (status == VARVE_OK && pending->decision == COMMIT_ACCEPTED && group->conditional)
+        status = key_index_set_batch(&state->pending, pending->sealed.bytes,
+                                     state->last_sequence + group->size.count + 1);
+
+    request->status = status;
+    if (status != VARVE_OK)
+        pending->decision = COMMIT_REFUSED;
+    if (pending->decision != COMMIT_ACCEPTED)
+        return;
+    commit_group_count(group, request, env->core->options.sync_writes);
+    group->needs_time_held |= batch->conditions.count > 0 && batch->conditions.needs_time_held;
+}
+
 /* Decides which members of the group are written, and reduces group->size to those. Validates them
- * in order, each as if the accepted ones before it were committed already. Refuses one with
- * VARVE_BUSY if the store would have too many range tombstones. */
+ * in order, each as if the accepted ones before it were committed already. */
 static void group_validate_locked(struct commit_env *env, struct commit_group *group)
 {
-    struct commit_group accepted = {.requests = group->requests,
-                                    .began_us = group->began_us,
-                                    .conditional = group->conditional};
-    struct key_index pending = {0};
-    uint64_t last_sequence = 0;
-    struct read_state *read_state = read_state_slot_acquire(env->read_state, &last_sequence);
+    struct store_clock *clock = &env->core->clock;
+    struct validation state = {0};
+    state.read_state = read_state_slot_acquire(env->read_state, &state.last_sequence);
 
+    /* Readers must not see a key expire that a member finds alive, and may renew. Whether there is
+     * such a key is known only afterwards, so the time is held in any case until then. */
+    state.time_ms = store_clock_hold(clock, core_store_time_ms(env->core));
+
+    group->size = (struct write_size){0};
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
-        enum commit_decision decision = COMMIT_ACCEPTED;
-        enum varve_status status = VARVE_OK;
-        if (pending_of(r)->decision == COMMIT_REFUSED) /* for lack of disk space */
-            continue;
-
-        const size_t ranges = pending_of(r)->sealed.ranges;
-        if (ranges > 0 && read_state_range_count(read_state) + accepted.size.ranges + ranges >
-                              RANGE_TOMBSTONES_MAX)
-            status = status_raise(VARVE_BUSY);
-        else if (r->batch->conditions.count > 0)
-            status = member_validate_locked(env, r->batch, read_state, last_sequence, &pending,
-                                            &decision);
-
-        /* The conditions of later members must see what this one writes. */
-        if (status == VARVE_OK && decision == COMMIT_ACCEPTED && group->conditional)
-            status = key_index_set_batch(&pending, pending_of(r)->sealed.bytes,
-                                         last_sequence + accepted.size.count + 1);
-        if (status == VARVE_OK && decision == COMMIT_ACCEPTED)
-            commit_group_count(&accepted, r, env->core->options.sync_writes);
-
-        r->status = status;
-        pending_of(r)->decision = status == VARVE_OK ? decision : COMMIT_REFUSED;
+        if (pending_of(r)->decision == COMMIT_ACCEPTED) /* otherwise for lack of disk space */
+            member_decide_locked(env, group, r, &state);
     }
 
-    key_index_deinit(&pending);
-    read_state_unref(read_state);
-    *group = accepted;
+    if (!group->needs_time_held)
+        store_clock_release(clock);
+    key_index_deinit(&state.pending);
+    read_state_unref(state.read_state);
 }
 
 /* Gives each member its result, after the group has been committed or has failed with `status`. A
@@ -181,6 +194,8 @@ void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
         status = env->write(env, group);
     if (status == VARVE_OK)
         env->publish(env, group);
+    if (group->needs_time_held)
+        store_clock_release(&core->clock);
     commit_group_account(env, group, status);
     results_set(group, status);
 }

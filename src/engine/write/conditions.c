@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "engine/core/store_clock.h"
 #include "format/batch_codec.h"
 #include "format/entry.h"
 
@@ -270,13 +271,15 @@ static uint64_t state_revision(struct key_state state, uint64_t now_ms)
 
 /* Returns whether the condition holds for a key in this state, and records that in the
  * condition. */
-static bool condition_validate(const struct varve_batch *batch, struct condition *condition,
+static bool condition_validate(struct varve_batch *batch, struct condition *condition,
                                struct key_state state, uint64_t now_ms)
 {
     const uint8_t *revisions = batch->conditions.bytes.data + condition->offset;
     bool listed = false;
 
     condition->current = state_revision(state, now_ms);
+    if (condition->current != 0 && expiry_has_passed(state.expires_ms, now_ms + STORE_CLOCK_HOLD_MS))
+        batch->conditions.needs_time_held = true;
     for (uint32_t i = 0; i < condition->revision_count && !listed; i++)
         listed = fixed64_decode(revisions + i * sizeof(uint64_t)) == condition->current;
     condition->held = listed != condition->negated;
@@ -410,6 +413,7 @@ enum varve_status conditions_validate(struct varve_batch *batch,
                                       bool *ret_hold)
 {
     bool hold = true;
+    batch->conditions.needs_time_held = false;
     for (size_t i = 0; i < batch->conditions.count; i++) {
         struct condition *condition = condition_at(batch, i);
         struct key_state state = {0};
