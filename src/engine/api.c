@@ -12,6 +12,7 @@
 #include "engine/compaction/discard_damage.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/core.h"
+#include "engine/core/fixed_time.h"
 #include "engine/db_impl.h"
 #include "engine/replica/api.h"
 #include "engine/write/batch.h"
@@ -119,14 +120,38 @@ uint64_t varve_store_time_ms(struct varve_db *db)
     return time_ms - (uint64_t)store_clock_offset_ms(&db->core.clock);
 }
 
-uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms)
+uint64_t varve_instant_now(struct varve_db *db)
+{
+    return expiry_mark(core_store_time_ms(&db->core));
+}
+
+uint64_t varve_snapshot_instant(const struct varve_snapshot *snapshot)
+{
+    return expiry_mark(snapshot->time_ms);
+}
+
+uint64_t varve_expiry_after_instant(struct varve_db *db, uint64_t instant, uint64_t ms)
 {
     /* A replica's clock may have stood still. So the expiry stays a duration, which counts from the
      * time of its entry in the replicated log. */
     if (core_is_replica(&db->core))
         return expiry_mark_duration(ms);
-    const uint64_t now_ms = core_store_time_ms(&db->core);
-    return expiry_mark(now_ms + min_u64(ms, UINT64_MAX - now_ms));
+    const uint64_t from_ms = expiry_to_store(instant, /* clock_offset_ms */ 0);
+    return expiry_mark(from_ms + min_u64(ms, UINT64_MAX - from_ms));
+}
+
+uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms)
+{
+    return varve_expiry_after_instant(db, varve_instant_now(db), ms);
+}
+
+bool varve_expiry_has_passed(struct varve_db *db, uint64_t expires_at_ms, uint64_t instant)
+{
+    if (expiry_is_duration(expires_at_ms)) /* it begins only with the commit */
+        return false;
+    const int64_t clock_offset_ms = core_clock_offset_ms(&db->core);
+    return expiry_has_passed(expiry_to_store(expires_at_ms, clock_offset_ms),
+                             expiry_to_store(instant, clock_offset_ms));
 }
 
 uint64_t varve_expiry_unix_ms(struct varve_db *db, uint64_t expires_at_ms)

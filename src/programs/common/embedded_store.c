@@ -105,7 +105,7 @@ static uint64_t expiry_of(struct embedded_store *dir, const struct varve_client_
     /* Only some operations take an expiry. In others it is a result, maybe of an earlier try. */
     if ((operation_type_of(op->kind)->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0)
         return op->attributes.expires_at_ms;
-    return op->ttl_ms != 0 ? varve_expiry_after_ms(dir->db, op->ttl_ms) : 0;
+    return op->ttl_ms != 0 ? transaction_expiry_after(&dir->transaction, op->ttl_ms) : 0;
 }
 
 /* Executes one operation of a batch in the transaction. If it has a result, stores that in `op`.

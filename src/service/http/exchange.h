@@ -172,7 +172,6 @@ struct exchange {
     enum value_encoding encoding;
     enum varve_sync sync;
     struct lifetime lifetime;
-    uint64_t accepted_ms; /* where times to live begin; 0 until they are needed */
     void *state;          /* owned: from exchange_new_state; may be NULL */
     void (*free_state)(void *state);
     enum range_form range_form;

@@ -82,7 +82,7 @@ enum varve_status key_flushdb(struct call *call)
  * of expiry, as `unit` says. Seconds are rounded to the nearest. */
 static enum varve_status reply_ttl(struct call *call, enum command_time unit)
 {
-    const uint64_t now_ms = barrier_time_ms(call->db, call->transaction->work);
+    const uint64_t now_ms = transaction_time_ms(call->transaction);
     struct varve_value value = {0};
     const enum varve_status status =
         transaction_read_metadata(call->transaction, call_argument(call, 1), &value);

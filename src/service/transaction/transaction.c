@@ -20,6 +20,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/text/decimal.h"
+#include "engine/core/fixed_time.h"
 #include "engine/replica/api.h"
 #include "service/config/token_auth.h"
 
@@ -208,6 +209,7 @@ void transaction_clear(struct transaction *transaction, size_t kept_bytes)
     }
     release_snapshot(transaction);
     transaction->read_since = 0;
+    transaction_forget_time(transaction);
     transaction_go_back(transaction, (struct transaction_mark){0});
     if (bytes < kept_bytes)
         return;
@@ -403,6 +405,29 @@ static struct varve_check check_of(const struct transaction_condition *condition
     return check;
 }
 
+/* Time */
+
+static uint64_t instant_of(struct transaction *transaction)
+{
+    if (transaction->instant == 0)
+        transaction->instant = varve_instant_now(transaction->db);
+    return transaction->instant;
+}
+
+uint64_t transaction_expiry_after(struct transaction *transaction, uint64_t ttl_ms)
+{
+    return varve_expiry_after_instant(transaction->db, instant_of(transaction), ttl_ms);
+}
+
+uint64_t transaction_time_ms(struct transaction *transaction)
+{
+    /* On a node, the time to live of a pending put counts from the present time of the replicated
+     * log, and so has to be compared with that. */
+    if (varve_replica_position(transaction->db, NULL, NULL))
+        return barrier_time_ms(transaction->db, transaction->work);
+    return varve_expiry_unix_ms(transaction->db, instant_of(transaction));
+}
+
 /* Reading */
 
 /* Checks that a cluster node has caught up enough for this transaction to read; see
@@ -507,16 +532,16 @@ static uint64_t unix_expiry_ms(struct varve_db *db, const struct transaction_wri
     return given_ms != 0 ? varve_expiry_unix_ms(db, given_ms) : 0;
 }
 
-/* Returns whether a pending put has expired already. The wall clock may be set between two of these
- * calls, so the expiry is converted both before and after the time is read. One of the two
- * conversions then uses the same clock offset as that time. */
-static bool has_expired(struct varve_db *db, const struct transaction_write *write)
+/* Returns whether a pending put has expired already. It is judged at the same time as the keys of
+ * the snapshot, if there is one. */
+static bool has_expired(struct transaction *transaction, const struct transaction_write *write)
 {
-    const uint64_t expires_ms = unix_expiry_ms(db, write);
-    if (expires_ms == 0)
+    if (write->attributes.expires_at_ms == 0)
         return false;
-    const uint64_t now_ms = varve_store_time_ms(db);
-    return expires_ms <= now_ms && unix_expiry_ms(db, write) <= now_ms;
+    const struct varve_snapshot *snapshot = transaction->snapshot;
+    const uint64_t instant =
+        snapshot != NULL ? varve_snapshot_instant(snapshot) : instant_of(transaction);
+    return varve_expiry_has_passed(transaction->db, write->attributes.expires_at_ms, instant);
 }
 
 /* Serves a read from the transaction's own pending write with the index `at`. VARVE_NOT_FOUND: that
@@ -529,7 +554,7 @@ static enum varve_status read_own_write(struct transaction *transaction, size_t 
     /* If several clients share the transaction, the caller has to know whose write was read. */
     transaction->depends_on = min_u64(transaction->depends_on, at);
 
-    if (write->is_delete || has_expired(transaction->db, write))
+    if (write->is_delete || has_expired(transaction, write))
         return VARVE_NOT_FOUND;
     *ret_value = (struct varve_value){.data = write->value,
                                       .value_bytes = write->value.size,

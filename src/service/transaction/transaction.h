@@ -52,6 +52,7 @@ struct transaction {
     uint64_t revision;                     /* of the last snapshot */
     uint64_t map_revision; /* of the slot map that admitted its first key; 0: none */
     uint64_t read_since;   /* the store's revision before the first read of a writer; or 0 */
+    uint64_t instant;      /* its one time (engine/core/fixed_time.h); 0 until that is needed */
     struct buf writes;     /* owned: an array of struct transaction_write */
     struct buf ranges;     /* owned: the index in `writes` of each range deletion, as size_t */
     struct buf conditions; /* owned: an array of struct transaction_condition */
@@ -93,6 +94,18 @@ void transaction_deinit(struct transaction *transaction);
  * work has been cancelled. */
 MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_slice start,
                                                const struct varve_slice *end);
+
+/* Time. It stands still in a transaction, from the first call that needs it. */
+
+/* Returns the `expires_at_ms` of a put that is to live for `ttl_ms`. */
+uint64_t transaction_expiry_after(struct transaction *transaction, uint64_t ttl_ms);
+/* Returns the Unix time with which to compare expiries, in milliseconds. */
+uint64_t transaction_time_ms(struct transaction *transaction);
+/* Lets the time advance. Call it between two commands that share a transaction. */
+static inline void transaction_forget_time(struct transaction *transaction)
+{
+    transaction->instant = 0;
+}
 
 /* Reading */
 
