@@ -41,6 +41,12 @@ void varve_write_async_list(struct varve_db *db, struct varve_write_request *lis
         commit_submit_list(&db->commit, list);
 }
 
+void varve_write_in_turn(struct varve_db *db, struct commit_source *source,
+                         struct varve_write_request *request, bool goes_first)
+{
+    commit_submit_for_turn(&db->commit, source, request, goes_first);
+}
+
 /* A range deletion is submitted at most this many times. Once may not be enough, because other
  * writers can take the room that it has waited for. */
 #define RANGE_ATTEMPTS_MAX 16u

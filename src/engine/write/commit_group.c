@@ -36,6 +36,8 @@ static void group_refuse_puts(struct commit_group *group, bool sync_by_default)
 {
     group->size = (struct write_size){0};
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
+        if (pending_of(r)->decision != COMMIT_ACCEPTED)
+            continue;
         if (!pending_of(r)->sealed.puts) {
             commit_group_count(group, r, sync_by_default);
             continue;
@@ -119,6 +121,16 @@ static void member_decide_locked(struct commit_env *env, struct commit_group *gr
     group->needs_time_held |= batch->conditions.count > 0 && batch->conditions.needs_time_held;
 }
 
+/* Takes a request of a turn out of its group, because what it may have read is not committed. One
+ * that is refused anyway keeps its failure. */
+static void member_pause(struct varve_write_request *request)
+{
+    if (pending_of(request)->decision == COMMIT_REFUSED)
+        return;
+    pending_of(request)->decision = COMMIT_REFUSED;
+    request->status = VARVE_PAUSED;
+}
+
 /* Decides which members of the group are written, and reduces group->size to those. Validates them
  * in order, each as if the accepted ones before it were committed already. */
 static void group_validate_locked(struct commit_env *env, struct commit_group *group)
@@ -131,10 +143,19 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
      * such a key is known only afterwards, so the time is held in any case until then. */
     state.time_ms = store_clock_hold(clock, core_store_time_ms(env->core));
 
+    /* A turn's requests count on the revisions after its snapshot. The first write after a recovery
+     * on a full disk may skip some. Each also counts on the turn's batches before it. */
+    bool turn_has_failed = state.last_sequence != group->turn.sequence;
+
     group->size = (struct write_size){0};
-    for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
-        if (pending_of(r)->decision == COMMIT_ACCEPTED) /* otherwise for lack of disk space */
+    size_t index = 0;
+    for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next, index++) {
+        if (index < group->turn.count && turn_has_failed)
+            member_pause(r);
+        if (pending_of(r)->decision == COMMIT_ACCEPTED)
             member_decide_locked(env, group, r, &state);
+        if (pending_of(r)->decision == COMMIT_REFUSED)
+            turn_has_failed = true;
     }
 
     if (!group->needs_time_held)
@@ -147,6 +168,7 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
  * member that was refused keeps its own failure. */
 static void results_set(struct commit_group *group, enum varve_status status)
 {
+    bool follows_failure = false;
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         enum commit_decision decision = pending_of(r)->decision;
         /* If the group failed, conflicting requests get its error too: the conflict may be with an
@@ -155,7 +177,12 @@ static void results_set(struct commit_group *group, enum varve_status status)
             r->status = status;
         else if (decision == COMMIT_CONFLICT)
             r->status = VARVE_CONFLICT;
-        if (r->status != VARVE_OK)
+        else if (decision == COMMIT_NO_BATCH && follows_failure)
+            member_pause(r);
+
+        if (decision != COMMIT_NO_BATCH && r->status != VARVE_OK)
+            follows_failure = true;
+        if (decision == COMMIT_NO_BATCH || r->status != VARVE_OK)
             r->revision = 0;
     }
 }
@@ -172,31 +199,36 @@ void commit_group_account(struct commit_env *env, const struct commit_group *gro
     stall_account_group(env->stall, status);
 }
 
-void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
+/* Writes the group's accepted members, and returns their status. */
+static enum varve_status group_commit_locked(struct commit_env *env, struct commit_group *group)
 {
-    struct core *core = env->core;
-    assert(mutex_is_held(env->lock));
-    if (group->requests.first == NULL)
-        return;
-    atomic_store_explicit(&core->gauges.last_commit_us, group->began_us, memory_order_relaxed);
+    atomic_store_explicit(&env->core->gauges.last_commit_us, group->began_us, memory_order_relaxed);
     enum varve_status status = group_find_room_locked(env, group);
 
-    /* A member's conditions may fail, or its range deletions may exceed the store's limit. */
-    if (status == VARVE_OK && (group->conditional || group->size.ranges > 0)) {
+    /* A member's conditions may fail, its range deletions may exceed the store's limit, or it may
+     * depend on a member that has been refused. */
+    const bool may_shrink = group->conditional || group->size.ranges > 0 || group->turn.count > 0;
+    if (status == VARVE_OK && may_shrink) {
         group_validate_locked(env, group);
-        if (group->size.count == 0) { /* no member is left to write */
-            results_set(group, VARVE_OK);
-            return;
-        }
+        if (group->size.count == 0) /* no member is left to write */
+            return VARVE_OK;
     }
 
     if (status == VARVE_OK)
         status = env->write(env, group);
     if (status == VARVE_OK)
         env->publish(env, group);
-    if (group->needs_time_held)
-        store_clock_release(&core->clock);
     commit_group_account(env, group, status);
+    return status;
+}
+
+void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
+{
+    assert(mutex_is_held(env->lock));
+    const enum varve_status status =
+        group->size.count > 0 ? group_commit_locked(env, group) : VARVE_OK;
+    if (group->needs_time_held)
+        store_clock_release(&env->core->clock);
     results_set(group, status);
 }
 

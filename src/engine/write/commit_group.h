@@ -10,6 +10,7 @@
 #include <varve/async.h>
 
 #include "engine/write/write_request.h"
+#include "format/wal.h"
 
 struct commit_group {
     struct request_list requests;
@@ -19,9 +20,15 @@ struct commit_group {
     bool needs_time_held;   /* a member relies on a key that is about to expire */
     const struct varve_position *position; /* of a replica, after the group; otherwise NULL */
     uint64_t entry_wall_ms; /* the wall-clock time of a replica's entry; otherwise 0 */
+    struct {
+        size_t count;            /* the first so many requests come from a turn (commit_turn.h) */
+        uint64_t sequence;       /* of the turn's snapshot */
+        struct commit_time time; /* which the whole group gets */
+    } turn;
 };
 
 struct core;
+struct snapshots;
 struct stall;
 struct read_state_slot;
 
@@ -29,6 +36,7 @@ struct commit_env {
     struct core *core;
     struct stall *stall;
     struct read_state_slot *read_state;
+    struct snapshots *snapshots;
     struct mutex *lock; /* held while a group is committed */
 
     /* Reads the keys of a batch's conditions, as conditions_observe. */

@@ -79,6 +79,10 @@ static struct commit_time commit_time_of(struct core *core, const struct commit_
     if (is_replicated)
         return (struct commit_time){group->position->time_ms, group->entry_wall_ms};
 
+    /* The requests of a turn have already seen the times of change of each other's writes. */
+    if (group != NULL && group->turn.count > 0)
+        return group->turn.time;
+
     const uint64_t store_ms = core_store_time_ms(core);
     const int64_t clock_offset_ms = store_clock_offset_ms(&core->clock);
     return (struct commit_time){store_ms, wall_time_at(store_ms, clock_offset_ms)};

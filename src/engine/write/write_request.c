@@ -66,6 +66,17 @@ void request_list_push_first(struct request_list *list, struct varve_write_reque
     list->first = request;
 }
 
+void request_list_prepend(struct request_list *list, struct request_list *front)
+{
+    if (front->first == NULL)
+        return;
+    front->last->next = list->first;
+    if (list->first == NULL)
+        list->last = front->last;
+    list->first = front->first;
+    *front = (struct request_list){0};
+}
+
 struct varve_write_request *request_list_pop(struct request_list *list)
 {
     struct varve_write_request *request = list->first;

@@ -33,6 +33,7 @@ enum commit_decision {
     COMMIT_ACCEPTED,
     COMMIT_CONFLICT, /* a condition does not hold, so the batch is not written to the WAL */
     COMMIT_REFUSED,  /* its conditions could not be validated; see the request's status */
+    COMMIT_NO_BATCH, /* its turn has left it nothing to write; see the request's status */
     COMMIT_AGAIN,    /* its condition reads are stale: repeat them and requeue the request */
 };
 
@@ -79,6 +80,9 @@ void request_list_push(struct request_list *list, struct varve_write_request *re
 
 /* Prepends a held request. */
 void request_list_push_first(struct request_list *list, struct varve_write_request *request);
+
+/* Moves all requests of `front` to the front of `list`. */
+void request_list_prepend(struct request_list *list, struct request_list *front);
 
 /* Detaches the first request, which is then held; NULL if the list is empty. */
 struct varve_write_request *request_list_pop(struct request_list *list);
