@@ -100,7 +100,7 @@ static uint64_t bytes_estimated(const struct evictor *evictor, unsigned index)
 /* Returns whether a cache is more than a fifth above its size, so that its puts have to wait. */
 static bool is_overfull(const struct evictor *evictor, unsigned index)
 {
-    const uint64_t size = evictor->caches->rw.rules[index].size_bytes;
+    const uint64_t size = caches_rules(evictor->caches)->rules[index].size_bytes;
     return evictor->estimates[index].is_measured &&
            bytes_estimated(evictor, index) > size + size / 5;
 }
@@ -115,9 +115,10 @@ static void publish_usage(struct evictor *evictor)
     evictor->published_at_ms = monotonic_ms();
 
     uint32_t overfull = 0;
-    for (unsigned i = 0; i < evictor->caches->rw.count; i++) {
+    for (unsigned i = 0; i < caches_rules(evictor->caches)->count; i++) {
         if (evictor->estimates[i].is_measured)
-            atomic_store(&evictor->caches->used_bytes[i], bytes_estimated(evictor, i));
+            atomic_store(&caches_rules(evictor->caches)->used_bytes[i],
+                         bytes_estimated(evictor, i));
         if (is_overfull(evictor, i))
             overfull |= UINT32_C(1) << i;
     }
@@ -144,7 +145,8 @@ static bool wait_and_publish(struct evictor *evictor, uint64_t wait_ms)
 static bool needs_pass(const struct evictor *evictor, unsigned index)
 {
     const struct estimate *estimate = &evictor->estimates[index];
-    const uint64_t size = evictor->caches->rw.rules[index].size_bytes, now_ms = monotonic_ms();
+    const uint64_t size = caches_rules(evictor->caches)->rules[index].size_bytes,
+                   now_ms = monotonic_ms();
     if (now_ms < estimate->retry_at_ms)
         return false; /* the last pass has failed a moment ago */
     if (!estimate->is_measured)
@@ -403,7 +405,7 @@ static void run_pass(struct evictor *evictor, unsigned index)
     /* The pass may read stale data, without a barrier, because each delete is conditional. */
     struct pass pass = {
         .evictor = evictor,
-        .rule = &evictor->caches->rw.rules[index],
+        .rule = &caches_rules(evictor->caches)->rules[index],
         .estimate = estimate,
         .put_bytes = &evictor->caches->put_bytes[index],
         .now_ms = env_wall_ms(env_posix()),
@@ -475,7 +477,7 @@ static void update_rules(struct evictor *evictor)
         text = agreed;
     }
 
-    if (strcmp(text, evictor->caches->rw.text) == 0)
+    if (strcmp(text, caches_rules(evictor->caches)->text) == 0)
         return;
     if (caches_set_rules(evictor->caches, text) == VARVE_OK)
         memset(evictor->estimates, 0, sizeof evictor->estimates);
@@ -487,7 +489,7 @@ static void *run_evictor(void *context)
     pthread_setname_np(pthread_self(), "evict");
     do {
         update_rules(evictor);
-        for (unsigned i = 0; i < evictor->caches->rw.count; i++) {
+        for (unsigned i = 0; i < caches_rules(evictor->caches)->count; i++) {
             if (needs_pass(evictor, i))
                 run_pass(evictor, i);
         }

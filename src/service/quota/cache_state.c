@@ -7,7 +7,6 @@
 
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include "base/hash.h"
 #include "base/slice.h"
@@ -21,14 +20,18 @@ _Static_assert(CACHES_MAX <= 32, "`overfull` needs a bit for each cache");
 
 void caches_init(struct caches *caches)
 {
-    rwlock_init(&caches->rw.lock);
+    atomic_init(&caches->set, &caches->no_rules);
     mutex_init(&caches->mu.lock);
 }
 
 void caches_deinit(struct caches *caches)
 {
-    free(caches->rw.reads);
-    rwlock_deinit(&caches->rw.lock);
+    for (struct cache_rule_set *set = caches_rules(caches); set != &caches->no_rules;) {
+        struct cache_rule_set *earlier = set->earlier;
+        free(set);
+        set = earlier;
+    }
+    free(caches->reads);
     mutex_deinit(&caches->mu.lock);
 }
 
@@ -37,56 +40,47 @@ void caches_deinit(struct caches *caches)
 enum varve_status caches_set_rules(struct caches *caches, const char *text)
 {
     /* The table of read times is large, so it is allocated only when rules are first set. */
-    _Atomic uint64_t *reads = caches->rw.reads;
-    if (reads == NULL)
-        reads = calloc(READ_WORDS, sizeof *reads);
-    if (reads == NULL)
+    if (caches->reads == NULL)
+        caches->reads = calloc(READ_WORDS, sizeof *caches->reads);
+    if (caches->reads == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    struct cache_rule_set *set = calloc(1, sizeof *set);
+    if (set == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
-    /* A rule without a size has only a time to live, and needs no eviction. */
-    rwlock_write_lock(&caches->rw.lock);
-    caches->rw.reads = reads;
-    caches->rw.count = 0;
-    snprintf(caches->rw.text, sizeof caches->rw.text, "%s", text);
-    struct varve_slice rest = varve_slice_str(caches->rw.text);
+    snprintf(set->text, sizeof set->text, "%s", text);
+    struct varve_slice rest = varve_slice_str(set->text);
     for (struct cache_rule rule; cache_rules_take(&rest, &rule);) {
-        if (rule.size_bytes != 0)
-            caches->rw.rules[caches->rw.count++] = rule;
+        if (rule.size_bytes == 0)
+            continue; /* it has only a time to live, and needs no eviction */
+        atomic_init(&set->used_bytes[set->count], CACHE_UNMEASURED);
+        set->rules[set->count++] = rule;
     }
-    for (unsigned i = 0; i < caches->rw.count; i++)
-        atomic_store(&caches->used_bytes[i], CACHE_UNMEASURED);
-    atomic_store(&caches->are_set, caches->rw.count > 0);
-    rwlock_write_unlock(&caches->rw.lock);
+
+    set->earlier = caches_rules(caches);
+    atomic_store_explicit(&caches->set, set, memory_order_release);
     return VARVE_OK;
 }
 
 void caches_report(struct caches *caches, struct cache_report *ret_report)
 {
-    rwlock_read_lock(&caches->rw.lock);
-    memcpy(ret_report->text, caches->rw.text, sizeof ret_report->text);
+    const struct cache_rule_set *set = caches_rules(caches);
     ret_report->count = 0;
-
-    /* Parse the copy, since the original may change once the lock is released. */
-    struct varve_slice rest = varve_slice_str(ret_report->text);
-    unsigned index = 0;
-    for (struct cache_rule rule; cache_rules_take(&rest, &rule);) {
-        if (rule.size_bytes == 0)
-            continue; /* it has only a time to live, and no entry in `used_bytes` */
-        const uint64_t used_bytes = atomic_load(&caches->used_bytes[index++]);
+    for (unsigned i = 0; i < set->count; i++) {
+        const uint64_t used_bytes = atomic_load(&set->used_bytes[i]);
         if (used_bytes != CACHE_UNMEASURED) {
-            ret_report->rules[ret_report->count] = rule;
+            ret_report->rules[ret_report->count] = set->rules[i];
             ret_report->used_bytes[ret_report->count++] = used_bytes;
         }
     }
-    rwlock_read_unlock(&caches->rw.lock);
 }
 
 /* Returns false if `key` is in no cache. */
-static bool find_cache_locked(const struct caches *caches, struct varve_slice key,
-                              unsigned *ret_index)
+static bool find_cache(struct caches *caches, struct varve_slice key, unsigned *ret_index)
 {
-    for (*ret_index = 0; *ret_index < caches->rw.count; ++*ret_index) {
-        if (slice_begins(key, caches->rw.rules[*ret_index].prefix))
+    const struct cache_rule_set *set = caches_rules(caches);
+    for (*ret_index = 0; *ret_index < set->count; ++*ret_index) {
+        if (slice_begins(key, set->rules[*ret_index].prefix))
             return true;
     }
     return false;
@@ -96,25 +90,21 @@ static bool find_cache_locked(const struct caches *caches, struct varve_slice ke
 
 void caches_note_read(struct caches *caches, struct varve_slice key)
 {
-    if (!atomic_load_explicit(&caches->are_set, memory_order_relaxed))
+    unsigned index = 0;
+    if (!find_cache(caches, key, &index))
         return;
 
-    unsigned index = 0;
-    rwlock_read_lock(&caches->rw.lock);
-    if (find_cache_locked(caches, key, &index)) {
-        const uint64_t hash = hash_for_table(key);
-        /* One word holds the upper bits of the hash, to recognize the key, and the time. */
-        const uint64_t word = (hash & ~TIME_MASK) | (env_wall_ms(env_posix()) & TIME_MASK);
-        atomic_store_explicit(&caches->rw.reads[hash % READ_WORDS], word, memory_order_relaxed);
-    }
-    rwlock_read_unlock(&caches->rw.lock);
+    /* One word holds the upper bits of the hash, to recognize the key, and the time. */
+    const uint64_t hash = hash_for_table(key);
+    const uint64_t word = (hash & ~TIME_MASK) | (env_wall_ms(env_posix()) & TIME_MASK);
+    atomic_store_explicit(&caches->reads[hash % READ_WORDS], word, memory_order_relaxed);
 }
 
 uint64_t caches_last_read_ms(const struct caches *caches, struct varve_slice key)
 {
     const uint64_t hash = hash_for_table(key);
     const uint64_t word =
-        atomic_load_explicit(&caches->rw.reads[hash % READ_WORDS], memory_order_relaxed);
+        atomic_load_explicit(&caches->reads[hash % READ_WORDS], memory_order_relaxed);
     return (word & ~TIME_MASK) == (hash & ~TIME_MASK) ? word & TIME_MASK : 0;
 }
 
@@ -123,14 +113,8 @@ uint64_t caches_last_read_ms(const struct caches *caches, struct varve_slice key
 enum varve_status caches_admit_put(struct caches *caches, struct varve_slice key,
                                    size_t value_bytes, struct cache_waiter *waiter)
 {
-    if (!atomic_load_explicit(&caches->are_set, memory_order_relaxed))
-        return VARVE_OK;
-
     unsigned index = 0;
-    rwlock_read_lock(&caches->rw.lock);
-    const bool is_in_cache = find_cache_locked(caches, key, &index);
-    rwlock_read_unlock(&caches->rw.lock);
-    if (!is_in_cache)
+    if (!find_cache(caches, key, &index))
         return VARVE_OK;
 
     /* A request that was admitted after a wait does not wait again, so that newer requests cannot

@@ -32,29 +32,34 @@ struct cache_waiter {
 /* The setting `cache`, with each size written out in up to 20 digits. */
 #define CACHE_RULES_BYTES (CONFIG_TEXT_BYTES + 20 * CACHES_MAX)
 
+/* One version of the rules. It does not change once requests can see it, except for `used_bytes`.
+ * So they need no lock. */
+struct cache_rule_set {
+    char text[CACHE_RULES_BYTES];
+    struct cache_rule rules[CACHES_MAX]; /* those with a size; they borrow from `text` */
+    unsigned count;
+    _Atomic uint64_t used_bytes[CACHES_MAX]; /* the evictor's estimate, or CACHE_UNMEASURED */
+    /* Owned. A request may still be reading an earlier version, so all stay until caches_deinit.
+     * Each change of the setting makes one, which is rare. */
+    struct cache_rule_set *earlier;
+};
+
 /* How full the caches with a size are. */
 struct cache_report {
-    char text[CACHE_RULES_BYTES];
-    struct cache_rule rules[CACHES_MAX]; /* they borrow from `text` */
+    struct cache_rule rules[CACHES_MAX]; /* their prefixes are valid until caches_deinit */
     uint64_t used_bytes[CACHES_MAX];
     unsigned count;
 };
 
 struct caches {
-    _Atomic bool are_set;      /* there are rules, so that requests have to look at them */
+    /* Only the evictor changes these two. */
+    _Atomic(struct cache_rule_set *) set; /* owned, unless it is `no_rules` */
+    _Atomic uint64_t *reads;              /* owned; NULL until there has been a rule */
+    struct cache_rule_set no_rules;       /* the first version */
+
     _Atomic uint32_t overfull; /* a bit for each rule */
     _Atomic uint64_t keys_evicted, puts_held;
-    _Atomic uint64_t put_bytes[CACHES_MAX];  /* of all puts that were admitted to each rule */
-    _Atomic uint64_t used_bytes[CACHES_MAX]; /* the evictor's estimate, or CACHE_UNMEASURED */
-
-    /* Only the evictor changes these, so it reads them without the lock. */
-    struct {
-        struct rwlock lock;
-        char text[CACHE_RULES_BYTES];
-        struct cache_rule rules[CACHES_MAX]; /* those with a size; they borrow from `text` */
-        unsigned count;
-        _Atomic uint64_t *reads; /* owned; NULL until there has been a rule */
-    } rw;
+    _Atomic uint64_t put_bytes[CACHES_MAX]; /* of all puts that were admitted to each rule */
 
     struct {
         struct mutex lock;
@@ -64,6 +69,12 @@ struct caches {
 
 void caches_init(struct caches *caches); /* for a zeroed struct */
 void caches_deinit(struct caches *caches);
+
+/* Returns the present rules, which are valid until caches_deinit. */
+static inline struct cache_rule_set *caches_rules(struct caches *caches)
+{
+    return atomic_load_explicit(&caches->set, memory_order_acquire);
+}
 
 /* Copies the rule and the estimated size of each cache into `ret_report`. Leaves out the caches
  * that have not been measured yet. */

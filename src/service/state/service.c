@@ -22,6 +22,7 @@ void service_init(struct service *service)
 {
     mutex_init(&service->mu.lock);
     mutex_init(&service->managed.lock);
+    caches_init(&service->caches);
     quotas_init(&service->quotas);
     tombstone_quota_init(&service->tombstones, &service->quotas);
 }
@@ -34,6 +35,7 @@ void service_deinit(struct service *service)
     mutex_deinit(&service->managed.lock);
     tombstone_quota_deinit(&service->tombstones);
     quotas_deinit(&service->quotas);
+    caches_deinit(&service->caches);
     mutex_deinit(&service->mu.lock);
 }
 
