@@ -885,12 +885,16 @@ paths:
           If it fails, `failed_ops` lists only this operation.
         - `add` adds `by` to a decimal integer, and needs the scopes `read` and `write`. A missing
           key counts as 0. `ttl` or `ttl_ms` applies only to a new key; an existing key keeps its
-          expiry. Batches that add to the same key wait for each other, for at most
-          `request_timeout`.
+          expiry.
         - `touch` sets a key's time to live to `ttl` or `ttl_ms`. Without them, it removes the
           expiry. The key keeps its value and its `modified_at_ms`, and gets a new revision. The
           change feed shows a put. If the key does not exist, the response is a 412 whose
           `failed_ops` lists only this operation. It needs only the scope `write`.
+
+        No key expires in the middle of a batch. If another write changes a key that the batch has
+        read, the server executes the batch again. On a single server, that second attempt cannot
+        conflict. A node of a cluster tries until `request_timeout`, and then responds with a 503
+        (`busy`).
 
         A batch has 1 to 10,000 operations. Its body and its response may each have 32 MiB. The
         values that it reads may total 256 MiB, counting each key once; a check does not read values

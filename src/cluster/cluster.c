@@ -521,6 +521,14 @@ enum varve_status cluster_submit_and_wait(struct cluster *cluster,
     return request->status;
 }
 
+bool cluster_gives_priority(struct cluster *cluster, uint32_t conflicts)
+{
+    mutex_lock(&cluster->mu.lock);
+    const bool has_priority = queue_gives_priority(&cluster->mu.queue, conflicts);
+    mutex_unlock(&cluster->mu.lock);
+    return has_priority;
+}
+
 /* The other nodes */
 
 struct checkpoints *cluster_checkpoints(struct cluster *cluster)

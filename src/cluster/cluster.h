@@ -80,6 +80,10 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
                     uint64_t token_generation);
 #define CLUSTER_NO_TOKEN UINT64_MAX /* the generation of the server's own requests */
 
+/* Returns whether all nodes now hold back other transactions for a batch of this node that has lost
+ * so many conflicts. */
+bool cluster_gives_priority(struct cluster *cluster, uint32_t conflicts);
+
 /* Submits one of the server's own requests, without a receiver, and waits for it. Returns its
  * status, which for a barrier is never VARVE_MOVED. */
 enum varve_status cluster_submit_and_wait(struct cluster *cluster,

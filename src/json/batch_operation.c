@@ -40,7 +40,6 @@ struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t co
         traits.reads |= type->reads;
         traits.writes |= type->writes;
         traits.discloses_value |= type->discloses_value;
-        traits.updates |= type->reads && type->writes;
     }
     return traits;
 }

@@ -57,7 +57,6 @@ static inline bool operation_has_range(const struct operation_type *type)
 /* What at least one operation of a batch does. */
 struct batch_traits {
     bool reads, writes, discloses_value;
-    bool updates; /* writes the key that it has read, so concurrent batches may conflict */
 };
 /* All kinds must exist. */
 struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t count);

@@ -296,6 +296,17 @@ class Three(ClusterCase):
         results += sum((job.result() for job in jobs), [])
         self.assertEqual(sorted(results), list(range(1, len(results) + 1)))
 
+    def test_batches_that_get_and_put_one_key_at_all_nodes_are_never_refused(self):
+        """With so many clients, most lose dozens of conflicts before it is their turn."""
+        swap = {"ops": [{"op": "get", "key": "swap"}, {"op": "put", "key": "swap", "value": ""}]}
+
+        with concurrent.futures.ThreadPoolExecutor(48) as pool:
+            answers = pool.map(
+                lambda node: node.request("POST", "/kv/batch", swap), 32 * self.nodes
+            )
+
+        self.assertEqual([answer for answer in answers if answer.status != 200], [])
+
     def test_each_read_passes_exactly_one_barrier(self):
         """Without a barrier, a node that is behind would return an outdated value. A second one
         would only cost time, so the commands of a pipeline or a transaction share theirs."""
@@ -759,6 +770,58 @@ class Limits(ClusterCase):
         self.assertEqual(put_other_if([holds] * 100).status, 200)
         self.assertEqual(put_other_if([fails] * 100).status, 412)
         node.stop()
+
+
+@pytest.mark.gate
+@pytest.mark.races_timer
+class Starving(ClusterCase):
+    """No priority holds plain puts back. A transaction that reads their key, and takes longer than
+    the time between two of them, therefore loses every attempt."""
+
+    TIMEOUT_S = 3
+    KEYS = ["n%d" % i for i in range(10000)]  # the puts write the first
+    REASON = "kept it from committing until request_timeout"
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.node = cls.add_node("a", request_timeout="%ds" % cls.TIMEOUT_S).start()
+
+    def starve(self, send):
+        """Returns the result of `send`, which must have kept trying beside the puts."""
+
+        def keep_putting():
+            while not is_over:
+                self.put(self.node, self.KEYS[0], b"1")
+
+        is_over = False
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            jobs = [pool.submit(keep_putting) for _ in range(2)]
+            began = time.monotonic()
+            try:
+                result = send()
+            finally:
+                is_over = True
+        [job.result() for job in jobs]
+        self.assertGreaterEqual(time.monotonic() - began, self.TIMEOUT_S)
+        return result
+
+    def test_a_starved_batch_is_refused_after_request_timeout_with_the_reason(self):
+        adds = {"ops": [{"op": "add", "key": key} for key in self.KEYS]}
+
+        answer = self.starve(lambda: self.node.request("POST", "/kv/batch", adds))
+
+        self.assert_unavailable(answer, "busy")
+        self.assertIn(self.REASON, answer.json()["detail"])
+
+    def test_a_starved_exec_gets_the_reason_and_keeps_its_connection(self):
+        conn = self.resp(self.node)
+        commands = [["multi"], *(["incr", key] for key in self.KEYS), ["exec"]]
+
+        reply = self.starve(lambda: conn.pipeline(commands)[-1])
+
+        self.assertRegex(str(reply), "^BUSY .*" + self.REASON)
+        self.assertIsNone(conn.call("get", self.KEYS[-1]))
 
 
 class Settings(unittest.TestCase):

@@ -195,9 +195,15 @@ OWNED_CALLS = [
     ),
     (
         "service",
-        r"\bvarve_(?:write|put|delete)\w*\s*\(",
+        r"\bvarve_(?:write(?!_in_turn)|put|delete)\w*\s*\(",
         "src/service/transaction/transaction.c",
         "writes reach the store by transaction_submit()",
+    ),
+    (
+        "service",
+        r"\bvarve_write_in_turn\s*\(",
+        "src/service/scheduler/scheduler.c",
+        "only the scheduler hands a request to the commit thread",
     ),
     (
         "service",

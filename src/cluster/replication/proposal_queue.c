@@ -243,6 +243,11 @@ static bool gives_way(const struct queue *queue, struct varve_write_request *req
                                              request->tries - 1, queue->node);
 }
 
+bool queue_gives_priority(const struct queue *queue, uint32_t conflicts)
+{
+    return queue->starved.conflicts == conflicts && strcmp(queue->starved.node, queue->node) == 0;
+}
+
 /* Returns the write quota less the puts that are sent but not yet applied. */
 static uint64_t spare_quota_bytes(const struct queue *queue)
 {

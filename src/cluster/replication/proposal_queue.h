@@ -123,6 +123,9 @@ bool queue_take_reads(struct queue *queue);
 size_t queue_finish_reads(struct queue *queue, struct requests *finished);
 void queue_stop_using_reader(struct queue *queue);
 
+/* Returns whether the starved batch is one of this node's that has lost so many conflicts. */
+bool queue_gives_priority(const struct queue *queue, uint32_t conflicts);
+
 /* Returns the first open channel that is free to take requests; REPLICATED_LOG_PROPOSAL_CHANNELS:
  * none. */
 size_t queue_next_channel(const struct queue *queue);

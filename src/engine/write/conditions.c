@@ -278,7 +278,8 @@ static bool condition_validate(struct varve_batch *batch, struct condition *cond
     bool listed = false;
 
     condition->current = state_revision(state, now_ms);
-    if (condition->current != 0 && expiry_has_passed(state.expires_ms, now_ms + STORE_CLOCK_HOLD_MS))
+    if (condition->current != 0 &&
+        expiry_has_passed(state.expires_ms, now_ms + STORE_CLOCK_HOLD_MS))
         batch->conditions.needs_time_held = true;
     for (uint32_t i = 0; i < condition->revision_count && !listed; i++)
         listed = fixed64_decode(revisions + i * sizeof(uint64_t)) == condition->current;

@@ -19,7 +19,6 @@
 #define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
 #define LIMIT_INLINE_JSON_BYTES (64u << 10)       /* JSON above this size is handled by a worker */
 #define LIMIT_INLINE_BATCH_BYTES (8u << 10)    /* the same for a batch, whose bytes cost far more */
-#define LIMIT_CONFLICTS 20u                    /* of a request, before it may be given up */
 #define LIMIT_UNCHARGED_BYTES (64u << 10)      /* larger bodies and responses may wait in a queue */
 #define LIMIT_SMALL_RESPONSE_BYTES (1u << 20)  /* these never wait behind larger responses */
 #define LIMIT_BATCH_RESPONSE_BYTES (32u << 20) /* response to a batch; 413 if exceeded */

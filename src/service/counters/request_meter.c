@@ -138,6 +138,7 @@ void meter_merge(struct meter *into, const struct meter *from)
     counter_merge(&into->connections_timed_out, &from->connections_timed_out);
     for (int denial = 0; denial < METER_DENIAL_COUNT; denial++)
         counter_merge(&into->denials[denial], &from->denials[denial]);
+    counter_merge(&into->request_conflicts, &from->request_conflicts);
     counter_merge(&into->streams_started, &from->streams_started);
     counter_merge(&into->stream_items, &from->stream_items);
     counter_merge(&into->changes_sent, &from->changes_sent);

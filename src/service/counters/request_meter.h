@@ -162,6 +162,7 @@ struct meter {
     _Atomic uint64_t bytes_in, bytes_out; /* request and response bodies */
     _Atomic uint64_t connections_accepted, connections_refused, connections_timed_out;
     _Atomic uint64_t denials[METER_DENIAL_COUNT];
+    _Atomic uint64_t request_conflicts; /* attempts of requests that have lost to other writes */
     _Atomic uint64_t streams_started, stream_items;
     _Atomic uint64_t changes_sent;
     _Atomic uint64_t subscribers_lost; /* streams that fell behind the log that is kept */
@@ -171,7 +172,7 @@ struct meter {
     /* for clients of resp_listen */
     _Atomic uint64_t commands, commands_failed; /* commands served, and error replies sent */
     _Atomic uint64_t commands_deferred;         /* commands that ran on a worker */
-    _Atomic uint64_t command_conflicts;         /* commits that failed because of other writes */
+    _Atomic uint64_t command_conflicts;         /* attempts of pipelines that have lost */
     _Atomic uint64_t command_bytes_in, command_bytes_out;
     struct meter_requests command_times;
 };

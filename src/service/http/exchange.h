@@ -172,7 +172,7 @@ struct exchange {
     enum value_encoding encoding;
     enum varve_sync sync;
     struct lifetime lifetime;
-    void *state;          /* owned: from exchange_new_state; may be NULL */
+    void *state; /* owned: from exchange_new_state; may be NULL */
     void (*free_state)(void *state);
     enum range_form range_form;
     struct scan *scan;    /* owned; for GET /kv/range */
@@ -184,6 +184,7 @@ struct exchange {
     exchange_task_fn *task; /* what runs before `then` */
     struct work work;
     struct scheduler scheduler;
+    bool has_commit_status; /* of a rerun, so exchange_commit has only to report it */
     struct long_poll long_poll;
     struct forward *forward; /* owned by the proxy; NULL: the request has not been forwarded */
     bool is_proxied;         /* the present attempt was sent to other nodes */
@@ -314,8 +315,9 @@ void exchange_suspend(struct exchange *exchange, exchange_then_fn *then);
 enum exchange_outcome exchange_is_done(struct exchange *exchange, enum varve_status status);
 
 /* Restarts a request whose commit has failed because a key that it has read has changed, or refuses
- * it after too many such conflicts. `is_contended` is as in struct scheduler. */
-enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool is_contended);
+ * it if a node has tried until request_timeout. On a single server, its task then runs on the
+ * commit thread, and has to seal the transaction. */
+enum exchange_outcome exchange_after_conflict(struct exchange *exchange);
 
 /* Runs `task` on a scanner while the response is being sent. The request does not wait. */
 void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task);

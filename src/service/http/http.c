@@ -344,7 +344,8 @@ static void on_delivered(struct event_loop *loop, struct varve_write_request *re
     struct exchange *exchange = container_of(request, struct exchange, scheduler.write);
 
     /* A commit has ended. VARVE_WOULD_BLOCK is no end, because a worker submits it again. */
-    if (scheduler_is_committing(&exchange->scheduler) && request->status != VARVE_WOULD_BLOCK) {
+    if ((scheduler_is_committing(&exchange->scheduler) && request->status != VARVE_WOULD_BLOCK) ||
+        scheduler_has_result_of_rerun(&exchange->scheduler)) {
         exchange->committed_revision = request->status == VARVE_OK ? request->revision : 0;
         audit_deletion(exchange);
         work_end_commit(&exchange->work, request->status, request->revision);

@@ -25,6 +25,8 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.offsite_at = offsite_at <= env_wall_ms(env_posix()) / 1000 ? offsite_at : 0;
     metrics->server.offsite_failing = atomic_load(&service->is_offsite_failing);
 
+    metrics->server.reruns = atomic_load(&service->reruns);
+    metrics->server.rerun_us = atomic_load(&service->rerun_us);
     metrics->server.keys_evicted = atomic_load(&service->caches.keys_evicted);
     metrics->server.cache_puts_held = atomic_load(&service->caches.puts_held);
     caches_report(&service->caches, &metrics->caches);

@@ -28,6 +28,7 @@ struct metrics {
         uint64_t response_bytes, response_limit, responses_refused; /* of both resources */
         uint64_t offsite_at, offsite_failing;
         uint64_t keys_evicted, cache_puts_held;
+        uint64_t reruns, rerun_us;
     } server;
     struct quota_report quotas;
     struct cache_report caches;

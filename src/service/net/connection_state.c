@@ -52,7 +52,7 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->has_backlog = false;
     connection->excused_ms = 0;
     connection->response_bytes = 0;
-    connection->is_scan = false;
+    connection->is_scan = connection->is_short = false;
     connection->is_extended = false;
     connection->is_charged = false;
     connection->acked_ms = 0;
@@ -386,7 +386,7 @@ enum connection_action connection_check(struct connection *connection,
  * HALF_CLOSED_WORK_MS, or at once during a scan. */
 static bool peer_has_gone(const struct connection *connection, uint64_t age_ms)
 {
-    const bool heeds_half_close = connection->phase == CONNECTION_WORK &&
+    const bool heeds_half_close = connection->phase == CONNECTION_WORK && !connection->is_short &&
                                   (connection->is_scan || age_ms > HALF_CLOSED_WORK_MS);
     struct pollfd polled = {.fd = connection->fd, .events = heeds_half_close ? POLLRDHUP : 0};
     return poll(&polled, 1, 0) > 0;

@@ -63,12 +63,13 @@ struct connection {
     _Atomic int *cancel; /* borrowed: the flag of the work that runs for it; NULL: none */
     uint64_t alarm_ms;   /* when its request, which sleeps, wakes at the latest; 0: it is awake */
     enum connection_phase phase;
-    uint64_t since_ms;   /* when the phase began */
-    bool is_scan;        /* WORK: it is cancelled as soon as the client closes its sending side */
-    bool is_extended;    /* NEW, IDLE, HEADER, BODY: the deadline was already extended once */
-    uint64_t body_bytes; /* BODY: bytes received so far */
-    bool has_backlog;    /* BODY: the server is behind with reading the body */
-    uint64_t excused_ms; /* BODY: the age of the phase when that was last so */
+    uint64_t since_ms; /* when the phase began */
+    bool is_short;     /* WORK: it only waits for other writes, so a half-close never cancels it */
+    bool is_scan;      /* WORK: it is cancelled as soon as the client closes its sending side */
+    bool is_extended;  /* NEW, IDLE, HEADER, BODY: the deadline was already extended once */
+    uint64_t body_bytes;     /* BODY: bytes received so far */
+    bool has_backlog;        /* BODY: the server is behind with reading the body */
+    uint64_t excused_ms;     /* BODY: the age of the phase when that was last so */
     uint64_t response_bytes; /* RESPONSE: body size; STREAM: bytes produced so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
     uint64_t acked_before;   /* RESPONSE, if charged: bytes written before this response */

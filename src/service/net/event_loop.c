@@ -666,18 +666,20 @@ static void *run_loop(void *context)
 
         if (loop->now_ms >= loop->alarm_ms)
             ring_alarms(loop);
+        const uint64_t timer_ms = mailbox_run_timers(&loop->mailbox, loop->now_ms);
         if (loop->now_ms - loop->ticked_ms >= CONNECTION_CHECK_MS)
             tick(loop);
         const uint64_t until_ms = atomic_load_explicit(&loop->drain_until_ms, memory_order_acquire);
         if (until_ms != 0 && drain(loop, until_ms))
             break;
 
-        /* Choose how long the next iteration may sleep: at most until the next alarm. */
+        /* Choose how long the next iteration may sleep: at most until the next alarm or timer. */
         const int sleep_ms = until_ms != 0 ? DRAIN_SLEEP_MS : SLEEP_MS;
         timeout_ms = loop->sleeps_briefly ? BRIEF_SLEEP_MS : sleep_ms;
         if (has_more)
             timeout_ms = 0;
-        timeout_ms = (int)min_u64((uint64_t)timeout_ms, left_of(loop->alarm_ms, loop->now_ms));
+        const uint64_t due_ms = min_u64(loop->alarm_ms, timer_ms);
+        timeout_ms = (int)min_u64((uint64_t)timeout_ms, left_of(due_ms, loop->now_ms));
 
         /* While accepting is paused, ignore the listener, and wake up when the pause ends. */
         const uint64_t pause_ms = left_of(loop->accept_at_ms, loop->now_ms);

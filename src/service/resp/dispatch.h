@@ -46,6 +46,11 @@ enum commands_outcome commands_serve(struct session *session, struct transaction
  * to run again. */
 MUST_CHECK enum varve_status commands_run_step(struct session *session);
 
+/* Serves the commands of a lost pipeline after its first one, on the commit thread and in the
+ * session's own transaction. It stops after the work of one turn, and at a command that has to
+ * wait. The event loop continues there after the commit. */
+void commands_rerun_rest(struct session *session);
+
 /* Replies with the error for a command whose wait for a shared resource has timed out. */
 void commands_reply_busy(struct session *session);
 

@@ -8,6 +8,8 @@
 #include <assert.h>
 #include <string.h>
 
+#define REPORTS_MAX 100u
+
 static enum varve_status append_size(struct buf *out, size_t size)
 {
     return buf_append(out, &size, sizeof size);
@@ -33,6 +35,18 @@ enum varve_status multi_queue(struct call *call, const struct command *command)
         return VARVE_OK;
     }
 
+    /* A transaction that writes may have to run on the commit thread, while all writes wait. */
+    const size_t reports = queue->reports + ((command->flags & COMMAND_REPORTS) != 0 ? 1 : 0);
+    const bool writes = queue->writes || (command->flags & COMMAND_WRITES) != 0;
+    if (writes && reports > REPORTS_MAX) {
+        queue->has_errors = true;
+        reply_error(call->reply,
+                    "ERR a transaction that writes can have at most %u of INFO, CONFIG, COMMAND "
+                    "and CLUSTER",
+                    REPORTS_MAX);
+        return VARVE_OK;
+    }
+
     enum varve_status status = session_queue_reserve(
         call->session, call->session->input.at + call->count * sizeof(size_t));
     if (status == VARVE_PAUSED)
@@ -43,7 +57,8 @@ enum varve_status multi_queue(struct call *call, const struct command *command)
     if (status == VARVE_OK) {
         work_charge(&call->session->work, queue->bytes.size - before);
         queue->count++;
-        queue->writes |= (command->flags & COMMAND_WRITES) != 0;
+        queue->reports = reports;
+        queue->writes = writes;
         reply_simple(call->reply, "QUEUED");
         return VARVE_OK;
     }

@@ -20,7 +20,8 @@
 #include "service/resp/dispatch.h"
 #include "service/state/service.h"
 
-/* After this many consecutive conflicts, a client retries in a transaction of its own. */
+/* In a cluster, a client retries in a transaction of its own after so many conflicts in a row. On a
+ * single server it leaves the shared transaction after the first, to run inside its commit. */
 #define CONFLICTS_MAX 3u
 #define PART_CONDITIONS 16u /* a part grows until it has at least this many conditions */
 
@@ -52,43 +53,6 @@ struct transaction *pipelines_transaction(struct pipelines *pipelines)
     transaction->db = service_db(pipelines->loop->service);
     transaction->depends_on = SIZE_MAX;
     return transaction;
-}
-
-/*
- * Returns whether `part` can be committed separately from `before`. Both must contain writes,
- * because the store does not commit a batch that has none.
- */
-static bool can_split(const struct pipelines *pipelines, const struct command_part *before,
-                      const struct command_part *part)
-{
-    return before->end.conditions - before->begin.conditions >= PART_CONDITIONS &&
-           before->end.writes > before->begin.writes && part->end.writes > part->begin.writes &&
-           pipelines->transaction.depends_on >= part->begin.writes &&
-           pipelines->part_count < COMMAND_PARTS_MAX;
-}
-
-void pipelines_add(struct pipelines *pipelines, struct session *session)
-{
-    assert(session->in_pipeline && pipelines->pending == 0);
-    assert(pipelines->part_count < COMMAND_PARTS_MAX); /* can_split keeps the last one free */
-    session_list_add_waiting(&pipelines->members, session);
-
-    /* The pipeline begins as a new part: all that the transaction has gained since the last one. */
-    struct command_part *part = &pipelines->parts[pipelines->part_count++];
-    part->begin = part > pipelines->parts ? part[-1].end : (struct transaction_mark){0};
-    part->end = transaction_mark(&pipelines->transaction);
-    part->member_count = 1;
-    part->conflicts = session->scheduler.conflicts;
-    part->scheduler.token_generation = session->scheduler.token_generation;
-
-    /* Merge it into the part before for as long as the two cannot be committed separately. A part
-     * needs the oldest token generation of its members, which the earlier part has already. */
-    for (; part > pipelines->parts && !can_split(pipelines, part - 1, part);
-         part--, pipelines->part_count--) {
-        part[-1].end = part->end;
-        part[-1].member_count += part->member_count;
-        part[-1].conflicts = (unsigned)max_u64(part[-1].conflicts, part->conflicts);
-    }
 }
 
 void pipelines_wait(struct pipelines *pipelines, struct session *session)
@@ -138,6 +102,10 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
 
     /* Either way its commands are served once more: to run again, or to report the failure. */
     session->outcome = COMMANDS_YIELD;
+    if (status == VARVE_CONFLICT) {
+        meter_add(&pipelines->loop->meter.command_conflicts, 1);
+        session->lost_until = max_u64(session->lost_until, session->in_at);
+    }
     if (scheduler_decide_commit(scheduler, &status, is_shared) == SCHEDULER_FINISH) {
         session_refuse_pipeline(session, status);
         return;
@@ -152,6 +120,57 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
         pipelines->alone++;
 }
 
+/*
+ * Returns whether `part` can be committed separately from `before`. Both must contain writes,
+ * because the store does not commit a batch that has none.
+ */
+static bool can_split(const struct pipelines *pipelines, const struct command_part *before,
+                      const struct command_part *part)
+{
+    return before->end.conditions - before->begin.conditions >= PART_CONDITIONS &&
+           before->end.writes > before->begin.writes && part->end.writes > part->begin.writes &&
+           pipelines->transaction.depends_on >= part->begin.writes &&
+           pipelines->part_count < COMMAND_PARTS_MAX;
+}
+
+void pipelines_add(struct pipelines *pipelines, struct session *session)
+{
+    assert(session->in_pipeline && pipelines->pending == 0);
+    assert(pipelines->part_count < COMMAND_PARTS_MAX); /* can_split keeps the last one free */
+    struct transaction *transaction = &pipelines->transaction;
+    struct command_part *part = &pipelines->parts[pipelines->part_count];
+
+    /* The pipeline begins as a new part: all that the transaction has gained since the last one. */
+    part->begin = part > pipelines->parts ? part[-1].end : (struct transaction_mark){0};
+    part->end = transaction_mark(transaction);
+
+    /* With a hot key it is bound to lose, and would take the other pipelines of its part along. So
+     * it leaves for its rerun at once, which also saves it the wait for a sync. */
+    if (transaction_has_read_hot_key(transaction, &pipelines->loop->service->hot_keys,
+                                     part->begin)) {
+        const struct varve_write_request lost = {.status = VARVE_CONFLICT};
+        transaction_go_back(transaction, part->begin);
+        end_pipeline(pipelines, session, &lost, /* is_shared */ false);
+        session_list_add_ready(pipelines->ready, session);
+        return;
+    }
+
+    session_list_add_waiting(&pipelines->members, session);
+    pipelines->part_count++;
+    part->member_count = 1;
+    part->conflicts = scheduler_rank(&session->scheduler);
+    part->scheduler.token_generation = session->scheduler.token_generation;
+
+    /* Merge it into the part before for as long as the two cannot be committed separately. A part
+     * needs the oldest token generation of its members, which the earlier part has already. */
+    for (; part > pipelines->parts && !can_split(pipelines, part - 1, part);
+         part--, pipelines->part_count--) {
+        part[-1].end = part->end;
+        part[-1].member_count += part->member_count;
+        part[-1].conflicts = (unsigned)max_u64(part[-1].conflicts, part->conflicts);
+    }
+}
+
 /* Ends the pipeline of each member with the result of its part, and makes the sessions ready. Call
  * it when all parts have their results. The members are listed in the order of the parts. */
 static void end_all_pipelines(struct pipelines *pipelines)
@@ -163,8 +182,6 @@ static void end_all_pipelines(struct pipelines *pipelines)
 
     for (size_t i = 0; i < pipelines->part_count; i++) {
         const struct command_part *part = &pipelines->parts[i];
-        if (part->scheduler.write.status == VARVE_CONFLICT)
-            meter_add(&pipelines->loop->meter.command_conflicts, 1);
         for (size_t member = 0; member < part->member_count; member++) {
             end_pipeline(pipelines, session, &part->scheduler.write, part->member_count > 1);
             session_list_add_ready(pipelines->ready, session);
@@ -239,7 +256,19 @@ bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_requ
 
 /* Commands on other threads */
 
-/* Runs a step of an offloaded command, on a worker or scanner. After the last step, plans the
+/* Makes the batch of the commands that have run on another thread. Never pauses: they have replied,
+ * and each write has reserved what its commit needs. */
+static enum varve_status seal_offloaded(struct session *session)
+{
+    /* transaction_seal would reserve more for the replies of reads that follow in a rerun. */
+    struct transaction *transaction = &session->transaction;
+    if (!work_is_rerun(&session->work))
+        return transaction_seal(transaction);
+    return transaction_fill(transaction, (struct transaction_mark){0},
+                            transaction_mark(transaction), &transaction->batch);
+}
+
+/* Runs a step of an offloaded command, or a rerun. After the last step, plans the
  * commit of its writes, if it has any. */
 enum varve_status pipelines_run_step(struct scheduler *scheduler)
 {
@@ -248,10 +277,12 @@ enum varve_status pipelines_run_step(struct scheduler *scheduler)
     enum varve_status status = commands_run_step(session);
     if (work_has_next_step(&session->work, status))
         return status;
+    if (status == VARVE_OK && work_is_rerun(&session->work))
+        commands_rerun_rest(session);
 
     /* Without writes there is nothing to validate, because all reads saw one snapshot. */
     if (transaction_write_count(transaction) > 0) {
-        status = transaction_seal(transaction);
+        status = seal_offloaded(session);
         if (status == VARVE_OK) {
             scheduler_plan_commit(scheduler, transaction, VARVE_SYNC_DEFAULT);
             transaction->batch = NULL; /* pipelines_take_back frees it */

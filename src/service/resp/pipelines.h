@@ -22,7 +22,7 @@ struct command_part {
     struct scheduler scheduler; /* only commits; owns the batch of its `write`, which may be NULL */
     struct transaction_mark begin, end;
     size_t member_count;
-    unsigned conflicts; /* the most that one of its members has had in a row */
+    unsigned conflicts; /* the highest scheduler_rank of its members */
 };
 
 struct pipelines {

@@ -35,8 +35,10 @@
 struct session_queue {
     bool is_open;
     bool has_errors; /* EXEC will be refused */
+    bool has_exec;   /* EXEC has arrived, so the client is not to blame for any further time */
     bool writes;     /* one of the commands writes */
     size_t count;
+    size_t reports;          /* commands with COMMAND_REPORTS */
     size_t charged_bytes;    /* its part of the session's memory for bodies */
     uint64_t since_ms;       /* when the loop first saw that it is large; 0: not yet */
     struct buf bytes;        /* owned */
@@ -138,6 +140,7 @@ struct session {
     /* If this is not VARVE_OK, write commands before input offset refused_until fail with it. */
     enum varve_status refusal;
     size_t refused_until;
+    size_t lost_until; /* the commands before this input offset have lost a conflict */
 
     struct work work; /* of this time slice, or of the command that another thread executes */
     struct session_queue queue;

@@ -9,6 +9,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "service/transaction/counter.h"
 
 static const struct command_expiry never = {0};
 

@@ -23,6 +23,7 @@
 #include "service/http/exchange.h"
 #include "service/message/header_values.h"
 #include "service/transaction/batch_operations.h"
+#include "service/transaction/counter.h"
 
 struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
@@ -238,11 +239,12 @@ static enum varve_status execute_batch(struct exchange *exchange)
     if (status != VARVE_OK)
         return set_batch_problem(exchange, status);
 
-    /* A commit may have to be repeated if it has conditions. In a cluster any commit may, because
-     * the map of slots or the list of tokens can change. Otherwise free the operations now, unless
-     * the request log is to name their keys. */
-    const bool may_be_repeated =
-        transaction->conditions.size > 0 || exchange->loop->service->cluster != NULL;
+    /* A batch may have to be repeated if it reads, and its checks are needed for a 412. In a
+     * cluster any commit may be repeated, because the map of slots or the list of tokens can
+     * change. Otherwise free the operations now, unless the request log is to name their keys. */
+    const bool may_be_repeated = transaction->conditions.size > 0 ||
+                                 work_is_rerun(&exchange->work) ||
+                                 exchange->loop->service->cluster != NULL;
     if (!may_be_repeated && !exchange->logs_keys)
         batch_ops_deinit(&batch->ops);
     return VARVE_OK;
@@ -296,10 +298,9 @@ static bool report_failed_checks(struct exchange *exchange)
  * a key that the batch has read, so the batch is executed again. */
 static enum exchange_outcome handle_conflict(struct exchange *exchange)
 {
-    const struct batch *batch = exchange->state;
     if (report_failed_checks(exchange))
         return exchange_refuse(exchange);
-    return exchange_after_conflict(exchange, /* is_contended */ batch->traits.updates);
+    return exchange_after_conflict(exchange);
 }
 
 /* Responds to a lone add in a cluster, whose result is known only after the commit. */

@@ -155,9 +155,9 @@ static enum exchange_outcome finish_lock_request(struct exchange *exchange,
                                                  enum varve_status status)
 {
     uint64_t revision = 0;
-    if (status == VARVE_CONFLICT && /* the first condition is the read of the lock */
-        !transaction_condition_held(&exchange->transaction, 0, &revision))
-        return exchange_after_conflict(exchange, /* is_contended */ true);
+    if (status == VARVE_CONFLICT && transaction_has_read(&exchange->transaction) &&
+        !transaction_condition_held(&exchange->transaction, 0, &revision)) /* the lock's is first */
+        return exchange_after_conflict(exchange);
     if (exchange->method == METHOD_UNLOCK)
         return kv_finish_delete(exchange, status);
     return kv_finish_put(exchange, status);

@@ -71,6 +71,27 @@ void mailbox_submit(struct mailbox *mailbox, struct service *service)
     service_submit(service, list, WORK_ON_LOOP, mailbox->token_generation);
 }
 
+void mailbox_start_timer(struct mailbox *mailbox, struct mailbox_timer *timer)
+{
+    struct mailbox_timer **link = &mailbox->timers;
+    while (*link != NULL && (*link)->until_ms <= timer->until_ms)
+        link = &(*link)->next;
+    timer->next = *link;
+    *link = timer;
+}
+
+uint64_t mailbox_run_timers(struct mailbox *mailbox, uint64_t now_ms)
+{
+    while (mailbox->timers != NULL && mailbox->timers->until_ms <= now_ms) {
+        struct varve_write_request *request = mailbox->timers->request;
+        mailbox->timers = mailbox->timers->next;
+        request->status = VARVE_OK;
+        request->next = NULL;
+        receive(&mailbox->receiver, request);
+    }
+    return mailbox->timers != NULL ? mailbox->timers->until_ms : UINT64_MAX;
+}
+
 bool mailbox_clear_signal(struct mailbox *mailbox)
 {
     eventfd_t count = 0;

@@ -2,8 +2,15 @@
 #include "service/scheduler/scheduler.h"
 
 #include "base/hash.h"
+#include "base/minmax.h"
+#include "engine/write/commit_turn.h"
 #include "os/mutex.h"
 #include "service/config/limits.h"
+
+/* On a node, a request pauses once priority has failed it this often. The pauses double from 2 ms
+ * to about a second. When they reach that, it no longer asks for priority. */
+#define BACKOFF_AFTER_CONFLICTS 3u
+#define BACKOFF_DOUBLINGS_MAX 10u
 
 void scheduler_init(struct scheduler *scheduler, struct service *service, struct mailbox *mailbox,
                     struct work *work, scheduler_step_fn *step)
@@ -83,6 +90,20 @@ enum varve_status scheduler_admit_write(struct scheduler *scheduler)
     return work_reserve(scheduler->work, RESOURCE_WRITES, 1);
 }
 
+enum varve_status scheduler_admit_attempt(struct scheduler *scheduler)
+{
+    if (scheduler->conflicts == 0)
+        return VARVE_OK;
+
+    /* In a cluster etcd sets the order of commits, so a request can only try again. */
+    if (scheduler->service->cluster != NULL)
+        return scheduler->backoff.until_ms != 0 ? work_pause(scheduler->work, RETRY_BACKOFF)
+                                                : VARVE_OK;
+
+    RETURN_UNLESS_OK(scheduler_admit_write(scheduler));
+    return work_pause(scheduler->work, RETRY_IN_COMMIT);
+}
+
 enum varve_status scheduler_admit_job(struct scheduler *scheduler)
 {
     const enum scheduler_destination destination = scheduler->destination;
@@ -148,20 +169,53 @@ static enum scheduler_action confirm_refusal(struct scheduler *scheduler, enum v
     return SCHEDULER_FINISH;
 }
 
+/* Returns whether priority has failed the request so often that it must be losing to plain puts or
+ * to expiries. Holding back other transactions for it would only slow them down. */
+static bool is_beyond_priority(const struct scheduler *scheduler)
+{
+    return scheduler->starved_conflicts == BACKOFF_AFTER_CONFLICTS + BACKOFF_DOUBLINGS_MAX;
+}
+
+unsigned scheduler_rank(const struct scheduler *scheduler)
+{
+    return is_beyond_priority(scheduler) ? 0 : scheduler->conflicts;
+}
+
+/* Plans a pause before the next attempt of a request that keeps losing conflicts on a node
+ * (exponential backoff with jitter). */
+static void plan_backoff(struct scheduler *scheduler)
+{
+    struct service *service = scheduler->service;
+
+    /* All nodes hold back other transactions for the request that has lost most often. If it paused
+     * at once, they would all wait for it. So it pauses only when that priority does not help. */
+    if (!is_beyond_priority(scheduler)) {
+        if (!cluster_gives_priority(service->cluster, scheduler->conflicts))
+            return;
+        scheduler->starved_conflicts++;
+    }
+    if (scheduler->starved_conflicts <= BACKOFF_AFTER_CONFLICTS)
+        return;
+
+    const uint64_t half_ms = 1u << (scheduler->starved_conflicts - BACKOFF_AFTER_CONFLICTS - 1);
+    const uint64_t jitter_ms = monotonic_us() % (half_ms + 1);
+    const uint64_t last_attempt_ms =
+        scheduler->first_conflict_ms + atomic_load(&service->request_timeout_ms) + 1;
+    scheduler->backoff.until_ms = min_u64(monotonic_ms() + half_ms + jitter_ms, last_attempt_ms);
+}
+
 /* Counts a conflict, and returns whether the request may try once more. */
 static bool count_conflict_and_may_retry(struct scheduler *scheduler)
 {
-    const uint64_t now_ms = monotonic_ms();
-    if (scheduler->conflicts == 0)
-        scheduler->first_conflict_ms = now_ms;
     scheduler->conflicts++;
-    if (scheduler->conflicts < LIMIT_CONFLICTS)
+    if (scheduler->service->cluster == NULL) /* its next attempt cannot lose */
         return true;
 
-    /* Requests that compete for a key, such as a counter, may retry until request_timeout, because
-     * each of their conflicts is another request's success. */
-    return scheduler->is_contended && now_ms - scheduler->first_conflict_ms <=
-                                          atomic_load(&scheduler->service->request_timeout_ms);
+    const uint64_t now_ms = monotonic_ms();
+    if (scheduler->conflicts == 1)
+        scheduler->first_conflict_ms = now_ms;
+    return now_ms - scheduler->first_conflict_ms <=
+           atomic_load(&scheduler->service->request_timeout_ms);
 }
 
 /* Returns what the protocol has to do with a request that could not finish, for this `reason`:
@@ -223,12 +277,16 @@ static enum scheduler_action decide(struct scheduler *scheduler, enum retry_reas
     case RETRY_SHARED_FAILURE:
         return SCHEDULER_RESTART;
 
-    /* A key that the request has read has changed before its commit. */
+    /* A key that the request has read has changed before its commit. The protocol discards that
+     * attempt, and scheduler_admit_attempt then gives one of the next two reasons. */
     case RETRY_CONFLICT:
         if (count_conflict_and_may_retry(scheduler))
             return SCHEDULER_RESTART;
-        *status = VARVE_BUSY; /* too many conflicts */
         break;
+    case RETRY_IN_COMMIT:
+        return offload_to(scheduler, SCHEDULER_TO_COMMIT_THREAD);
+    case RETRY_BACKOFF:
+        return wait_for(scheduler, SCHEDULER_TO_TIMER);
     }
     return SCHEDULER_FINISH;
 }
@@ -264,12 +322,25 @@ enum scheduler_action scheduler_decide(struct scheduler *scheduler, enum varve_s
     }
 }
 
+static enum scheduler_action decide_conflict(struct scheduler *scheduler, enum varve_status *status,
+                                             bool is_shared)
+{
+    const enum scheduler_action action = decide(scheduler, RETRY_CONFLICT, status);
+
+    /* In a shared batch the reads of another client may have lost. Plain puts must not pause. */
+    if (action == SCHEDULER_RESTART && scheduler->service->cluster != NULL && !is_shared)
+        plan_backoff(scheduler);
+    return action;
+}
+
 enum scheduler_action scheduler_decide_commit(struct scheduler *scheduler,
                                               enum varve_status *status, bool is_shared)
 {
     switch (*status) {
     case VARVE_CONFLICT:
-        return decide(scheduler, RETRY_CONFLICT, status);
+        return decide_conflict(scheduler, status, is_shared);
+    case VARVE_PAUSED: /* a rerun has read a write that was not committed; nothing is written */
+        return decide(scheduler, RETRY_SHARED_FAILURE, status);
     case VARVE_MOVED: /* the slot map or the list of tokens has changed; nothing is written */
         return decide(scheduler, RETRY_MAP_CHANGED, status);
     case VARVE_OUTCOME_UNKNOWN: /* a second commit might write twice */
@@ -282,7 +353,10 @@ enum scheduler_action scheduler_decide_commit(struct scheduler *scheduler,
 
 void scheduler_forget_conflicts(struct scheduler *scheduler)
 {
-    scheduler->conflicts = 0;
+    scheduler->conflicts = scheduler->starved_conflicts = 0;
+    scheduler->worker_bytes = 0;
+    scheduler->has_been_rerun = false;
+    scheduler->backoff.until_ms = 0;
 }
 
 void scheduler_forget_waits(struct scheduler *scheduler)
@@ -295,14 +369,18 @@ void scheduler_forget_waits(struct scheduler *scheduler)
 
 /* Handing over */
 
-void scheduler_plan_commit(struct scheduler *scheduler, const struct transaction *transaction,
+void scheduler_plan_commit(struct scheduler *scheduler, struct transaction *transaction,
                            enum varve_sync sync)
 {
     scheduler->write.batch = transaction->batch;
     scheduler->write.sync = sync;
+    if (work_is_rerun(transaction->work)) { /* it is inside its commit already */
+        scheduler->write.status = transaction_join_turn(transaction);
+        return;
+    }
 
     /* The nodes of a cluster use `tries` to let a batch win that keeps losing conflicts. */
-    scheduler->write.tries = transaction_has_read(transaction) ? scheduler->conflicts + 1 : 0;
+    scheduler->write.tries = transaction_has_read(transaction) ? scheduler_rank(scheduler) + 1 : 0;
 
     /* Submitting looks at each key, for duplicates and for its revision. With many keys that takes
      * too long for an event loop. */
@@ -343,6 +421,7 @@ static void run_step(struct thread_job *job)
     struct scheduler *scheduler = container_of(job, struct scheduler, job);
     work_begin(scheduler->work, WORK_ON_WORKER);
     const enum varve_status status = scheduler->step(scheduler);
+    scheduler->worker_bytes += scheduler->work->spent;
 
     if (scheduler_is_committing(scheduler))
         run_commit(job);
@@ -362,6 +441,59 @@ static void submit_job(struct scheduler *scheduler, struct thread_pool *pool,
     scheduler->job.run = run;
     scheduler->job.priority = priority;
     thread_pool_submit(pool, &scheduler->job);
+}
+
+/* Runs one request in the turn, and leaves its status and its batch in its `write`. */
+static void run_in_turn(struct scheduler *scheduler, struct transaction_turn *turn)
+{
+    struct service *service = scheduler->service;
+    struct work *work = scheduler->work;
+    const uint64_t began_us = monotonic_us();
+
+    work_begin(work, WORK_ON_WORKER);
+    work->turn = turn;
+    scheduler->write.status = VARVE_OK; /* unless scheduler_plan_commit finds a failed condition */
+    const enum varve_status status = scheduler->step(scheduler);
+    work->turn = NULL;
+    scheduler->has_been_rerun = true;
+    turn->spent += work->spent;
+    if (status != VARVE_OK)
+        scheduler->write.status = status;
+
+    /* If the store pauses the request after all, an earlier batch of the turn has failed. */
+    if (status != VARVE_PAUSED)
+        work->reason = RETRY_SHARED_FAILURE;
+
+    meter_add(&service->reruns, 1);
+    meter_add(&service->rerun_us, monotonic_us() - began_us);
+}
+
+/* Runs waiting requests in their order, until they have done the work of one turn. */
+static void build_turn(struct commit_source *source, struct commit_turn *commit)
+{
+    struct transaction_turn turn = {.commit = commit};
+    while (!turn.is_full && turn.spent < WORK_TURN_BYTES) {
+        struct varve_write_request *write = commit_turn_next(commit);
+        if (write == NULL)
+            break;
+        struct scheduler *scheduler = container_of(write, struct scheduler, write);
+        turn.hot_keys = &scheduler->service->hot_keys;
+        run_in_turn(scheduler, &turn);
+    }
+    transaction_deinit(&turn.earlier);
+}
+
+/* Queues the request for the commit thread, which runs it, commits it and delivers it. */
+static void submit_rerun(struct scheduler *scheduler)
+{
+    static struct commit_source source = {.build = build_turn};
+
+    /* A request that has had to leave a turn returns with its priority. */
+    enum commit_turn_place place =
+        scheduler_is_long(scheduler) ? COMMIT_TURN_LONG : COMMIT_TURN_LAST;
+    if (scheduler->has_been_rerun)
+        place = COMMIT_TURN_FIRST;
+    varve_write_in_turn(service_db(scheduler->service), &source, &scheduler->write, place);
 }
 
 static void enqueue(struct scheduler *scheduler)
@@ -390,6 +522,7 @@ void scheduler_hand_over(struct scheduler *scheduler)
     /* These waits may be long, so a write gives its permit to others meanwhile. */
     if (scheduler->destination == SCHEDULER_TO_CACHE ||
         scheduler->destination == SCHEDULER_TO_SLOT ||
+        scheduler->destination == SCHEDULER_TO_TIMER ||
         scheduler->destination == SCHEDULER_TO_WAIT_QUEUE)
         work_release(scheduler->work, RESOURCE_WRITES);
 
@@ -424,6 +557,14 @@ void scheduler_hand_over(struct scheduler *scheduler)
         break;
     case SCHEDULER_TO_STORE_BY_WORKER:
         submit_job(scheduler, service->workers, THREAD_JOB_HIGH, run_commit);
+        break;
+    case SCHEDULER_TO_COMMIT_THREAD:
+        scheduler->write.batch = NULL; /* until the rerun plans a commit */
+        submit_rerun(scheduler);
+        break;
+    case SCHEDULER_TO_TIMER:
+        scheduler->backoff.request = &scheduler->write;
+        mailbox_start_timer(scheduler->mailbox, &scheduler->backoff);
         break;
     case SCHEDULER_TO_CACHE:
         hold_for_cache(scheduler);
@@ -462,10 +603,13 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
             scheduler->write.status == VARVE_BUSY && is_denied_by_stall(scheduler);
     }
 
+    if (origin == SCHEDULER_TO_TIMER)
+        scheduler->backoff.until_ms = 0;
+
     /* After a wait, the request starts again. The exception is a wait that was planned with
      * scheduler_plan_enqueue, which has no retry reason. */
     if (origin == SCHEDULER_TO_BARRIER || origin == SCHEDULER_TO_CACHE ||
-        origin == SCHEDULER_TO_SLOT ||
+        origin == SCHEDULER_TO_SLOT || origin == SCHEDULER_TO_TIMER ||
         (origin == SCHEDULER_TO_WAIT_QUEUE && scheduler->reason == RETRY_QUOTA))
         return work_pause(scheduler->work, RETRY_WAIT_IS_OVER);
     return scheduler->write.status;

@@ -47,6 +47,8 @@ enum scheduler_destination {
     SCHEDULER_TO_TOKENS_OF_ALL,   /* a change of tokens that waits for those in other groups */
     SCHEDULER_TO_STORE,           /* a commit, with the other writes of the loop's iteration */
     SCHEDULER_TO_STORE_BY_WORKER, /* a commit whose submission is too slow for the loop */
+    SCHEDULER_TO_COMMIT_THREAD,   /* a rerun, and the commit that it plans */
+    SCHEDULER_TO_TIMER,           /* until the end of its pause after conflicts */
     SCHEDULER_TO_CACHE,           /* until the cache of its put has room */
     SCHEDULER_TO_BARRIER,         /* until this node has applied all acknowledged writes */
     SCHEDULER_TO_SLOT,            /* until its slot is no longer frozen, or has arrived */
@@ -56,8 +58,9 @@ enum scheduler_destination {
 struct scheduler;
 
 /* Runs a step of the request on a worker or scanner, with a new budget. It is called again as long
- * as work_has_next_step. If it calls scheduler_plan_commit, the commit follows at once, and the
- * loop gets the commit's status instead of the step's. */
+ * as work_has_next_step. A rerun on the commit thread is a single step. If it calls
+ * scheduler_plan_commit, the commit follows at once, and the loop gets the commit's status instead
+ * of the step's. */
 typedef enum varve_status scheduler_step_fn(struct scheduler *scheduler);
 
 struct scheduler {
@@ -66,17 +69,19 @@ struct scheduler {
     struct work *work;       /* borrowed */
     scheduler_step_fn *step;
 
-    /* Set by the protocol: the request competes with other writers of its keys, as a counter does.
-     * It then survives conflicts for longer. */
-    bool is_contended;
     /* Set by the protocol for each attempt: the generation of a list of tokens in which the
      * request's token is valid. */
     uint64_t token_generation;
 
     enum retry_reason reason; /* of the last action */
     enum scheduler_destination destination;
-    unsigned conflicts; /* in a row */
+    unsigned conflicts;  /* in a row */
+    size_t worker_bytes; /* the work of its steps on workers; see scheduler_is_long */
+    bool has_been_rerun; /* since its conflict */
+    /* In a cluster. */
     uint64_t first_conflict_ms;
+    unsigned starved_conflicts;   /* those after which all nodes have given it priority */
+    struct mailbox_timer backoff; /* `until_ms` is 0 unless it has to pause before it runs again */
 
     /* The commit or the barrier. Whatever the request waits for, this arrives in the mailbox. */
     struct varve_write_request write;
@@ -94,6 +99,11 @@ void scheduler_init(struct scheduler *scheduler, struct service *service, struct
  * many connections wait for commits already. */
 MUST_CHECK enum varve_status scheduler_admit_write(struct scheduler *scheduler);
 
+/* Decides whether a request that may have lost a conflict can be executed here and now. Call it
+ * before each attempt, and pass a failure to scheduler_decide. VARVE_PAUSED: it has to run inside
+ * its commit, or to pause first. Otherwise fails like scheduler_admit_write. */
+MUST_CHECK enum varve_status scheduler_admit_attempt(struct scheduler *scheduler);
+
 /* Decides whether the request may go to its planned destination. The threads for administration and
  * the writers may wait for as long as the disk hangs, so their queues have a limit. VARVE_BUSY:
  * RESOURCE_JOBS is used up, and the plan is dropped. The protocol releases that resource. */
@@ -109,10 +119,15 @@ MUST_CHECK enum scheduler_action scheduler_decide(struct scheduler *scheduler,
 
 /* Decides what follows a commit that has failed with `*status`: SCHEDULER_RESTART or
  * SCHEDULER_FINISH. Call it with VARVE_CONFLICT only if the conditions that have failed are those
- * of reads, not the client's own. If it gives up after conflicts, `*status` becomes VARVE_BUSY.
- * `is_shared`: the batch also had the writes of other clients. */
+ * of reads, not the client's own. With SCHEDULER_FINISH, that status means that a node has
+ * given up after request_timeout. `is_shared`: the batch also had the writes of other clients. */
 MUST_CHECK enum scheduler_action scheduler_decide_commit(struct scheduler *scheduler,
                                                          enum varve_status *status, bool is_shared);
+
+/* What a client is told when a node has given up. */
+#define CONFLICTS_TEXT                                                                             \
+    "concurrent changes to the keys that the request reads kept it from committing until "         \
+    "request_timeout; nothing was applied"
 
 /* For a scheduler that serves several requests, one after the other. Call the first after a commit
  * that is not repeated. Call the second when a request arrives, or reads again after a sleep: an
@@ -129,8 +144,9 @@ static inline void scheduler_plan(struct scheduler *scheduler,
     scheduler->destination = destination;
 }
 
-/* Plans the commit of a sealed transaction, whose batch is borrowed until scheduler_take_back. */
-void scheduler_plan_commit(struct scheduler *scheduler, const struct transaction *transaction,
+/* Plans the commit of a sealed transaction, whose batch is borrowed until scheduler_take_back. In a
+ * rerun it also evaluates the client's conditions, whose failure becomes the commit's status. */
+void scheduler_plan_commit(struct scheduler *scheduler, struct transaction *transaction,
                            enum varve_sync sync);
 
 /* Plans a wait in a queue, for what work_reserve has denied, until `until_ms` of monotonic_ms, or
@@ -150,11 +166,27 @@ void scheduler_deliver(struct scheduler *scheduler, enum varve_status status);
  * scheduler_decide restarts the request. */
 MUST_CHECK enum varve_status scheduler_take_back(struct scheduler *scheduler);
 
+/* Returns whether the attempt that has lost a conflict has done enough work to fill a turn. */
+static inline bool scheduler_is_long(const struct scheduler *scheduler)
+{
+    return scheduler->worker_bytes >= WORK_TURN_BYTES;
+}
+
+/* Returns the conflicts by which a cluster ranks the request when it gives priority to one. */
+unsigned scheduler_rank(const struct scheduler *scheduler);
+
 /* Returns whether a commit is planned, or is in flight and has not been taken back. */
 static inline bool scheduler_is_committing(const struct scheduler *scheduler)
 {
     return scheduler->destination == SCHEDULER_TO_STORE ||
            scheduler->destination == SCHEDULER_TO_STORE_BY_WORKER;
+}
+
+/* Returns whether the request has come back from a rerun that has planned a commit, and has not
+ * been taken back. Its `write` has the result of that commit. */
+static inline bool scheduler_has_result_of_rerun(const struct scheduler *scheduler)
+{
+    return scheduler->destination == SCHEDULER_TO_COMMIT_THREAD && scheduler->write.batch != NULL;
 }
 
 /* True for a commit or a barrier that no worker has to touch. */

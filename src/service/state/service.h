@@ -20,6 +20,7 @@
 #include "service/config/token_auth.h"
 #include "service/counters/system_stats.h"
 #include "service/log/logger.h"
+#include "service/transaction/hot_keys.h"
 #include "service/transaction/work_context.h"
 #include "shards/shards.h"
 
@@ -85,6 +86,9 @@ struct service {
     _Atomic int state;             /* enum service_state */
 
     struct caches caches;
+    struct hot_keys hot_keys;
+    /* Written by the commit thread: the requests that it has run again, and its time for that. */
+    _Atomic uint64_t reruns, rerun_us;
 
     _Atomic uint64_t reloads, reloads_failed;
     struct disk_space disk_space; /* the main thread refreshes it every few seconds */

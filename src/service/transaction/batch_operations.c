@@ -2,6 +2,8 @@
  * its reads follow. So after a conflict, the n-th condition belongs to the n-th such check. */
 #include "service/transaction/batch_operations.h"
 
+#include "service/transaction/counter.h"
+
 #define COPY_SLACK_BYTES (1u << 20) /* for the bookkeeping of copies, and the sums of adds */
 
 enum varve_status operations_begin(struct transaction *transaction, struct varve_client_op *ops,

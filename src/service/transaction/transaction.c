@@ -16,15 +16,12 @@
 
 #include <varve/changes.h>
 
-#include "base/hash.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "base/text/decimal.h"
 #include "engine/core/fixed_time.h"
 #include "engine/replica/api.h"
 #include "service/config/token_auth.h"
 
-#define KEYS_WITHOUT_INDEX 8u /* up to this many keys are searched linearly */
 /* A write of one key has at most two conditions, If-Match and If-None-Match. */
 #define CONDITIONS_OF_A_KEY 2u
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
@@ -67,69 +64,11 @@ static size_t condition_count(const struct transaction *transaction)
     return transaction->conditions.size / sizeof(struct transaction_condition);
 }
 
-/* The index */
-
-/* An array of `count` structs of `stride` bytes, each of which begins with its key. */
-struct keys {
-    const uint8_t *items;
-    size_t stride, count;
-};
-
-static struct varve_slice key_at(struct keys keys, size_t at)
+/* Returns the snapshot that the transaction reads, or NULL. In a rerun it is that of the turn. */
+static const struct varve_snapshot *snapshot_of(const struct transaction *transaction)
 {
-    return *(const struct varve_slice *)(const void *)(keys.items + at * keys.stride);
-}
-
-/* Returns the entry of `key`, or the empty entry where it belongs. */
-static uint32_t *index_entry(const struct transaction_index *index, struct keys keys,
-                             struct varve_slice key)
-{
-    size_t at = hash_for_table(key) & (index->size - 1);
-    while (index->entries[at] != 0 &&
-           varve_slice_compare(key_at(keys, index->entries[at] - 1), key) != 0)
-        at = (at + 1) & (index->size - 1);
-    return &index->entries[at];
-}
-
-/* Forgets the index if it has more than the first `count` keys. */
-static void index_truncate(struct transaction_index *index, size_t count)
-{
-    if (index->count <= count)
-        return;
-    free(index->entries);
-    *index = (struct transaction_index){0};
-}
-
-/* Finds the 1-based position of the last of `keys` that equals `key`; 0: there is none. A few keys
- * are searched linearly. For more, it first brings the hash table `index` up to date. */
-static enum varve_status index_find(struct transaction_index *index, struct keys keys,
-                                    struct varve_slice key, size_t *ret_position)
-{
-    if (keys.count <= KEYS_WITHOUT_INDEX) {
-        size_t position = keys.count;
-        while (position > 0 && varve_slice_compare(key_at(keys, position - 1), key) != 0)
-            position--;
-        *ret_position = position;
-        return VARVE_OK;
-    }
-
-    /* If the table would be more than half full, start again with a larger, empty one. */
-    if (keys.count * 2 > index->size) {
-        size_t size = 64;
-        while (size < keys.count * 4)
-            size *= 2;
-        index_truncate(index, 0);
-        index->entries = calloc(size, sizeof *index->entries);
-        if (index->entries == NULL)
-            return status_raise(VARVE_NO_MEMORY);
-        index->size = size;
-    }
-
-    /* Index the keys that are new since the last call. A later duplicate replaces the earlier. */
-    for (; index->count < keys.count; index->count++)
-        *index_entry(index, keys, key_at(keys, index->count)) = (uint32_t)index->count + 1;
-    *ret_position = *index_entry(index, keys, key);
-    return VARVE_OK;
+    const struct transaction_turn *turn = transaction->work->turn;
+    return turn != NULL ? turn->commit->snapshot : transaction->snapshot;
 }
 
 /* Memory and savepoints */
@@ -181,8 +120,9 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
 
     /* The remaining conditions are evaluated and indexed again when the transaction is sealed. */
     transaction->validated = 0;
-    index_truncate(&transaction->condition_index, 0);
-    index_truncate(&transaction->write_index, mark.writes);
+    transaction->is_validated = false;
+    transaction_index_truncate(&transaction->condition_index, 0);
+    transaction_index_truncate(&transaction->write_index, mark.writes);
 
     /* Free the later allocations, which are at the front of the list. */
     while (transaction->copied_bytes > mark.copied_bytes) {
@@ -452,7 +392,7 @@ static enum varve_status pause_if_would_block(struct work *work, enum varve_stat
 
 enum varve_status transaction_snapshot(struct transaction *transaction)
 {
-    if (transaction->snapshot != NULL)
+    if (snapshot_of(transaction) != NULL)
         return VARVE_OK;
     RETURN_UNLESS_OK(check_barrier(transaction));
     RETURN_UNLESS_OK(varve_snapshot_acquire(transaction->db, &transaction->snapshot));
@@ -467,6 +407,68 @@ enum varve_status transaction_snapshot(struct transaction *transaction)
     return status;
 }
 
+/* Finds the 1-based position of the last pending write of `writer` that affects `key`; 0: there is
+ * none. Charges `work` for the search. */
+static enum varve_status find_last_write(struct transaction *writer, struct work *work,
+                                         struct varve_slice key, size_t *ret_position)
+{
+    const struct key_array written = {writer->writes.data, sizeof(struct transaction_write),
+                                      transaction_write_count(writer)};
+    RETURN_UNLESS_OK(transaction_index_find(&writer->write_index, written, key, ret_position));
+
+    /* Only the range deletions after the last write with exactly that key matter. A range that
+     * starts at `key` counts as such a write, which is right because it deletes the key. */
+    const size_t *ranges = ranges_of(writer);
+    for (size_t i = transaction_range_count(writer); i > 0 && ranges[i - 1] >= *ret_position; i--) {
+        const struct transaction_write *range = &writes_of(writer)[ranges[i - 1]];
+        work_charge(work, key.size);
+        const struct varve_slice start = range->key, end = range->value; /* an empty end is open */
+        if (varve_slice_compare(key, start) >= 0 &&
+            (end.size == 0 || varve_slice_compare(key, end) < 0)) {
+            *ret_position = ranges[i - 1] + 1;
+            break;
+        }
+    }
+    return VARVE_OK;
+}
+
+/* Returns the expiry that a read of the committed write would show; 0: never. */
+static uint64_t unix_expiry_ms(struct varve_db *db, const struct transaction_write *write)
+{
+    const uint64_t given_ms = write->attributes.expires_at_ms;
+    return given_ms != 0 ? varve_expiry_unix_ms(db, given_ms) : 0;
+}
+
+/* Returns whether a pending put has expired already. It is judged at the same time as the keys of
+ * the snapshot, if there is one. */
+static bool has_expired(struct transaction *transaction, const struct transaction_write *write)
+{
+    if (write->attributes.expires_at_ms == 0)
+        return false;
+    const struct varve_snapshot *snapshot = snapshot_of(transaction);
+    const uint64_t instant =
+        snapshot != NULL ? varve_snapshot_instant(snapshot) : instant_of(transaction);
+    return varve_expiry_has_passed(transaction->db, write->attributes.expires_at_ms, instant);
+}
+
+/* Serves a read from a write that is not committed yet. VARVE_NOT_FOUND: that write deletes the
+ * key, or has expired already. */
+static enum varve_status read_pending_write(struct transaction *transaction,
+                                            const struct transaction_write *write,
+                                            struct varve_value *ret_value)
+{
+    if (write->is_delete || has_expired(transaction, write))
+        return VARVE_NOT_FOUND;
+    *ret_value = (struct varve_value){.data = write->value,
+                                      .value_bytes = write->value.size,
+                                      .revision = TRANSACTION_OWN_REVISION,
+                                      .attributes = write->attributes,
+                                      .same_expiry = write->attributes.expires_at_ms};
+    ret_value->attributes.expires_at_ms = unix_expiry_ms(transaction->db, write);
+    work_charge(transaction->work, write->value.size);
+    return VARVE_OK;
+}
+
 /* Looks `key` up in the store, at the transaction's snapshot if it has one, and charges the request
  * for the bytes. `flags` is 0 or VARVE_GET_NO_VALUE. VARVE_PAUSED: the request has to run again, on
  * a worker or after a barrier. VARVE_MOVED: the slot map has changed meanwhile. */
@@ -474,13 +476,10 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
                                     unsigned flags, struct varve_value *ret_value)
 {
     struct work *work = transaction->work;
-    *ret_value = (struct varve_value){0};
-    RETURN_UNLESS_OK(check_may_read(work, work->read_bytes));
-
     if (work->place == WORK_ON_LOOP)
         flags |= VARVE_GET_CACHED; /* an event loop must not wait for the disk */
     enum varve_status status =
-        varve_get_with(transaction->db, key, transaction->snapshot, flags, ret_value);
+        varve_get_with(transaction->db, key, snapshot_of(transaction), flags, ret_value);
 
     /* On a cluster node, a key that is due to expire pauses the request until the replicated log
      * has caught up with the clock. */
@@ -506,64 +505,43 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
     return pause_if_would_block(work, status);
 }
 
-/* Returns the 1-based position of the last pending write that affects `key`; 0: there is none.
- * `position` is that of the last write with exactly that key, or 0, so only the range deletions
- * after it are searched. A range that starts at `key` counts as such a write, which is right
- * because it deletes the key. */
-static size_t find_last_write(struct transaction *transaction, struct varve_slice key,
-                              size_t position)
+/* Reads `key` for a rerun: from the turn's earlier writes, or else from its snapshot. */
+static enum varve_status read_in_turn(struct transaction *transaction, struct varve_slice key,
+                                      unsigned flags, struct varve_value *ret_value)
 {
-    const size_t *ranges = ranges_of(transaction);
-    for (size_t i = transaction_range_count(transaction); i > 0 && ranges[i - 1] >= position; i--) {
-        const struct transaction_write *range = &writes_of(transaction)[ranges[i - 1]];
-        work_charge(transaction->work, key.size);
-        const struct varve_slice start = range->key, end = range->value; /* an empty end is open */
-        if (varve_slice_compare(key, start) >= 0 &&
-            (end.size == 0 || varve_slice_compare(key, end) < 0))
-            return ranges[i - 1] + 1;
+    struct transaction_turn *turn = transaction->work->turn;
+    struct commit_turn *commit = turn->commit;
+    size_t position = 0;
+    RETURN_UNLESS_OK(find_last_write(&turn->earlier, transaction->work, key, &position));
+    if (position == 0) {
+        RETURN_UNLESS_OK(read_store(transaction, key, flags, ret_value));
+        const uint64_t expiry = ret_value->same_expiry;
+        if (expiry != 0 && (commit->earliest_expiry == 0 || expiry < commit->earliest_expiry))
+            commit->earliest_expiry = expiry;
+        return VARVE_OK;
     }
-    return position;
-}
 
-/* Returns the expiry that a read of the committed write would show; 0: never. */
-static uint64_t unix_expiry_ms(struct varve_db *db, const struct transaction_write *write)
-{
-    const uint64_t given_ms = write->attributes.expires_at_ms;
-    return given_ms != 0 ? varve_expiry_unix_ms(db, given_ms) : 0;
-}
-
-/* Returns whether a pending put has expired already. It is judged at the same time as the keys of
- * the snapshot, if there is one. */
-static bool has_expired(struct transaction *transaction, const struct transaction_write *write)
-{
-    if (write->attributes.expires_at_ms == 0)
-        return false;
-    const struct varve_snapshot *snapshot = transaction->snapshot;
-    const uint64_t instant =
-        snapshot != NULL ? varve_snapshot_instant(snapshot) : instant_of(transaction);
-    return varve_expiry_has_passed(transaction->db, write->attributes.expires_at_ms, instant);
-}
-
-/* Serves a read from the transaction's own pending write with the index `at`. VARVE_NOT_FOUND: that
- * write deletes the key, or has expired already. */
-static enum varve_status read_own_write(struct transaction *transaction, size_t at,
-                                        struct varve_value *ret_value)
-{
-    const struct transaction_write *write = &writes_of(transaction)[at];
-
-    /* If several clients share the transaction, the caller has to know whose write was read. */
-    transaction->depends_on = min_u64(transaction->depends_on, at);
-
-    if (write->is_delete || has_expired(transaction, write))
-        return VARVE_NOT_FOUND;
-    *ret_value = (struct varve_value){.data = write->value,
-                                      .value_bytes = write->value.size,
-                                      .revision = TRANSACTION_OWN_REVISION,
-                                      .attributes = write->attributes,
-                                      .same_expiry = write->attributes.expires_at_ms};
-    ret_value->attributes.expires_at_ms = unix_expiry_ms(transaction->db, write);
-    work_charge(transaction->work, write->value.size);
+    /* The write is shown as it will be once it is committed. */
+    const struct transaction_write *write = &writes_of(&turn->earlier)[position - 1];
+    hot_keys_add(turn->hot_keys, key);
+    RETURN_UNLESS_OK(read_pending_write(transaction, write, ret_value));
+    ret_value->revision = varve_snapshot_revision(commit->snapshot) + write->batch_number;
+    if (ret_value->attributes.modified_at_ms == 0)
+        ret_value->attributes.modified_at_ms = commit->modified_at_ms;
+    if ((flags & VARVE_GET_NO_VALUE) == 0)
+        transaction->work->read_bytes += write->value.size;
     return VARVE_OK;
+}
+
+/* Reads `key` in the state before the transaction. Fails like read_store. */
+static enum varve_status read_before(struct transaction *transaction, struct varve_slice key,
+                                     unsigned flags, struct varve_value *ret_value)
+{
+    *ret_value = (struct varve_value){0};
+    RETURN_UNLESS_OK(check_may_read(transaction->work, transaction->work->read_bytes));
+    if (work_is_rerun(transaction->work))
+        return read_in_turn(transaction, key, flags, ret_value);
+    return read_store(transaction, key, flags, ret_value);
 }
 
 /* Returns a lower bound for the revision of the store that the transaction's further reads will
@@ -596,11 +574,12 @@ static enum varve_status begin_read(struct transaction *transaction, struct varv
 static enum varve_status read_committed(struct transaction *transaction, struct varve_slice key,
                                         unsigned flags, struct varve_value *ret_value)
 {
-    if (!transaction->will_write)
-        return read_store(transaction, key, flags, ret_value);
+    /* Nothing can change a key between a rerun and its commit. */
+    if (!transaction->will_write || work_is_rerun(transaction->work))
+        return read_before(transaction, key, flags, ret_value);
 
     const uint64_t since = read_since(transaction);
-    const enum varve_status status = read_store(transaction, key, flags, ret_value);
+    const enum varve_status status = read_before(transaction, key, flags, ret_value);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
 
@@ -630,17 +609,16 @@ static enum varve_status read_committed(struct transaction *transaction, struct 
 static enum varve_status read_key(struct transaction *transaction, struct varve_slice key,
                                   unsigned flags, struct varve_value *ret_value)
 {
-    struct keys written = {transaction->writes.data, sizeof(struct transaction_write),
-                           transaction_write_count(transaction)};
     size_t position = 0; /* 1-based; 0: no pending write affects the key */
     RETURN_UNLESS_OK(begin_read(transaction, key));
-    if (written.count > 0)
-        RETURN_UNLESS_OK(index_find(&transaction->write_index, written, key, &position));
+    if (transaction->writes.size > 0)
+        RETURN_UNLESS_OK(find_last_write(transaction, transaction->work, key, &position));
+    if (position == 0)
+        return read_committed(transaction, key, flags, ret_value);
 
-    position = find_last_write(transaction, key, position);
-    if (position > 0)
-        return read_own_write(transaction, position - 1, ret_value);
-    return read_committed(transaction, key, flags, ret_value);
+    /* If several clients share the transaction, the caller has to know whose write was read. */
+    transaction->depends_on = min_u64(transaction->depends_on, position - 1);
+    return read_pending_write(transaction, &writes_of(transaction)[position - 1], ret_value);
 }
 
 enum varve_status transaction_read_committed(struct transaction *transaction,
@@ -712,61 +690,6 @@ enum varve_status transaction_finish_move(struct varve_db *db, struct work *work
     if (status != VARVE_OK || work->barrier_expiry == 0)
         return status;
     return barrier_check_expiry(db, work, varve_iterator_attributes(iterator).expires_at_ms);
-}
-
-/* Counters */
-
-static bool sum_overflows(int64_t number, int64_t amount)
-{
-    if (amount > 0)
-        return number > INT64_MAX - amount;
-    return number < INT64_MIN - amount;
-}
-
-enum varve_status transaction_add(struct transaction *transaction, struct varve_slice key,
-                                  int64_t amount, uint64_t if_absent_ms,
-                                  struct transaction_sum *ret_sum)
-{
-    struct transaction_write write = {.key = key, .attributes.expires_at_ms = if_absent_ms};
-    struct varve_value old = {0};
-    char text[DIGITS_MAX + 1];
-    *ret_sum = (struct transaction_sum){.outcome = VARVE_INCREMENT_WRITTEN};
-
-    enum varve_status status = transaction_read(transaction, key, &old);
-    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        return status;
-    if (status == VARVE_OK) {
-        write.attributes.expires_at_ms = old.same_expiry;
-        if (!digits_read_signed(old.data, &ret_sum->number))
-            ret_sum->outcome = VARVE_INCREMENT_NOT_A_NUMBER;
-        else if (sum_overflows(ret_sum->number, amount))
-            ret_sum->outcome = VARVE_INCREMENT_OVERFLOWS;
-        varve_value_release(&old);
-    }
-    if (ret_sum->outcome != VARVE_INCREMENT_WRITTEN)
-        return VARVE_INVALID;
-
-    ret_sum->number += amount;
-    const size_t size = digits_write_signed(ret_sum->number, text);
-    status = transaction_copy(transaction, varve_slice_of(text, size), &write.value);
-    ret_sum->text = write.value;
-    ret_sum->expires_at_ms = unix_expiry_ms(transaction->db, &write);
-    if (status != VARVE_OK)
-        return status;
-    return add_write(transaction, &write);
-}
-
-enum varve_status transaction_seal_increment(struct transaction *transaction,
-                                             struct varve_slice key, int64_t amount,
-                                             uint64_t if_absent_ms)
-{
-    /* Seal a put without a value, and turn that into an increment. The nodes read no more for an
-     * increment than for one condition, which is too little to be charged. */
-    const struct transaction_write write = {.key = key, .attributes.expires_at_ms = if_absent_ms};
-    RETURN_UNLESS_OK(add_write(transaction, &write));
-    RETURN_UNLESS_OK(transaction_seal(transaction));
-    varve_batch_make_increment(transaction->batch, amount);
-    return VARVE_OK;
 }
 
 /* Following */
@@ -863,8 +786,7 @@ bool transaction_has_read(const struct transaction *transaction)
 bool transaction_condition_held(const struct transaction *transaction, size_t index,
                                 uint64_t *ret_revision)
 {
-    /* With writes, the store has evaluated the conditions. Without, transaction_seal has. */
-    if (transaction->writes.size > 0)
+    if (!transaction->is_validated) /* the store has evaluated the conditions, at the commit */
         return varve_batch_check_held(transaction->batch, index, ret_revision);
 
     const struct transaction_condition *condition = &conditions_of(transaction)[index];
@@ -888,17 +810,17 @@ static enum varve_status look_up_next_condition(struct transaction *transaction)
         return status;
 
     /* If an earlier condition has the same key, reuse its result. */
-    struct keys earlier = {transaction->conditions.data, sizeof *next, transaction->validated};
+    struct key_array earlier = {transaction->conditions.data, sizeof *next, transaction->validated};
     size_t position = 0;
     RETURN_UNLESS_OK(
-        index_find(&transaction->condition_index, earlier, next->check.key, &position));
+        transaction_index_find(&transaction->condition_index, earlier, next->check.key, &position));
     if (position > 0) {
         next->found = conditions[position - 1].found;
         return VARVE_OK;
     }
 
     struct varve_value value = {0};
-    status = read_store(transaction, next->check.key, VARVE_GET_NO_VALUE, &value);
+    status = read_before(transaction, next->check.key, VARVE_GET_NO_VALUE, &value);
     next->found = value.revision; /* 0 for an absent key */
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
@@ -939,10 +861,12 @@ static enum varve_status limit_condition_reads(struct transaction *transaction)
     return look_up_conditions(transaction);
 }
 
-/* Checks the conditions of a transaction without writes. VARVE_CONFLICT: one does not hold. */
+/* Checks the conditions of a rerun, or of a transaction without writes. VARVE_CONFLICT: one does
+ * not hold. */
 static enum varve_status validate_conditions(struct transaction *transaction)
 {
     RETURN_UNLESS_OK(look_up_conditions(transaction));
+    transaction->is_validated = true;
     for (size_t i = 0; i < condition_count(transaction); i++) {
         uint64_t revision = 0;
         if (!transaction_condition_held(transaction, i, &revision))
@@ -1020,8 +944,12 @@ static enum varve_status build_batch(struct transaction *transaction)
 {
     RETURN_UNLESS_OK(limit_condition_reads(transaction));
     RETURN_UNLESS_OK(transaction_reserve(transaction));
-    RETURN_UNLESS_OK(transaction_fill(transaction, (struct transaction_mark){0},
-                                      transaction_mark(transaction), &transaction->batch));
+
+    /* The conditions of a rerun stay out of its batch. transaction_join_turn evaluates them. */
+    const struct transaction_mark end = transaction_mark(transaction);
+    const struct transaction_mark begin = {
+        .conditions = work_is_rerun(transaction->work) ? end.conditions : 0};
+    RETURN_UNLESS_OK(transaction_fill(transaction, begin, end, &transaction->batch));
     varve_batch_set_check_fn(transaction->batch, check_may_read, transaction->work);
     return VARVE_OK;
 }
@@ -1038,6 +966,49 @@ enum varve_status transaction_seal(struct transaction *transaction)
     if (status != VARVE_PAUSED)
         release_snapshot(transaction);
     return status;
+}
+
+/* Appends a copy of a write to the turn's earlier writes. The original may be freed before the turn
+ * ends. VARVE_NO_MEMORY. */
+static enum varve_status copy_to_turn(struct transaction_turn *turn, struct transaction_write write)
+{
+    struct transaction *earlier = &turn->earlier;
+    const size_t index = transaction_write_count(earlier);
+    write.batch_number = turn->batch_count;
+    RETURN_UNLESS_OK(transaction_copy(earlier, write.key, &write.key));
+    RETURN_UNLESS_OK(transaction_copy(earlier, write.value, &write.value));
+    if (write.is_range)
+        RETURN_UNLESS_OK(buf_append(&earlier->ranges, &index, sizeof index));
+    return buf_append(&earlier->writes, &write, sizeof write);
+}
+
+enum varve_status transaction_join_turn(struct transaction *transaction)
+{
+    struct transaction_turn *turn = transaction->work->turn;
+    RETURN_UNLESS_OK(validate_conditions(transaction));
+    turn->batch_count++;
+
+    /* Only later requests need the copies. So a request that has used up the turn makes none, and
+     * one that finds no memory for them ends the turn. So do many range deletions, because each
+     * read has to look at all of them. */
+    const size_t ranges =
+        transaction_range_count(&turn->earlier) + transaction_range_count(transaction);
+    turn->is_full = turn->spent + transaction->work->spent >= WORK_TURN_BYTES ||
+                    ranges >= VARVE_BATCH_RANGES_MAX;
+    for (size_t i = 0; !turn->is_full && i < transaction_write_count(transaction); i++)
+        turn->is_full = copy_to_turn(turn, writes_of(transaction)[i]) != VARVE_OK;
+    return VARVE_OK;
+}
+
+bool transaction_has_read_hot_key(const struct transaction *transaction, struct hot_keys *hot_keys,
+                                  struct transaction_mark since)
+{
+    for (size_t i = since.conditions; i < condition_count(transaction); i++) {
+        const struct transaction_condition *condition = &conditions_of(transaction)[i];
+        if (condition->was_read && hot_keys_have(hot_keys, condition->check.key))
+            return true;
+    }
+    return false;
 }
 
 enum varve_status transaction_validate_reads(struct transaction *transaction)

@@ -24,14 +24,11 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "engine/replica/api.h"
+#include "engine/write/commit_turn.h"
+#include "service/transaction/hot_keys.h"
 #include "service/transaction/read_barrier.h"
+#include "service/transaction/transaction_index.h"
 #include "service/transaction/work_context.h"
-
-/* A hash table over the keys of a transaction's writes or conditions. */
-struct transaction_index {
-    uint32_t *entries;  /* owned: 1-based positions; 0: empty */
-    size_t size, count; /* number of entries; number of indexed keys */
-};
 
 /* What the audit log shows of range deletions: a prefix that all deleted keys have, or its first
  * bytes. The bounds themselves stay out of the log, because a key may be a secret, such as the id
@@ -59,6 +56,7 @@ struct transaction {
     struct deleted_prefix deleted_prefix; /* of all `ranges`; outlives the borrowed bounds */
     struct transaction_index write_index, condition_index;
     size_t validated;                /* conditions that transaction_seal has evaluated so far */
+    bool is_validated;               /* the transaction, not the store, has evaluated them all */
     size_t bytes;                    /* size of all written keys and values */
     struct transaction_copy *copies; /* owned */
     size_t copied_bytes;             /* total size of `copies` */
@@ -71,6 +69,19 @@ struct transaction_write {
     struct varve_slice key, value;
     struct varve_attributes attributes; /* of a put, as for varve_batch_put_with */
     bool is_delete, is_range;           /* a range deletion has both */
+    uint32_t batch_number; /* only in a turn's `earlier`: its batch in the turn, from 1 */
+};
+
+/* What the requests share that the commit thread runs again in one turn. Their transactions read
+ * the turn's snapshot, and above it the writes of the requests before them. To initialize, zero the
+ * struct and set the first two members. transaction_deinit of `earlier` frees it. */
+struct transaction_turn {
+    struct commit_turn *commit; /* borrowed */
+    struct hot_keys *hot_keys;  /* borrowed */
+    struct transaction earlier; /* has copies of those writes, and nothing else */
+    uint32_t batch_count;       /* of the requests that have written */
+    size_t spent;               /* the work of the requests that have ended */
+    bool is_full;               /* no further request may run, since `earlier` lacks writes */
 };
 
 static inline size_t transaction_write_count(const struct transaction *transaction)
@@ -180,27 +191,6 @@ MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
 MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 
-struct transaction_sum {
-    enum varve_increment_outcome outcome;
-    int64_t number;
-    struct varve_slice text; /* the new value; valid until the transaction is cleared */
-    uint64_t expires_at_ms;  /* as a read shows it */
-};
-/* Adds `amount` to the decimal value of `key`, which keeps its expiry. An absent key counts as 0,
- * and gets the expiry `if_absent_ms`. Fails like transaction_read. VARVE_INVALID: the value is not
- * a number, or the sum would overflow; `ret_sum->outcome` says which. */
-MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
-                                             struct varve_slice key, int64_t amount,
-                                             uint64_t if_absent_ms,
-                                             struct transaction_sum *ret_sum);
-
-/* Like transaction_add, but leaves the addition to each replica, when it applies the batch. So this
- * reads nothing, and the commit cannot conflict. It seals the transaction, which must be empty.
- * varve_batch_increment_result has the result after the commit. Fails like transaction_put. */
-MUST_CHECK enum varve_status transaction_seal_increment(struct transaction *transaction,
-                                                        struct varve_slice key, int64_t amount,
-                                                        uint64_t if_absent_ms);
-
 /* Adds the deletion of the keys from `start` to `end` (exclusive). An empty bound is open;
  * otherwise `start` must be less than `end`. VARVE_TOO_LARGE: the transaction has
  * VARVE_BATCH_RANGES_MAX ranges already. */
@@ -256,6 +246,15 @@ MUST_CHECK enum varve_status transaction_reserve(struct transaction *transaction
  * of transaction_read. After VARVE_PAUSED, call it again in a new step.
  */
 MUST_CHECK enum varve_status transaction_seal(struct transaction *transaction);
+
+/* Ends a rerun that has written and is sealed. Evaluates its client's conditions, which its batch
+ * does not have, and shows its writes to the later requests of the turn. After a failure, the batch
+ * must not be committed: VARVE_CONFLICT, or a failure of transaction_read. */
+MUST_CHECK enum varve_status transaction_join_turn(struct transaction *transaction);
+
+/* Returns whether one of the reads since a savepoint has been of a hot key. */
+bool transaction_has_read_hot_key(const struct transaction *transaction, struct hot_keys *hot_keys,
+                                  struct transaction_mark since);
 
 /* Checks that all reads of a transaction without writes saw one state of the store. It is for a
  * transaction that several requests have shared on an event loop. VARVE_CONFLICT: they did not, or

@@ -22,12 +22,13 @@
 
 #define WORK_TIME_SLICE_BYTES (1u << 20) /* a connection's budget in one time slice of a loop */
 #define WORK_STEP_BYTES (4u << 20)       /* the budget of one job on a worker or scanner */
+#define WORK_TURN_BYTES (1u << 20)       /* after this much, a turn begins no further rerun */
 #define WORK_ENTRY_BYTES 256u            /* the cost of a key that is read, written or visited */
 #define WORK_READ_BYTES (256u << 20) /* the values that a request may look up in all its steps */
 
 enum work_place {
-    WORK_ON_LOOP, /* must not wait for the disk */
-    WORK_ON_WORKER,
+    WORK_ON_LOOP,   /* must not wait for the disk */
+    WORK_ON_WORKER, /* or on another thread that may wait for the disk */
     WORK_UNBOUNDED, /* in a program that serves nobody else */
 };
 
@@ -44,7 +45,9 @@ enum retry_reason {
     RETRY_BUDGET,       /* its time slice or step is over */
     RETRY_BARRIER,      /* it reads on a node, and needs a barrier first */
     RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
-    RETRY_WAIT_IS_OVER, /* its wait for a barrier, a quota, a cache or a slot has ended */
+    RETRY_IN_COMMIT,    /* it has lost a conflict on a single server */
+    RETRY_BACKOFF,      /* it keeps losing conflicts in a cluster */
+    RETRY_WAIT_IS_OVER, /* its wait for a barrier, a quota, a cache, a slot or a time has ended */
 
     /* A read or a write has failed with VARVE_MOVED. */
     RETRY_MAP_CHANGED, /* the slot map, or the list of tokens, has changed */
@@ -54,15 +57,18 @@ enum retry_reason {
     /* Its commit has failed. */
     RETRY_CONDITIONS_ON_DISK, /* checking its conditions would make an event loop wait */
     RETRY_CONFLICT,           /* a key that it has read has changed */
-    RETRY_SHARED_FAILURE,     /* perhaps because of another client's writes in the same batch */
+    RETRY_SHARED_FAILURE,     /* perhaps because of another client in the same batch or turn */
 };
+
+struct transaction_turn;
 
 /* A zeroed struct is a request that begins on an event loop. */
 struct work {
     const struct access *access; /* borrowed: the client's rights; NULL: all */
     enum work_place place;
-    size_t spent;             /* in this time slice or step */
-    size_t read_bytes;        /* counted against WORK_READ_BYTES */
+    struct transaction_turn *turn; /* borrowed during a rerun; otherwise NULL */
+    size_t spent;                  /* in this time slice or step */
+    size_t read_bytes;             /* counted against WORK_READ_BYTES */
     bool shares_time_slice;   /* earlier requests of its connection have used part of the slice */
     enum retry_reason reason; /* of the last VARVE_PAUSED */
     struct caches *caches;    /* borrowed; NULL: no prefix has a size */
@@ -114,10 +120,19 @@ static inline void work_charge(struct work *work, size_t bytes)
     work->spent += bytes;
 }
 
+/* Returns whether the request is running again inside its commit, on the commit thread. */
+static inline bool work_is_rerun(const struct work *work)
+{
+    return work->turn != NULL;
+}
+
 static inline bool work_is_spent(const struct work *work)
 {
-    return work->place != WORK_UNBOUNDED &&
-           work->spent >= (work->place == WORK_ON_LOOP ? WORK_TIME_SLICE_BYTES : WORK_STEP_BYTES);
+    if (work->place == WORK_ON_LOOP)
+        return work->spent >= WORK_TIME_SLICE_BYTES;
+
+    /* A rerun has no steps, because nothing else may commit between them. */
+    return work->place == WORK_ON_WORKER && !work_is_rerun(work) && work->spent >= WORK_STEP_BYTES;
 }
 
 static inline bool work_is_cancelled(const struct work *work)

@@ -899,3 +899,22 @@ TEST(key_that_expired_before_a_commit_stays_expired_to_the_millisecond)
     ck_assert_uint_eq(ms_left(&f, "lock"), 0);
     fixture_close_and_deinit(&f);
 }
+
+/* The commit leader holds the time like this while it may be renewing the key. A hold ends by
+ * itself after a second, so that a disk that hangs does not keep all keys alive. */
+TEST(held_time_keeps_a_key_for_readers_and_compactions_but_only_for_a_second)
+{
+    struct fixture f;
+    open_store_at_second_0(&f);
+    put_until_second(&f, "k", "v", 1);
+    set_clock_just_before_second(&f, 1);
+
+    (void)store_clock_hold(&f.db->core.clock, core_store_time_ms(&f.db->core));
+    crash_env_pass_ms(f.crash, STORE_CLOCK_HOLD_MS - 1);
+    compact(&f);
+
+    expect_until_second(&f, "k", "v", 1);
+    crash_env_pass_ms(f.crash, 1);
+    expect_absent(&f, "k");
+    fixture_close_and_deinit(&f);
+}

@@ -10,6 +10,7 @@
 
 #include "crash_env.h"
 #include "engine/core/core.h"
+#include "engine/core/snapshot.h"
 #include "engine/table/block_cache.h"
 #include "engine/write/commit.h"
 #include "engine/write/commit_group.h"
@@ -45,6 +46,10 @@ struct world {
     _Atomic unsigned reads, locked_reads, housekept;
     const char *latecomer; /* the request that arrives during a commit delay */
     void (*during_write)(struct world *world);
+    struct snapshots snapshots;
+    struct commit_source source;
+    size_t requests_per_turn;
+    void (*during_turn)(struct world *world, struct commit_turn *turn);
 };
 
 static struct world *world_of(struct commit_env *env)
@@ -181,6 +186,7 @@ static struct world *world_new(enum threading threading)
     read_state_slot_init(&world->read_state);
     (void)read_state_slot_replace(&world->read_state, read_state);
     atomic_store(&world->read_state.visible, LAST_SEQUENCE_BEFORE);
+    snapshots_init(&world->snapshots);
     mutex_init(&world->lock);
     stall_init(&world->stall, &world->core, NULL, NULL);
     world->lookups = (struct lookup_env){.core = &world->core, .read_state = &world->read_state};
@@ -188,6 +194,7 @@ static struct world *world_new(enum threading threading)
     world->env = (struct commit_env){.core = &world->core,
                                      .stall = &world->stall,
                                      .read_state = &world->read_state,
+                                     .snapshots = &world->snapshots,
                                      .lock = &world->lock,
                                      .observe = observe,
                                      .find_room = find_room,
@@ -211,6 +218,7 @@ static void world_free(struct world *world)
     memory_budget_deinit(&world->core.memory);
     stall_deinit(&world->stall);
     mutex_deinit(&world->lock);
+    snapshots_deinit(&world->snapshots);
     core_deinit(&world->core);
     crash_env_free(world->crash);
     free(world);
@@ -408,7 +416,7 @@ static void *compare_and_set_one_key_often(void *context)
     return NULL;
 }
 
-/* Blocking writers take turns as the commit leader. If a turn were lost, this test would hang. */
+/* Blocking writers pass the leadership to each other. If it were lost, this test would hang. */
 TEST(concurrent_writers_all_finish_and_only_their_commits_use_revisions)
 {
     struct world *world = world_new(WITH_THREADS);
@@ -608,5 +616,208 @@ TEST(idle_commit_thread_does_housekeeping_again_and_again)
 
     while (atomic_load(&world->housekept) < several)
         sleep_us(1000);
+    world_free(world);
+}
+
+/*
+ * Turns.
+ */
+
+/* The source of the turns. The test has built the batches beforehand. */
+static void take_some_requests(struct commit_source *source, struct commit_turn *turn)
+{
+    struct world *world = container_of(source, struct world, source);
+    for (size_t i = 0; i < world->requests_per_turn && commit_turn_next(turn) != NULL; i++)
+        ;
+    if (world->during_turn != NULL)
+        world->during_turn(world, turn);
+}
+
+static struct varve_write_request submitted[MEMBERS_MAX];
+static size_t submitted_count;
+
+/* Submits a request in the notation of request_init. With "^" before it, it waits for a turn: "^."
+ * only reads, and finds nothing, and "^#" has a batch that is not valid. With "+" instead, it is a
+ * long one, and with "<" it goes first. */
+static void submit(struct world *world, const char *text)
+{
+    must(submitted_count < MEMBERS_MAX);
+    struct varve_write_request *request = &submitted[submitted_count++];
+    const bool awaits_turn = *text == '^' || *text == '+' || *text == '<';
+    const enum commit_turn_place place = *text == '+'   ? COMMIT_TURN_LONG
+                                         : *text == '<' ? COMMIT_TURN_FIRST
+                                                        : COMMIT_TURN_LAST;
+    *request = (struct varve_write_request){.receiver = &world->receiver};
+    if (strcmp(text, "^.") == 0)
+        request->status = VARVE_NOT_FOUND;
+    else if (strcmp(text, "^#") == 0)
+        must_ok(varve_batch_new(&request->batch));
+    else
+        request_init(request, text + awaits_turn);
+
+    if (awaits_turn)
+        commit_submit_for_turn(&world->commit, &world->source, request, place);
+    else
+        must_ok(commit_submit(&world->commit, request));
+}
+
+/* Submits the requests, and only then starts the commit thread. Returns once all are delivered. */
+static void commit_with_turns(struct world *world, const char *requests)
+{
+    char text[64], *next = text;
+    snprintf(text, sizeof text, "%s", requests);
+    world->source.build = take_some_requests;
+    if (world->requests_per_turn == 0)
+        world->requests_per_turn = MEMBERS_MAX;
+    for (char *request; (request = strsep(&next, " ")) != NULL;)
+        submit(world, request);
+
+    must_ok(commit_start(&world->commit));
+    for (bool has_leader = true; has_leader; sleep_us(100)) {
+        mutex_lock(&world->commit.queue.lock);
+        has_leader = world->commit.queue.has_leader;
+        mutex_unlock(&world->commit.queue.lock);
+    }
+    commit_stop(&world->commit);
+    while (submitted_count > 0)
+        varve_batch_free(submitted[--submitted_count].batch);
+}
+
+static void submit_put_of_z_once(struct world *world, struct commit_turn *turn)
+{
+    world->during_turn = NULL;
+    submit(world, "z");
+}
+
+/* As the first write does after a recovery on a full disk. */
+static void skip_revisions(struct world *world, struct commit_turn *turn)
+{
+    atomic_fetch_add(&world->read_state.visible, 100);
+}
+
+static const struct turn_case {
+    const char *name;
+    const char *requests, *frames, *results;
+    enum varve_status room, write;
+    size_t requests_per_turn; /* 0: all */
+    void (*during_turn)(struct world *world, struct commit_turn *turn);
+} turn_cases[] = {
+    {"a turn goes first, and shares its frame", "a ^b ^c!", "[bca]!", "1 2 3 "},
+    {"conditions see the turn's writes", "a?b c=b ^b", "[bc]", "1 CONFLICT 2 "},
+    {"a request without a batch keeps its status", "^. ^a ^.", "[a]", "NOT_FOUND 1 NOT_FOUND "},
+    {"a turn without batches writes no frame", "^.", "", "NOT_FOUND "},
+    {"what a turn leaves goes into the next", "^a ^b ^c", "[ab][c]", "1 2 3 ",
+     .requests_per_turn = 2},
+    {"a request that returns goes first", "^a <b", "[ba]", "1 2 "},
+    {"a short request waits for one long one at most", "+a +b +c ^d", "[a][d][b][c]", "1 2 3 4 ",
+     .requests_per_turn = 1},
+    {"a write that is newer than the turn's time waits", "^a b", "[ab][z]", "1 2 3 ",
+     .during_turn = submit_put_of_z_once},
+    {"a refused batch pauses the rest of its turn only", "^a ^# ^b ^. c", "[ac]",
+     "1 INVALID PAUSED PAUSED 2 "},
+    {"a refused batch pauses a request that only reads", "^# ^.", "", "INVALID PAUSED "},
+    {"a full disk pauses the deletes after a put", "^-a ^b ^-c ^d -e", "[-a-e]",
+     "1 NO_SPACE PAUSED NO_SPACE 2 ", .room = VARVE_NO_SPACE},
+    {"a failed sync pauses a request that may have read it", "^. ^a! ^.", "[a]!",
+     "NOT_FOUND OUTCOME_UNKNOWN PAUSED ", .write = VARVE_OUTCOME_UNKNOWN},
+    {"skipped revisions pause the whole turn", "^a b", "[b]", "PAUSED 101 ",
+     .during_turn = skip_revisions},
+};
+
+/* The notation is that of `submit`, write_frame and deliver. Results are in order of delivery. */
+TEST_EACH(turn_commits_only_what_does_not_depend_on_a_failure, row, turn_cases)
+{
+    struct world *world = world_new(WITH_THREADS);
+    world->room = row->room;
+    world->write = row->write;
+    world->requests_per_turn = row->requests_per_turn;
+    world->during_turn = row->during_turn;
+
+    commit_with_turns(world, row->requests);
+
+    ck_assert_str_eq(world->frames, row->frames);
+    ck_assert_str_eq(world->results, row->results);
+    ck_assert_uint_eq(atomic_load(&world->stall.busy_since_us), 0); /* no write counts as waiting */
+    world_free(world);
+}
+
+#define LONG_TURN_US 50000u
+
+static uint64_t turn_began_us[2];
+
+static void take_long_while_a_write_waits(struct world *world, struct commit_turn *turn)
+{
+    const bool is_first = turn_began_us[0] == 0;
+    turn_began_us[is_first ? 0 : 1] = monotonic_us();
+    if (!is_first)
+        return;
+    submit(world, "z");
+    sleep_us(LONG_TURN_US);
+}
+
+/* The time counts even after that write is done, because its client may be about to send more. */
+TEST(after_a_turn_for_which_a_write_has_waited_the_next_one_waits_as_long)
+{
+    struct world *world = world_new(WITH_THREADS);
+    world->requests_per_turn = 1;
+    world->during_turn = take_long_while_a_write_waits;
+
+    commit_with_turns(world, "^a ^b");
+
+    ck_assert_str_eq(world->frames, "[a][z][b]");
+    ck_assert_uint_ge(turn_began_us[1] - turn_began_us[0], 2 * LONG_TURN_US);
+    world_free(world);
+}
+
+/*
+ * The read time.
+ */
+
+#define SYNC_MS 100u
+#define SOON_MS 50u     /* an expiry that falls into the sync */
+#define LATER_MS 60000u /* one that no hold could reach */
+
+static uint64_t expires_ms, lag_ms;
+
+static void sync_slowly_and_measure_lag(struct world *world)
+{
+    crash_env_pass_ms(world->crash, SYNC_MS);
+    lag_ms = core_store_time_ms(&world->core) - core_read_time_ms(&world->core);
+}
+
+static void read_expiring_key(struct world *world, struct commit_turn *turn)
+{
+    turn->earliest_expiry = expiry_mark(expires_ms);
+}
+
+static const struct hold {
+    const char *name;
+    const char *request;
+    uint64_t lifetime_ms, lag_ms;
+} holds[] = {
+    {"a condition on a key that expires soon", "a=k", SOON_MS, .lag_ms = SYNC_MS},
+    {"a condition on a key that expires later", "a=k", LATER_MS, .lag_ms = 0},
+    {"a condition on another key", "a?b", SOON_MS, .lag_ms = 0},
+    {"a turn that reads a key that expires soon", "^a", SOON_MS, .lag_ms = SYNC_MS},
+    {"a turn that reads a key that expires later", "^a", LATER_MS, .lag_ms = 0},
+};
+
+TEST_EACH(readers_time_stands_still_only_while_a_commit_relies_on_an_expiring_key, hold, holds)
+{
+    struct world *world = world_new(WITH_THREADS);
+    expires_ms = core_store_time_ms(&world->core) + hold->lifetime_ms;
+    world->core.gauges.saved_time_ms = UINT64_MAX; /* there is no manifest to save the time in */
+    const struct batch_op put = {
+        .kind = ENTRY_PUT, .key = varve_slice_str("k"), .attributes.expires_at_ms = expires_ms};
+    must_ok(memtable_reserve(world->memtable, 1, put.key.size + put_header_size(&put.attributes)));
+    memtable_add(world->memtable, LAST_SEQUENCE_BEFORE, &put);
+    world->during_turn = read_expiring_key;
+    world->during_write = sync_slowly_and_measure_lag;
+
+    commit_with_turns(world, hold->request);
+
+    ck_assert_str_eq(world->results, "1 ");
+    ck_assert_uint_eq(lag_ms, hold->lag_ms);
+    ck_assert_uint_eq(core_read_time_ms(&world->core), core_store_time_ms(&world->core));
     world_free(world);
 }

@@ -652,6 +652,19 @@ TEST_EACH(retries_give_way_to_a_transaction_that_keeps_losing, end, priority_end
     ck_assert_uint_eq(held->revision, 1); /* it has kept its place at the front */
 }
 
+TEST(only_the_batch_of_this_node_that_has_lost_most_often_has_priority)
+{
+    const uint32_t tries = QUEUE_CONFLICTS_MAX;
+    apply_transaction_of_node_z(tries, VARVE_CONFLICT);
+    ck_assert(!queue_gives_priority(&queue, tries));
+
+    apply_entry((struct applied){
+        .node = queue.node, .batches = 1, .tries = tries + 1, .status = VARVE_CONFLICT});
+
+    ck_assert(queue_gives_priority(&queue, tries + 1));
+    ck_assert(!queue_gives_priority(&queue, tries));
+}
+
 /* An increment has no condition and never loses, so a stream of them could starve a transaction. */
 TEST(increments_give_way_to_a_transaction_of_their_own_node_that_keeps_losing)
 {

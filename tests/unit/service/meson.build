@@ -15,8 +15,8 @@ service_tests = {
   'scan': ['cursor', 'range_query', 'scan'],
   'http': ['exchange_pool', 'exchange_lifecycle', 'smuggling_check'],
 }
-# The function of the C library that a test replaces.
-wrapped = {'logger': 'write', 'exchange_pool': 'free'}
+# The function that a test replaces.
+wrapped = {'logger': 'write', 'exchange_pool': 'free', 'scheduler': 'cluster_gives_priority'}
 
 foreach folder, names : service_tests
   foreach name : names

@@ -94,3 +94,22 @@ TEST(an_upload_is_not_cut_off_for_what_the_server_has_not_read)
     close(fds[0]);
     close(fds[1]);
 }
+
+/* `printf 'INCR n' | nc` closes its sending side at once, and still expects the reply. */
+TEST(half_close_cancels_long_work_but_not_a_short_command_that_waits_for_other_writes)
+{
+    static _Atomic int cancel;
+    const uint64_t long_wait_ms = 5000; /* HALF_CLOSED_WORK_MS is a second */
+    int fds[2];
+    ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
+    ck_assert_int_eq(shutdown(fds[1], SHUT_WR), 0);
+    connection = (struct connection){.fd = fds[0], .cancel = &cancel};
+    connection_enter(&connection, CONNECTION_WORK, now_ms);
+
+    ck_assert_int_eq(check_after_ms_and_bytes(long_wait_ms, 0), CANCEL_CLIENT_GONE);
+    connection.is_short = true;
+    ck_assert_int_eq(check_after_ms_and_bytes(long_wait_ms, 0), CANCEL_NONE);
+
+    close(fds[0]);
+    close(fds[1]);
+}

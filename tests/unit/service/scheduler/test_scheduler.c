@@ -1,7 +1,6 @@
 /* Tests the scheduler's actions. The tests of the daemon follow requests through their waits. */
 #include "service/scheduler/scheduler.h"
 
-#include "service/config/limits.h"
 #include "support.h"
 
 #define TIMEOUT_MS 3600000u
@@ -15,6 +14,7 @@ static struct scheduler scheduler;
 static void init_scheduler(void)
 {
     service.request_timeout_ms = TIMEOUT_MS;
+    service.cluster = NULL;
     work = (struct work){.reads_stale = true};
     scheduler = (struct scheduler){0};
     scheduler_init(&scheduler, &service, &mailbox, &work, NULL);
@@ -84,25 +84,90 @@ TEST(a_commit_under_an_old_map_restarts_whatever_was_refused_last)
     ck_assert_int_eq(action_after_commit(VARVE_MOVED, OWN_BATCH), SCHEDULER_RESTART);
 }
 
-TEST(conflicting_commit_is_retried_up_to_a_count_or_if_contended_up_to_the_timeout)
+TEST(on_a_single_server_a_request_that_has_lost_a_conflict_runs_inside_its_commit)
 {
-    enum varve_status status = VARVE_CONFLICT;
     init_scheduler();
+    ck_ok(scheduler_admit_attempt(&scheduler));
 
-    for (unsigned i = 1; i < LIMIT_CONFLICTS; i++)
+    ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, OWN_BATCH), SCHEDULER_RESTART);
+
+    ck_assert_int_eq(action_after(scheduler_admit_attempt(&scheduler)), SCHEDULER_OFFLOAD);
+    ck_assert_int_eq(scheduler.destination, SCHEDULER_TO_COMMIT_THREAD);
+}
+
+/* The scheduler asks its cluster only this, so a node needs no real one. */
+static bool has_priority;
+bool __wrap_cluster_gives_priority(struct cluster *cluster, uint32_t conflicts);
+bool __wrap_cluster_gives_priority(struct cluster *cluster, uint32_t conflicts)
+{
+    return has_priority;
+}
+
+static void init_scheduler_of_node(void)
+{
+    init_scheduler();
+    service.cluster = (struct cluster *)&has_priority; /* anything but NULL */
+}
+
+/* Lets the request lose a conflict. Returns an upper bound of the pause that follows, or 0. */
+static uint64_t pause_after_conflict_ms(enum batch_kind batch)
+{
+    const uint64_t lost_ms = monotonic_ms();
+    ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, batch), SCHEDULER_RESTART);
+    const enum varve_status status = scheduler_admit_attempt(&scheduler);
+    if (status == VARVE_OK)
+        return 0;
+
+    const uint64_t until_ms = scheduler.backoff.until_ms;
+    ck_assert_int_eq(action_after(status), SCHEDULER_WAIT);
+    ck_assert_int_eq(action_after(scheduler_take_back(&scheduler)), SCHEDULER_RESTART);
+    ck_ok(scheduler_admit_attempt(&scheduler));
+    return until_ms - lost_ms;
+}
+
+#define MANY_CONFLICTS 1000u
+
+TEST(a_node_gives_up_only_after_request_timeout)
+{
+    init_scheduler_of_node();
+    for (unsigned i = 0; i < MANY_CONFLICTS; i++)
         ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, OWN_BATCH), SCHEDULER_RESTART);
-    ck_assert_int_eq(scheduler_decide_commit(&scheduler, &status, /* is_shared */ false),
-                     SCHEDULER_FINISH);
-    ck_status(status, VARVE_BUSY);
 
-    /* For a contended request the count no longer matters, only the request timeout. */
-    scheduler.is_contended = true;
-    ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, OWN_BATCH), SCHEDULER_RESTART);
     scheduler.first_conflict_ms -= TIMEOUT_MS + 1;
-    ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, OWN_BATCH), SCHEDULER_FINISH);
 
-    scheduler_forget_conflicts(&scheduler);
-    ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, OWN_BATCH), SCHEDULER_RESTART);
+    ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, OWN_BATCH), SCHEDULER_FINISH);
+}
+
+TEST(on_a_node_pauses_double_once_priority_has_failed_three_times)
+{
+    init_scheduler_of_node();
+    has_priority = true;
+
+    for (unsigned i = 0; i < 3; i++)
+        ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0);
+    for (uint64_t at_least_ms = 1; at_least_ms <= 512; at_least_ms *= 2)
+        ck_assert_uint_ge(pause_after_conflict_ms(OWN_BATCH), at_least_ms);
+
+    /* They grow no further than 1,024 ms. The rest allows for a slow machine. */
+    ck_assert_uint_eq(scheduler_rank(&scheduler), 0);
+    has_priority = false; /* it no longer asks for that */
+    for (unsigned i = 0; i < 20; i++) {
+        const uint64_t pause_ms = pause_after_conflict_ms(OWN_BATCH);
+        ck_assert(pause_ms >= 512 && pause_ms < 60000);
+    }
+}
+
+/* The first will win when it is the one that has lost most often. The second may be a plain put. */
+TEST(on_a_node_neither_a_request_without_priority_nor_one_in_a_shared_batch_pauses)
+{
+    init_scheduler_of_node();
+
+    for (unsigned i = 0; i < MANY_CONFLICTS; i++) {
+        has_priority = false;
+        ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0);
+        has_priority = true;
+        ck_assert_uint_eq(pause_after_conflict_ms(SHARED_BATCH), 0);
+    }
 }
 
 TEST(a_failed_shared_commit_is_repeated_alone_if_that_is_safe_and_may_help)
