@@ -12,6 +12,7 @@
 title="http"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
+. "$root/tests/bench/peers.sh"
 
 rounds=${ROUNDS:-5}
 seconds=${SECONDS_EACH:-5}
@@ -19,40 +20,7 @@ connections=${CONNECTIONS:-1 32 256 1024}
 keys=${KEYS:-20000}
 value_bytes=${VALUE_BYTES:-100}
 
-empty_port=$((port + 1)) webdis_port=$((port + 2)) redis_port=$((port + 3))
-etcd_port=$((port + 4)) etcd_peer_port=$((port + 5))
-pids=
-
-install_peers() {
-    missing=$(missing_packages redis-server webdis wrk curl)
-    command -v etcd >/dev/null || missing="$missing etcd-server"
-    [ -n "$missing" ] || return 0
-    # shellcheck disable=SC2086 # a list of names
-    install_packages $missing || return 1
-    for service in redis-server webdis etcd; do
-        case $missing in
-        *"${service%-server}"*) as_root systemctl disable --now "$service" 2>/dev/null ;;
-        esac
-    done
-    return 0
-}
-
-# Each server runs in $work and writes its log there.
-start_redis() {
-    mkdir "$work/redis"
-    redis-server --port $redis_port --bind 127.0.0.1 --dir "$work/redis" --appendonly yes \
-        --appendfsync always --save '' >"$work/redis.log" 2>&1 &
-    redis=$!
-    cat >"$work/webdis.json" <<EOF
-{"redis_host": "127.0.0.1", "redis_port": $redis_port, "http_host": "127.0.0.1",
- "http_port": $webdis_port, "threads": $(nproc), "pool_size": 20, "daemonize": false,
- "websockets": false, "database": 0, "acl": [{"enabled": ["*"]}], "verbosity": 1,
- "logfile": "$work/webdis.log"}
-EOF
-    webdis "$work/webdis.json" >>"$work/webdis.log" 2>&1 &
-    webdis=$!
-    pids="$pids $redis $webdis"
-}
+empty_port=$((port + 3)) etcd_port=$((port + 4)) etcd_peer_port=$((port + 5))
 
 start_etcd() {
     etcd --name bench --data-dir "$work/etcd" --log-level error \
@@ -62,17 +30,7 @@ start_etcd() {
         --initial-advertise-peer-urls "http://127.0.0.1:$etcd_peer_port" \
         --initial-cluster "bench=http://127.0.0.1:$etcd_peer_port" >"$work/etcd.log" 2>&1 &
     etcd=$!
-    pids="$pids $etcd"
-}
-
-# wait_for_response URL [CURL ARGUMENT...]: waits up to a minute until the URL responds.
-wait_for_response() {
-    tries=0
-    until curl -s -o /dev/null --max-time 5 "$@"; do
-        tries=$((tries + 1))
-        [ $tries -lt 600 ] || fail "no response from $1"
-        sleep 0.1
-    done
+    peer_pids="$peer_pids $etcd"
 }
 
 # load COLUMN ROW KIND PORT CONNECTIONS PID...: runs wrk with a KIND of requests.lua, and notes its
@@ -129,17 +87,18 @@ fill() {
 }
 
 prepare
-install_peers || fail "Redis, webdis and etcd cannot be installed"
+install_packages wrk curl || fail "wrk cannot be installed"
+install_server redis-server
+install_server webdis
+install_server etcd etcd-server
 start_varved
 "$build/tests/bench/empty_handler" --port $empty_port >"$work/empty.log" 2>&1 &
 empty=$!
-pids=$empty
-# shellcheck disable=SC2031 # the trap sets $pid itself
-trap 'for pid in $pids; do kill -9 "$pid" 2>/dev/null; done; clean_up' EXIT
+peer_pids="$peer_pids $empty"
 start_redis
+start_webdis
 start_etcd
 wait_for_response "http://127.0.0.1:$empty_port/"
-wait_for_response "http://127.0.0.1:$webdis_port/PING"
 wait_for_response "http://127.0.0.1:$etcd_port/health"
 
 # Fill the stores until etcd and varved have all keys. "AA==" to "AA==" is all of etcd's.

@@ -74,6 +74,17 @@ kinds["varved-batch"] = function(number, bytes, keys)
     return wrk.format("POST", "/kv/batch", JSON, '{"ops":[' .. table.concat(ops, ",") .. "]}")
 end
 
+-- This kind and the next always use the same key, so their requests conflict with each other.
+kinds["varved-add"] = function()
+    return wrk.format("POST", "/kv/batch", JSON, '{"ops":[{"op":"add","key":"counter"}]}')
+end
+
+kinds["varved-get-and-put"] = function(_, bytes)
+    return wrk.format("POST", "/kv/batch", JSON, string.format(
+        '{"ops":[{"op":"get","key":"edited"},{"op":"put","key":"edited","value":"%s"}]}',
+        random_base64(bytes)))
+end
+
 kinds["plain-get"] = function(number)
     return wrk.format("GET", "/raw/" .. name(number))
 end
@@ -94,6 +105,10 @@ end
 
 kinds["webdis-put"] = function(number, bytes)
     return wrk.format("PUT", "/SET/" .. name(number):gsub("/", "%%2F"), nil, random_base64(bytes))
+end
+
+kinds["webdis-add"] = function()
+    return wrk.format("GET", "/INCR/counter")
 end
 
 kinds["webdis-get"] = function(number)

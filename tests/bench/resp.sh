@@ -11,18 +11,12 @@
 title="resp"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
+. "$root/tests/bench/peers.sh"
 
 rounds=${ROUNDS:-5}
 requests=${REQUESTS:-100000}
 keys=${KEYS:-100000}
-resp_port=$((port + 1)) redis_port=$((port + 2))
-
-install_redis() {
-    command -v redis-server >/dev/null && command -v redis-benchmark >/dev/null && return 0
-    install_packages redis-server || return 1
-    as_root systemctl disable --now redis-server 2>/dev/null
-    return 0
-}
+resp_port=$((port + 3))
 
 # load COLUMN PORT PID COMMAND PIPELINE: runs redis-benchmark, and notes rate and processor time.
 load() {
@@ -41,18 +35,10 @@ load() {
 }
 
 prepare
-install_redis || fail "Redis cannot be installed"
+install_server redis-server
 export VARVE_RESP_LISTEN=127.0.0.1:$resp_port
 start_varved
-mkdir "$work/redis"
-redis-server --port $redis_port --bind 127.0.0.1 --dir "$work/redis" --appendonly yes \
-    --appendfsync always --save '' >"$work/redis.log" 2>&1 &
-redis=$!
-trap 'kill -9 $redis 2>/dev/null; clean_up' EXIT
-until redis-cli -p $redis_port ping >/dev/null 2>&1; do
-    kill -0 $redis 2>/dev/null || fail "Redis does not start"
-    sleep 0.1
-done
+start_redis
 round=0
 while [ $round -lt "$rounds" ]; do
     round=$((round + 1))

@@ -4,8 +4,8 @@
 #
 #   sh tests/bench/results.sh [NAME]...
 #
-# The names are engine, scenarios, wear, lmdb, http, cost, ycsb, raw, resp, ingest, import, changes,
-# cluster and shards.
+# The names are engine, scenarios, wear, lmdb, http, cost, ycsb, raw, resp, counter, ingest, import,
+# changes, cluster and shards.
 #
 # Without arguments it runs all, which takes two hours on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
@@ -20,14 +20,15 @@ settings_of() {
     http) echo "ROUNDS=${ROUNDS:-3} CONNECTIONS='32 256'" ;;
     resp) echo "ROUNDS=${ROUNDS:-3} REQUESTS=50000" ;;
     ingest) echo "KEYS=3000000 SECONDS_MOST=15 SECONDS_STEADY=30 SHARE=50" ;;
-    lmdb | ycsb | raw | import | changes | cluster) echo "ROUNDS=${ROUNDS:-3}" ;;
+    lmdb | ycsb | raw | counter | import | changes | cluster) echo "ROUNDS=${ROUNDS:-3}" ;;
     shards) echo "ROUNDS=${ROUNDS:-2}" ;;
     *) return 1 ;;
     esac
 }
 
 [ $# -gt 0 ] ||
-    set -- engine scenarios wear lmdb http cost ycsb raw resp ingest import changes cluster shards
+    set -- engine scenarios wear lmdb http cost ycsb raw resp counter ingest import changes \
+        cluster shards
 prepare
 export SHOW_BUILD="$build"
 failed=

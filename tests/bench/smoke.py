@@ -111,6 +111,9 @@ TINY_SIZES = {
     "SECONDS_STEADY": "1",
     "MEMTABLE": "64K",
     "LENGTH": "30",
+    "LOOPS": "8",
+    "CLIENTS": "4",
+    "REQUESTS": "300",
 }
 SCENARIOS = [
     "cache",
@@ -180,6 +183,12 @@ TABLES = {
         "space amplification": SCENARIOS,
         "processor time": SCENARIOS,
     },
+    "counter": {
+        "HTTP, loops": ["8"],
+        "refused, loops": ["8"],
+        "Redis port, loops": ["8"],
+        "per sync, loops": ["8"],
+    },
 }
 # For each script, the columns that all its tables have.
 COLUMNS = {
@@ -211,6 +220,13 @@ COLUMNS = {
         "tiered/RocksDB",
         "leveled/RocksDB",
     ],
+}
+# The columns of each table, by its title, for a script whose tables differ in them.
+COLUMNS_BY_TITLE = {
+    "HTTP, loops": ["add", "get and put", "put", "webdis INCR", "add/put", "add/webdis"],
+    "refused, loops": ["add", "get and put", "put", "webdis INCR"],
+    "Redis port, loops": ["INCR", "SET", "Redis INCR", "Redis SET", "INCR/SET", "INCR/Redis"],
+    "per sync, loops": ["add", "get and put", "put", "INCR", "SET"],
 }
 
 
@@ -251,7 +267,7 @@ class Script(unittest.TestCase):
         tables = parse_markdown_tables(done.stdout)
         self.assertEqual([title for title, _, _ in tables], list(TABLES[NAME]))
         for title, columns, rows in tables:
-            self.assertEqual(columns, COLUMNS[NAME])
+            self.assertEqual(columns, COLUMNS_BY_TITLE.get(title) or COLUMNS[NAME])
             self.assertEqual([row_name for row_name, *_ in rows], TABLES[NAME][title])
             for row_name, *figures in rows:
                 cells = dict(zip(columns, figures, strict=True))
