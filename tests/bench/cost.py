@@ -66,6 +66,11 @@ def puts(names, size):
     return batch([{"op": "put", "key": name, **random_value(size)} for name in names])
 
 
+def get_and_put(name, size):
+    """A batch whose commit depends on a read. There is only one client, so it never conflicts."""
+    return batch([{"op": "get", "key": name}, {"op": "put", "key": name, **random_value(size)}])
+
+
 def page(family, number, limit):
     return get("/kv/range?start=%s&limit=%d" % (key(family, number % (KEYS - limit)), limit))
 
@@ -112,6 +117,8 @@ KINDS = {
         32, lambda n: put("followed", random_value(100)), is_followed=True
     ),
     "DELETE": Kind(128, lambda n: make_request("DELETE", "/kv/" + scattered("written", n))),
+    "batch of one add": Kind(128, lambda n: batch([{"op": "add", "key": scattered("counter", n)}])),
+    "batch of a get and a put": Kind(128, lambda n: get_and_put(scattered("small", n), 100)),
     "batch of 100 puts": Kind(16, lambda n: puts(written(100 * n, 100), 100)),
     "batch of 1,000 puts": Kind(4, lambda n: puts(written(0, 1000), 100)),
 }
