@@ -21,7 +21,7 @@ jobs:
         scripts:
           - long/balancer long/cluster long/locks long/moves long/offsite
           - long/fuzz long/hostile_traffic long/kills_and_power_cuts
-          - long/linearizable long/lockstep long/stress
+          - long/linearizable long/lockstep long/serializable long/stress
           - scale/cli_bytes scale/expiry scale/far_bucket scale/garbage scale/memory_budget
           - scale/import_files scale/killed_move
           - scale/overwriting scale/partitions scale/slow_link scale/stream scale/two_million_keys
