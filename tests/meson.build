@@ -53,6 +53,13 @@ foreach name, paths : quick_runs
     suite: 'python-quick', priority: 3, timeout: 180)
 endforeach
 
+# The tests in which many clients write at once run a second time, with eight event loops instead of
+# two. The suite simulation leaves that to the gate. This -m overrides the one that gate.sh sets.
+test('python-eight-loops', pytest, args: ['-m', 'many_writers', 'server'],
+  workdir: meson.current_source_dir(), depends: all_python_needs,
+  env: python_env + {'VARVED_LOOPS': '8'},
+  suite: ['simulation', 'concurrent'], priority: 3, timeout: 300)
+
 # These tests wait more than they compute, so even two cores have several at a time. But no
 # other test runs beside them. Meson calls setsid for each test, and Linux then gives each the same
 # share of the processors (autogroup in sched(7)): the twenty servers here would get as much as one

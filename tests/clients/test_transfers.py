@@ -143,11 +143,13 @@ class Bank(unittest.TestCase):
 
 
 class OneServer(Bank):
+    env = None
+
     @pytest.mark.gate
     def test_transfers_are_serializable_through_restarts(self):
         """Workers in all three clients move money between accounts. The total never changes, no
         transfer overdraws, and each has happened as often as its client has said."""
-        daemon = Daemon(["--changes-keep=1d"])  # the changes of the whole run are read at its end
+        daemon = Daemon(["--changes-keep=1d"], self.env)  # all changes are read at the end
         self.addCleanup(daemon.remove)
         db = varve.connect(daemon.start().url, timeout=WAIT_TIMEOUT_S)
         self.open_bank_and_start_workers(db, {"VARVE_URL": daemon.url})
@@ -158,6 +160,10 @@ class OneServer(Bank):
             daemon.start()
 
         self.assert_serializable(self.close_bank())
+
+
+class OneServerWithEightLoops(OneServer):
+    env = {"VARVE_HTTP_THREADS": "8"}
 
 
 class InChromium(Bank):

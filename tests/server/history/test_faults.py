@@ -53,6 +53,7 @@ class Faults(unittest.TestCase):
         varved_path()  # both skip the test if their program is not built
         require_built("FAULTS")
 
+    @pytest.mark.many_writers
     def test_histories_stay_linearizable_under_kills_and_faults_of_the_disk(self):
         """Each seed is the life of one store. To repeat a failure, set VARVE_SEED to its seed and
         FAULTS_LIVES to 1. slow/long/linearizable.sh reads what this prints."""

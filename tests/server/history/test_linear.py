@@ -36,6 +36,7 @@ class Histories(unittest.TestCase):
         self.addCleanup(self.daemon.remove)
         self.daemon.start()
 
+    @pytest.mark.many_writers
     def test_concurrent_clients_see_one_linearizable_store_while_it_is_killed(self):
         """VARVE_SEED repeats the same requests, though not the same timing."""
         source, order, totals = random.Random(SEED), Order(), collections.Counter()

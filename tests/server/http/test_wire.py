@@ -434,6 +434,7 @@ class Floods(Case):
 
             self.assertEqual(conn.response().status, 200)
 
+    @pytest.mark.many_writers
     def test_a_hundred_connections_that_write_at_once_each_store_their_last_value(self):
         conns = {str(number): self.enterContext(self.connect()) for number in range(100)}
         values = (b"0", b"1", b"2")

@@ -18,6 +18,7 @@ def lockstep_command(clients):
 
 
 class Counters(ProcessCase):
+    @pytest.mark.many_writers
     def test_concurrent_compare_and_set_loses_and_repeats_no_increment(self):
         """The program fails unless each counter equals its number of acknowledged increments."""
         command = [

@@ -281,6 +281,7 @@ class Signals(ExitCase):
                 self.assertEqual(answer.status, 200, answer)
                 acknowledged[key] = number
 
+    @pytest.mark.many_writers
     def test_a_shutdown_under_load_truncates_no_response_and_loses_no_acknowledged_write(self):
         acknowledged = [{} for _ in range(8)]  # for each writer, the last number of each key
         pool = self.enterContext(concurrent.futures.ThreadPoolExecutor(len(acknowledged)))
@@ -555,6 +556,7 @@ class NoFileDescriptors(ProcessCase):
 
 
 class ManyClients(ProcessCase):
+    @pytest.mark.many_writers
     def test_each_of_many_concurrent_clients_reads_what_it_has_just_written(self):
         clients, keys_per_client = 32, 5
 
@@ -572,6 +574,7 @@ class ManyClients(ProcessCase):
         page = self.daemon.request("GET", "/kv/range?prefix=m&limit=1000&keys_only=true").json()
         self.assertEqual(page["count"], clients * keys_per_client)
 
+    @pytest.mark.many_writers
     def test_a_key_that_many_clients_overwrite_ends_with_the_value_of_the_highest_revision(self):
         clients, turns = 8, 100
         acknowledged = []  # the revision and the value of each put

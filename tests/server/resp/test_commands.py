@@ -455,6 +455,7 @@ class Commands(CommandCase):
                 self.assertTrue(replies.startswith(b"OK\nERROR "), replies)
 
     @pytest.mark.full_only
+    @pytest.mark.many_writers
     def test_no_increment_is_lost_among_clients_of_all_three_protocols(self):
         clients, pipelines_each, http_increments = 12, 50, 20
         self.resp().call("set", "counter", "0")
@@ -475,6 +476,7 @@ class Commands(CommandCase):
             clients * pipelines_each * incrs_per_pipeline + http_increments,
         )
 
+    @pytest.mark.many_writers
     def test_each_incr_counts_once_when_many_pipelines_on_shared_keys_arrive_together(self):
         """The server commits such pipelines in parts, of which some depend on others and some
         conflict. The fewer keys there are to choose from, the more often that happens."""
@@ -498,6 +500,7 @@ class Commands(CommandCase):
             self.assertEqual(sorted(replies), list(range(1, int(final) + 1)), key)
 
     @pytest.mark.full_only
+    @pytest.mark.many_writers
     def test_a_read_after_a_write_without_effect_never_sees_half_of_a_batch(self):
         """The DEL puts the EXISTS into a transaction that has nothing to commit. Its reads must be
         validated all the same."""

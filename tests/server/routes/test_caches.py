@@ -319,6 +319,7 @@ class Churn(unittest.TestCase):
         for node in reversed(nodes):
             node.stop()
 
+    @pytest.mark.many_writers
     def test_a_cache_of_one_server_keeps_its_size_and_its_hot_key_under_heavy_writes(self):
         daemon = Daemon(["--cache", "c/ %d" % self.size])
         self.addCleanup(daemon.remove)

@@ -613,6 +613,7 @@ class Copies(FeedCase):
             stream.conn.close()
         return items
 
+    @pytest.mark.many_writers
     def test_subscribers_that_often_disconnect_and_resume_end_with_an_exact_copy(self):
         self.start_daemon("--memtable-bytes=256KiB")  # so that there are many flushes
 

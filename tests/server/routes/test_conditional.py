@@ -252,6 +252,7 @@ class ConditionalWrites(RouteCase):
         self.assertEqual(status_of_put(("If-Match", "*")), 200)
         self.assertEqual(status_of_put(("If-Match", WRONG_ETAG)), 412)
 
+    @pytest.mark.many_writers
     def test_of_concurrent_creates_one_wins_and_the_others_learn_its_revision(self):
         clients = 8
         for name in ("new%d" % attempt for attempt in range(5)):
@@ -267,6 +268,7 @@ class ConditionalWrites(RouteCase):
                     (412, winner.json()["revision"]),
                 )
 
+    @pytest.mark.many_writers
     def test_concurrent_increments_by_compare_and_set_lose_no_update(self):
         clients, increments_each = 8, 10
         path = self.kv_path("counter")
@@ -479,13 +481,16 @@ class BatchChecks(RouteCase):
             self.assertEqual((read["revision"], read["value"]), (last_revision, last_value))
             last_revision, last_value = revision, written
 
+    @pytest.mark.many_writers
     def test_gets_see_the_state_at_the_commit(self):
         self.assert_concurrent_swaps_form_a_chain(extra_ops=[])
 
+    @pytest.mark.many_writers
     def test_gets_of_a_large_batch_see_the_state_at_the_commit(self):
         """A batch of this size runs on a worker thread instead of the event loop."""
         self.assert_concurrent_swaps_form_a_chain(extra_ops=[self.put_op("filler", bytes(60000))])
 
+    @pytest.mark.many_writers
     def test_of_concurrent_batches_that_read_and_create_a_key_only_one_finds_it_absent(self):
         clients = 8
 

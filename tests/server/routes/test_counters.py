@@ -103,6 +103,7 @@ class Counters(RouteCase):
         self.daemon.until(lambda: self.add("n", by=1)["value"] == "1")
 
     @pytest.mark.full_only
+    @pytest.mark.many_writers
     def test_adds_of_32_concurrent_clients_each_get_their_own_sum(self):
         assert_concurrent_adds(
             self, [self.daemon], self.prefix + "n", clients=32, rounds=budget_choose(3, 15, 1000)

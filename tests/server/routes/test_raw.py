@@ -327,6 +327,7 @@ class Locks(RawCase):
             self.assert_rejected("LOCK", path, 405, b"")
 
     @pytest.mark.full_only
+    @pytest.mark.many_writers
     def test_clients_that_increment_a_value_under_its_lock_lose_no_update(self):
         clients, rounds = 8, budget_choose(3, 10, 300)
 

@@ -100,6 +100,7 @@ class Touch(RouteCase):
                 )
 
     @pytest.mark.full_only
+    @pytest.mark.many_writers
     def test_a_touch_beside_other_writers_never_brings_back_an_older_value(self):
         """A touch writes the value again. If it wrote a stale one, an add would be lost."""
         adders = touchers = 4
@@ -178,6 +179,7 @@ class CheckValue(RouteCase):
         )
 
     @pytest.mark.full_only
+    @pytest.mark.many_writers
     def test_writes_guarded_by_a_locks_value_survive_renewals_and_stop_at_its_loss(self):
         """A renewal changes the lock's revision but not its value, so it must fail no writer. Once
         the value has changed, no guarded write may be committed."""

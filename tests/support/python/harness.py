@@ -1,7 +1,8 @@
 """Starts the real daemon for black-box tests, and connects to it with http_client.py.
 
 The environment variable VARVED names the daemon's program. With VARVED_TLS=1 all connections use
-TLS. Each Daemon has its own port and temporary data directory. Its log is printed if a test fails.
+TLS. VARVED_LOOPS sets the number of event loops, unless a test chooses its own. Each Daemon has its
+own port and temporary data directory. Its log is printed if a test fails.
 """
 
 import atexit
@@ -42,7 +43,11 @@ WAIT_TIMEOUT_S = 120
 LOG_TAIL_BYTES = 8000
 # A daemon stops at once, and has several event loops on any machine. It keeps a connection that a
 # test has opened, however long that test takes until its first request.
-DEFAULTS = {"VARVE_DRAIN_DELAY": "0", "VARVE_HTTP_THREADS": "2", "VARVE_HEADER_TIMEOUT": "10m"}
+DEFAULTS = {
+    "VARVE_DRAIN_DELAY": "0",
+    "VARVE_HTTP_THREADS": os.environ.get("VARVED_LOOPS") or "2",
+    "VARVE_HEADER_TIMEOUT": "10m",
+}
 PORT_LOWEST, PORT_END = 10000, 65536  # above the ports of well-known servers, and of the quickstart
 PORTS_PER_BLOCK = 50
 OPEN_FILES = 8192
