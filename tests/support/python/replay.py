@@ -47,8 +47,8 @@ class Request:
     def writes(self):
         return [op for op in self.ops if op["op"] not in READING_OPS]
 
-    def could_run_at(self, time):
-        return self.sent - LAG_MS - ROUNDING_MS <= time <= self.received + ROUNDING_MS
+    def was_open_at(self, time):
+        return self.sent - ROUNDING_MS <= time <= self.received + ROUNDING_MS
 
 
 @dataclasses.dataclass
@@ -106,8 +106,10 @@ class Execution:
     def read(self, key, state):
         """Returns the item of `key`, which is empty if the key is absent or has expired."""
         item = state.get(key, {})
+        if item is not self.before.get(key):  # no write of a batch expires in that batch
+            return item
         is_alive = self.now < expiry_of(item)
-        if "expires_at_ms" in item and item is self.before.get(key):
+        if "expires_at_ms" in item:
             (self.seen_alive if is_alive else self.seen_expired).add((key, expiry_of(item)))
         return item if is_alive else {}
 
@@ -183,22 +185,20 @@ def explain(request, before, commit=NO_COMMIT, not_before=0):
     earliest = max(request.sent - LAG_MS - ROUNDING_MS, not_before)
     latest = request.received + ROUNDING_MS
     if commit is NO_COMMIT:
-        # The two extremes show whether the batch's own writes can have expired, or been alive.
-        bases = [request.sent - ROUNDING_MS, latest]
+        base = latest  # nothing is written, so any time will do
     else:
         tag = request.ops[-1]
         change = next((c for c in commit.changes if c.get("key") == tag["key"]), None)
         if change is None:
             return None
-        bases = [expiry_of(item_of(change)) - tag["ttl_ms"] if "ttl_ms" in tag else commit.time_ms]
-        if not all(map(request.could_run_at, (*bases, commit.time_ms))):
+        base = expiry_of(item_of(change)) - tag["ttl_ms"] if "ttl_ms" in tag else commit.time_ms
+        if not request.was_open_at(base) or not request.was_open_at(commit.time_ms):
             return None
 
     # An execution changes with the time only when a key expires, so other instants need no try.
     expiries = {expiry_of(before.get(op.get("key"), {})) for op in request.ops}
-    expiries |= {base + op["ttl_ms"] for base in bases for op in request.ops if "ttl_ms" in op}
     instants = sorted(time for time in {earliest, *expiries} if earliest <= time <= latest)
-    for now, base in itertools.product(instants, bases):
+    for now in instants:
         execution = Execution(request.ops, before, now, base, commit)
         if execution.explains(request):
             return execution
