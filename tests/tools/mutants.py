@@ -851,7 +851,7 @@ MUTANTS = [
      "return status == VARVE_NOT_FOUND ?",
      "return status == VARVE_NOT_FOUND || status == VARVE_CORRUPT ?",
      "server/process/test_reads_on_both_ports.py"),
-    ("counter-takes-damage-for-zero", "service/transaction/transaction.c",
+    ("counter-takes-damage-for-zero", "service/transaction/counter.c",
      "key, &old);\n    if (status != VARVE_OK &&",
      "key, &old);\n    if (status != VARVE_OK && status != VARVE_CORRUPT &&",
      "server/process/test_reads_on_both_ports.py"),
