@@ -174,7 +174,9 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_discard_damaged(struct varve_
  * running and future calls. Background work continues, and all other calls work as before. */
 VARVE_API void varve_interrupt(struct varve_db *db);
 
-/* The current time to compare `expires_at_ms` with, in Unix milliseconds. */
+/* The current time to compare `expires_at_ms` with, in Unix milliseconds. Reads may still find a
+ * key for up to a second after its expiry, while a batch with a check on an expiring key commits.
+ * That keeps a key from vanishing and coming back. */
 VARVE_API uint64_t varve_store_time_ms(struct varve_db *db);
 
 /* Returns an `expires_at_ms` for varve_batch_put_with that is exactly `ms` from now. It is not a
