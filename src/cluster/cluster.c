@@ -521,10 +521,11 @@ enum varve_status cluster_submit_and_wait(struct cluster *cluster,
     return request->status;
 }
 
-bool cluster_gives_priority(struct cluster *cluster, uint32_t conflicts)
+bool cluster_gives_priority(struct cluster *cluster, uint32_t conflicts, uint64_t *ret_last_win_ms)
 {
     mutex_lock(&cluster->mu.lock);
     const bool has_priority = queue_gives_priority(&cluster->mu.queue, conflicts);
+    *ret_last_win_ms = cluster->mu.queue.starved.won_ms;
     mutex_unlock(&cluster->mu.lock);
     return has_priority;
 }

@@ -81,8 +81,8 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
 #define CLUSTER_NO_TOKEN UINT64_MAX /* the generation of the server's own requests */
 
 /* Returns whether all nodes now hold back other transactions for a batch of this node that has lost
- * so many conflicts. */
-bool cluster_gives_priority(struct cluster *cluster, uint32_t conflicts);
+ * so many conflicts. `*ret_last_win_ms` is when a batch with priority last won, by monotonic_ms. */
+bool cluster_gives_priority(struct cluster *cluster, uint32_t conflicts, uint64_t *ret_last_win_ms);
 
 /* Submits one of the server's own requests, without a receiver, and waits for it. Returns its
  * status, which for a barrier is never VARVE_MOVED. */

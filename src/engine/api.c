@@ -42,9 +42,10 @@ void varve_write_async_list(struct varve_db *db, struct varve_write_request *lis
 }
 
 void varve_write_in_turn(struct varve_db *db, struct commit_source *source,
-                         struct varve_write_request *request, enum commit_turn_place place)
+                         struct varve_write_request *request, enum commit_turn_queue queue,
+                         bool goes_first)
 {
-    commit_submit_for_turn(&db->commit, source, request, place);
+    commit_submit_for_turn(&db->commit, source, request, queue, goes_first);
 }
 
 /* A range deletion is submitted at most this many times. Once may not be enough, because other

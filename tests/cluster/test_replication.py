@@ -297,7 +297,8 @@ class Three(ClusterCase):
         self.assertEqual(sorted(results), list(range(1, len(results) + 1)))
 
     def test_batches_that_get_and_put_one_key_at_all_nodes_are_never_refused(self):
-        """With so many clients, most lose dozens of conflicts before it is their turn."""
+        """With so many clients, most lose dozens of conflicts before it is their turn. None may
+        pause meanwhile, or it would lose its place."""
         swap = {"ops": [{"op": "get", "key": "swap"}, {"op": "put", "key": "swap", "value": ""}]}
 
         with concurrent.futures.ThreadPoolExecutor(48) as pool:

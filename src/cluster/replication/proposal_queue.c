@@ -649,8 +649,10 @@ static void track_starved_batch(struct queue *queue, const char *node, uint32_t 
     if (status == VARVE_OK) {
         /* A later attempt from the starved batch's node has won, so nobody needs to give way any
          * more. */
-        if (tries > queue->starved.conflicts && strcmp(node, queue->starved.node) == 0)
+        if (tries > queue->starved.conflicts && strcmp(node, queue->starved.node) == 0) {
             queue->starved.until_ms = 0;
+            queue->starved.won_ms = now_ms;
+        }
         return;
     }
 

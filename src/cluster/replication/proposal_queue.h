@@ -101,7 +101,8 @@ struct queue {
         char node[CLUSTER_NAME_BYTES];
         uint32_t conflicts;
         uint64_t until_ms;
-    } starved; /* a batch of any node that keeps losing conflicts, and so has priority */
+        uint64_t won_ms; /* when such a batch last won */
+    } starved;           /* a batch of any node that keeps losing conflicts, and so has priority */
 };
 void queue_deinit(struct queue *queue); /* it must hold no requests */
 

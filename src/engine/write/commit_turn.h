@@ -32,27 +32,23 @@ struct commit_source {
     void (*build)(struct commit_source *source, struct commit_turn *turn);
 };
 
-/* Where a request joins those that wait for a turn. */
-enum commit_turn_place {
-    COMMIT_TURN_LAST,
-    COMMIT_TURN_FIRST,
-    /* For one that fills a turn by itself. Such requests join one at a time, so that no other waits
-     * for several of them. */
-    COMMIT_TURN_LONG,
-};
+/* Requests wait for a turn in one of two queues, so that the source can serve both in each turn. A
+ * short request then never waits for many long ones. */
+enum commit_turn_queue { COMMIT_TURN_SHORT, COMMIT_TURN_LONG, COMMIT_TURN_QUEUES };
 
 /* Queues an asynchronous request for a turn of `source`. A store has only one source, which must
- * outlive it. Never waits. Thread safe.
+ * outlive it. With `goes_first`, it passes the others in its queue. Never waits. Thread safe.
  *
  * The request is delivered once, after its group. It has the result of its commit, or if it has
  * none to make, the status that the source has set. VARVE_PAUSED replaces either if an earlier
  * batch of the turn was not committed: the request may have read that batch, has written nothing,
  * and has to be built again. VARVE_CLOSED: the store is closing, and `build` has not seen it. */
 void varve_write_in_turn(struct varve_db *db, struct commit_source *source,
-                         struct varve_write_request *request, enum commit_turn_place place);
+                         struct varve_write_request *request, enum commit_turn_queue queue,
+                         bool goes_first);
 
-/* Returns the next waiting request, or NULL. Those that `build` leaves go first in the next turn.
- */
-struct varve_write_request *commit_turn_next(struct commit_turn *turn);
+/* Takes the next request of a queue, or returns NULL. Those that `build` leaves stay in it. */
+struct varve_write_request *commit_turn_next(struct commit_turn *turn,
+                                             enum commit_turn_queue queue);
 
 #endif

@@ -7,10 +7,16 @@
 #include "os/mutex.h"
 #include "service/config/limits.h"
 
-/* On a node, a request pauses once priority has failed it this often. The pauses double from 2 ms
- * to about a second. When they reach that, it no longer asks for priority. */
-#define BACKOFF_AFTER_CONFLICTS 3u
-#define BACKOFF_DOUBLINGS_MAX 10u
+/* An attempt with this much work, such as 120 adds, waits for its rerun among the long ones. */
+#define LONG_ATTEMPT_BYTES (WORK_TURN_BYTES / 16)
+
+/* On a node, a request is starving if priority has helped nobody for the first of these times, or
+ * has not helped the request itself for the second. */
+#define PRIORITY_IN_VAIN_MS 500u
+#define PRIORITY_MS_MAX 10000u
+/* It then pauses for a sixteenth to an eighth of its time with priority, but at most a second. */
+#define BACKOFF_FRACTION 16u
+#define BACKOFF_MS_MAX 1000u
 
 void scheduler_init(struct scheduler *scheduler, struct service *service, struct mailbox *mailbox,
                     struct work *work, scheduler_step_fn *step)
@@ -169,45 +175,44 @@ static enum scheduler_action confirm_refusal(struct scheduler *scheduler, enum v
     return SCHEDULER_FINISH;
 }
 
-/* Returns whether priority has failed the request so often that it must be losing to plain puts or
- * to expiries. Holding back other transactions for it would only slow them down. */
-static bool is_beyond_priority(const struct scheduler *scheduler)
+/* Returns whether a request that has just lost on a node must be losing to plain puts or to
+ * expiries. All nodes hold back other transactions for the one that has lost most often. While that
+ * lets one after the other win, none may pause: it would lose its place, or keep all waiting. */
+static bool priority_has_failed(struct scheduler *scheduler, uint64_t now_ms)
 {
-    return scheduler->starved_conflicts == BACKOFF_AFTER_CONFLICTS + BACKOFF_DOUBLINGS_MAX;
+    uint64_t last_win_ms = 0;
+    if (!cluster_gives_priority(scheduler->service->cluster, scheduler->conflicts, &last_win_ms))
+        return false;
+    if (scheduler->priority_ms == 0)
+        scheduler->priority_ms = now_ms;
+
+    return now_ms >= max_u64(scheduler->priority_ms, last_win_ms) + PRIORITY_IN_VAIN_MS ||
+           now_ms >= scheduler->priority_ms + PRIORITY_MS_MAX;
 }
 
-unsigned scheduler_rank(const struct scheduler *scheduler)
-{
-    return is_beyond_priority(scheduler) ? 0 : scheduler->conflicts;
-}
-
-/* Plans a pause before the next attempt of a request that keeps losing conflicts on a node
- * (exponential backoff with jitter). */
+/* Plans a pause before the next attempt of a request that starves on a node. The pauses grow with
+ * its time, and so exponentially, and have jitter. */
 static void plan_backoff(struct scheduler *scheduler)
 {
-    struct service *service = scheduler->service;
-
-    /* All nodes hold back other transactions for the request that has lost most often. If it paused
-     * at once, they would all wait for it. So it pauses only when that priority does not help. */
-    if (!is_beyond_priority(scheduler)) {
-        if (!cluster_gives_priority(service->cluster, scheduler->conflicts))
-            return;
-        scheduler->starved_conflicts++;
-    }
-    if (scheduler->starved_conflicts <= BACKOFF_AFTER_CONFLICTS)
+    const uint64_t now_ms = monotonic_ms();
+    if (!scheduler->is_starving)
+        scheduler->is_starving = priority_has_failed(scheduler, now_ms);
+    if (!scheduler->is_starving)
         return;
 
-    const uint64_t half_ms = 1u << (scheduler->starved_conflicts - BACKOFF_AFTER_CONFLICTS - 1);
+    const uint64_t half_ms =
+        min_u64((now_ms - scheduler->priority_ms) / BACKOFF_FRACTION, BACKOFF_MS_MAX / 2);
     const uint64_t jitter_ms = monotonic_us() % (half_ms + 1);
     const uint64_t last_attempt_ms =
-        scheduler->first_conflict_ms + atomic_load(&service->request_timeout_ms) + 1;
-    scheduler->backoff.until_ms = min_u64(monotonic_ms() + half_ms + jitter_ms, last_attempt_ms);
+        scheduler->first_conflict_ms + atomic_load(&scheduler->service->request_timeout_ms) + 1;
+    scheduler->backoff.until_ms = min_u64(now_ms + half_ms + jitter_ms, last_attempt_ms);
 }
 
 /* Counts a conflict, and returns whether the request may try once more. */
 static bool count_conflict_and_may_retry(struct scheduler *scheduler)
 {
     scheduler->conflicts++;
+    scheduler->is_long |= scheduler->work->spent >= LONG_ATTEMPT_BYTES;
     if (scheduler->service->cluster == NULL) /* its next attempt cannot lose */
         return true;
 
@@ -353,10 +358,10 @@ enum scheduler_action scheduler_decide_commit(struct scheduler *scheduler,
 
 void scheduler_forget_conflicts(struct scheduler *scheduler)
 {
-    scheduler->conflicts = scheduler->starved_conflicts = 0;
-    scheduler->worker_bytes = 0;
-    scheduler->has_been_rerun = false;
-    scheduler->backoff.until_ms = 0;
+    scheduler->conflicts = 0;
+    scheduler->has_used_worker = scheduler->is_long = scheduler->has_been_rerun = false;
+    scheduler->priority_ms = scheduler->backoff.until_ms = 0;
+    scheduler->is_starving = false;
 }
 
 void scheduler_forget_waits(struct scheduler *scheduler)
@@ -421,7 +426,8 @@ static void run_step(struct thread_job *job)
     struct scheduler *scheduler = container_of(job, struct scheduler, job);
     work_begin(scheduler->work, WORK_ON_WORKER);
     const enum varve_status status = scheduler->step(scheduler);
-    scheduler->worker_bytes += scheduler->work->spent;
+    scheduler->has_used_worker = true;
+    scheduler->is_long |= scheduler->work->spent >= LONG_ATTEMPT_BYTES;
 
     if (scheduler_is_committing(scheduler))
         run_commit(job);
@@ -468,18 +474,26 @@ static void run_in_turn(struct scheduler *scheduler, struct transaction_turn *tu
     meter_add(&service->rerun_us, monotonic_us() - began_us);
 }
 
-/* Runs waiting requests in their order, until they have done the work of one turn. */
+/* Runs the requests of a queue in their order, until the turn has done so much work. */
+static void run_queue(struct transaction_turn *turn, enum commit_turn_queue queue, size_t bytes)
+{
+    while (!turn->is_full && turn->spent < bytes) {
+        struct varve_write_request *write = commit_turn_next(turn->commit, queue);
+        if (write == NULL)
+            return;
+        struct scheduler *scheduler = container_of(write, struct scheduler, write);
+        turn->hot_keys = &scheduler->service->hot_keys;
+        run_in_turn(scheduler, turn);
+    }
+}
+
 static void build_turn(struct commit_source *source, struct commit_turn *commit)
 {
+    /* Short requests go first, but leave half of the turn, so that neither kind starves. */
     struct transaction_turn turn = {.commit = commit};
-    while (!turn.is_full && turn.spent < WORK_TURN_BYTES) {
-        struct varve_write_request *write = commit_turn_next(commit);
-        if (write == NULL)
-            break;
-        struct scheduler *scheduler = container_of(write, struct scheduler, write);
-        turn.hot_keys = &scheduler->service->hot_keys;
-        run_in_turn(scheduler, &turn);
-    }
+    run_queue(&turn, COMMIT_TURN_SHORT, WORK_TURN_BYTES / 2);
+    run_queue(&turn, COMMIT_TURN_LONG, WORK_TURN_BYTES);
+    run_queue(&turn, COMMIT_TURN_SHORT, WORK_TURN_BYTES);
     transaction_deinit(&turn.earlier);
 }
 
@@ -489,11 +503,9 @@ static void submit_rerun(struct scheduler *scheduler)
     static struct commit_source source = {.build = build_turn};
 
     /* A request that has had to leave a turn returns with its priority. */
-    enum commit_turn_place place =
-        scheduler_is_long(scheduler) ? COMMIT_TURN_LONG : COMMIT_TURN_LAST;
-    if (scheduler->has_been_rerun)
-        place = COMMIT_TURN_FIRST;
-    varve_write_in_turn(service_db(scheduler->service), &source, &scheduler->write, place);
+    varve_write_in_turn(service_db(scheduler->service), &source, &scheduler->write,
+                        scheduler->is_long ? COMMIT_TURN_LONG : COMMIT_TURN_SHORT,
+                        /* goes_first */ scheduler->has_been_rerun);
 }
 
 static void enqueue(struct scheduler *scheduler)

@@ -75,13 +75,15 @@ struct scheduler {
 
     enum retry_reason reason; /* of the last action */
     enum scheduler_destination destination;
-    unsigned conflicts;  /* in a row */
-    size_t worker_bytes; /* the work of its steps on workers; see scheduler_is_long */
-    bool has_been_rerun; /* since its conflict */
-    /* In a cluster. */
+    unsigned conflicts; /* in a row */
+    /* On a single server. */
+    bool has_used_worker, is_long; /* the attempt that has lost did so, and did much work */
+    bool has_been_rerun;           /* since its conflict */
+    /* In a cluster. Times are of monotonic_ms. */
     uint64_t first_conflict_ms;
-    unsigned starved_conflicts;   /* those after which all nodes have given it priority */
-    struct mailbox_timer backoff; /* `until_ms` is 0 unless it has to pause before it runs again */
+    uint64_t priority_ms;         /* when all nodes first gave it priority; 0: they have not */
+    bool is_starving;             /* that has not helped, so it pauses before each attempt */
+    struct mailbox_timer backoff; /* `until_ms` is 0 unless it has to pause now */
 
     /* The commit or the barrier. Whatever the request waits for, this arrives in the mailbox. */
     struct varve_write_request write;
@@ -166,14 +168,11 @@ void scheduler_deliver(struct scheduler *scheduler, enum varve_status status);
  * scheduler_decide restarts the request. */
 MUST_CHECK enum varve_status scheduler_take_back(struct scheduler *scheduler);
 
-/* Returns whether the attempt that has lost a conflict has done enough work to fill a turn. */
-static inline bool scheduler_is_long(const struct scheduler *scheduler)
-{
-    return scheduler->worker_bytes >= WORK_TURN_BYTES;
-}
-
 /* Returns the conflicts by which a cluster ranks the request when it gives priority to one. */
-unsigned scheduler_rank(const struct scheduler *scheduler);
+static inline unsigned scheduler_rank(const struct scheduler *scheduler)
+{
+    return scheduler->is_starving ? 0 : scheduler->conflicts;
+}
 
 /* Returns whether a commit is planned, or is in flight and has not been taken back. */
 static inline bool scheduler_is_committing(const struct scheduler *scheduler)

@@ -627,8 +627,11 @@ TEST(idle_commit_thread_does_housekeeping_again_and_again)
 static void take_some_requests(struct commit_source *source, struct commit_turn *turn)
 {
     struct world *world = container_of(source, struct world, source);
-    for (size_t i = 0; i < world->requests_per_turn && commit_turn_next(turn) != NULL; i++)
-        ;
+    for (enum commit_turn_queue queue = 0; queue < COMMIT_TURN_QUEUES; queue++) {
+        size_t taken = 0;
+        while (taken < world->requests_per_turn && commit_turn_next(turn, queue) != NULL)
+            taken++;
+    }
     if (world->during_turn != NULL)
         world->during_turn(world, turn);
 }
@@ -644,9 +647,6 @@ static void submit(struct world *world, const char *text)
     must(submitted_count < MEMBERS_MAX);
     struct varve_write_request *request = &submitted[submitted_count++];
     const bool awaits_turn = *text == '^' || *text == '+' || *text == '<';
-    const enum commit_turn_place place = *text == '+'   ? COMMIT_TURN_LONG
-                                         : *text == '<' ? COMMIT_TURN_FIRST
-                                                        : COMMIT_TURN_LAST;
     *request = (struct varve_write_request){.receiver = &world->receiver};
     if (strcmp(text, "^.") == 0)
         request->status = VARVE_NOT_FOUND;
@@ -656,7 +656,9 @@ static void submit(struct world *world, const char *text)
         request_init(request, text + awaits_turn);
 
     if (awaits_turn)
-        commit_submit_for_turn(&world->commit, &world->source, request, place);
+        commit_submit_for_turn(&world->commit, &world->source, request,
+                               *text == '+' ? COMMIT_TURN_LONG : COMMIT_TURN_SHORT,
+                               /* goes_first */ *text == '<');
     else
         must_ok(commit_submit(&world->commit, request));
 }
@@ -699,7 +701,7 @@ static const struct turn_case {
     const char *name;
     const char *requests, *frames, *results;
     enum varve_status room, write;
-    size_t requests_per_turn; /* 0: all */
+    size_t requests_per_turn; /* from each queue; 0: all */
     void (*during_turn)(struct world *world, struct commit_turn *turn);
 } turn_cases[] = {
     {"a turn goes first, and shares its frame", "a ^b ^c!", "[bca]!", "1 2 3 "},
@@ -709,7 +711,7 @@ static const struct turn_case {
     {"what a turn leaves goes into the next", "^a ^b ^c", "[ab][c]", "1 2 3 ",
      .requests_per_turn = 2},
     {"a request that returns goes first", "^a <b", "[ba]", "1 2 "},
-    {"a short request waits for one long one at most", "+a +b +c ^d", "[a][d][b][c]", "1 2 3 4 ",
+    {"short and long requests have a queue each", "+a +b +c ^d", "[da][b][c]", "1 2 3 4 ",
      .requests_per_turn = 1},
     {"a write that is newer than the turn's time waits", "^a b", "[ab][z]", "1 2 3 ",
      .during_turn = submit_put_of_z_once},

@@ -103,7 +103,7 @@ class ContentionCase(unittest.TestCase):
         yield
 
         self.daemon.until(lambda: self.metric("varve_gets_total") >= gets + reads, "they have read")
-        self.switches.clear()
+        self.switches.set("sync_hangs", 0)
         self.assertEqual(winner.response().status, 200)
 
 
@@ -370,6 +370,23 @@ class Reruns(ContentionCase):
 
         self.assertIn("at most 100 of INFO", str(refusal))
         self.assertIn("EXECABORT", str(result))
+
+    def test_a_short_rerun_does_not_wait_for_all_the_long_ones_before_it(self):
+        """Each long one fills a turn, because it writes a value of 1 MiB."""
+        self.start()
+        self.request("PUT", "/raw/large", bytes(MIB))
+        with self.losing_to_put("k", b"1", reads=2 * 16 + 1):
+            gets = self.metric("varve_gets_total")
+            long = [self.send(batch(op("add"), op("touch", "large"))) for _ in range(16)]
+            self.daemon.until(lambda: self.metric("varve_gets_total") >= gets + 2 * 16, "they read")
+            short = self.send(batch(op("add")))
+            self.switches.set("sync_slow", ALWAYS)  # so that all lose before the second turn
+
+        total = int(short.response().json()["results"][0]["value"])
+        self.switches.clear()
+
+        self.assertLess(total, 1 + len(long))
+        self.assertEqual({conn.response().status for conn in long}, {200})
 
     def test_clients_that_leave_during_their_reruns_do_not_disturb_the_others(self):
         self.start()

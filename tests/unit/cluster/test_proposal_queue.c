@@ -650,6 +650,7 @@ TEST_EACH(retries_give_way_to_a_transaction_that_keeps_losing, end, priority_end
     add_put(SMALL_BYTES);
     expect_next_entry_commits_batches(2);
     ck_assert_uint_eq(held->revision, 1); /* it has kept its place at the front */
+    ck_assert(!end->starved_one_wins || queue.starved.won_ms == now_ms);
 }
 
 TEST(only_the_batch_of_this_node_that_has_lost_most_often_has_priority)

@@ -96,10 +96,11 @@ TEST(on_a_single_server_a_request_that_has_lost_a_conflict_runs_inside_its_commi
 }
 
 /* The scheduler asks its cluster only this, so a node needs no real one. */
-static bool has_priority;
-bool __wrap_cluster_gives_priority(struct cluster *cluster, uint32_t conflicts);
-bool __wrap_cluster_gives_priority(struct cluster *cluster, uint32_t conflicts)
+static bool has_priority, others_win;
+bool __wrap_cluster_gives_priority(struct cluster *cluster, uint32_t conflicts, uint64_t *ret_ms);
+bool __wrap_cluster_gives_priority(struct cluster *cluster, uint32_t conflicts, uint64_t *ret_ms)
 {
+    *ret_ms = others_win ? monotonic_ms() : 0; /* the time of the last win */
     return has_priority;
 }
 
@@ -138,36 +139,38 @@ TEST(a_node_gives_up_only_after_request_timeout)
     ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, OWN_BATCH), SCHEDULER_FINISH);
 }
 
-TEST(on_a_node_pauses_double_once_priority_has_failed_three_times)
+static const struct backoff {
+    const char *name;
+    uint64_t with_priority_ms; /* so long ago it has first got priority */
+    bool has_priority, others_win;
+    enum batch_kind batch;
+    uint64_t pause_ms_min; /* a sixteenth of that time, up to half a second; 0: no pause */
+} backoffs[] = {
+    {"priority is new", 0, .has_priority = true},
+    {"priority helps nobody", 800, .has_priority = true, .pause_ms_min = 50},
+    {"pauses grow", 3200, .has_priority = true, .pause_ms_min = 200},
+    {"pauses stop growing", 16000, .has_priority = true, .pause_ms_min = 500},
+    {"others of its rank win one by one", 800, .has_priority = true, .others_win = true},
+    {"only others win, for long", 16000, .has_priority = true, .others_win = true,
+     .pause_ms_min = 500},
+    {"another request has the priority now", 800},
+    {"it may be a plain put in a shared batch", 800, .has_priority = true, .batch = SHARED_BATCH},
+};
+
+/* A request that pauses gives up its priority, so that others do not wait for it meanwhile. */
+TEST_EACH(on_a_node_a_request_pauses_only_once_priority_has_failed, row, backoffs)
 {
     init_scheduler_of_node();
-    has_priority = true;
+    has_priority = row->has_priority;
+    others_win = row->others_win;
+    if (row->with_priority_ms > 0)
+        scheduler.priority_ms = monotonic_ms() - row->with_priority_ms;
 
-    for (unsigned i = 0; i < 3; i++)
-        ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0);
-    for (uint64_t at_least_ms = 1; at_least_ms <= 512; at_least_ms *= 2)
-        ck_assert_uint_ge(pause_after_conflict_ms(OWN_BATCH), at_least_ms);
+    const uint64_t pause_ms = pause_after_conflict_ms(row->batch);
 
-    /* They grow no further than 1,024 ms. The rest allows for a slow machine. */
-    ck_assert_uint_eq(scheduler_rank(&scheduler), 0);
-    has_priority = false; /* it no longer asks for that */
-    for (unsigned i = 0; i < 20; i++) {
-        const uint64_t pause_ms = pause_after_conflict_ms(OWN_BATCH);
-        ck_assert(pause_ms >= 512 && pause_ms < 60000);
-    }
-}
-
-/* The first will win when it is the one that has lost most often. The second may be a plain put. */
-TEST(on_a_node_neither_a_request_without_priority_nor_one_in_a_shared_batch_pauses)
-{
-    init_scheduler_of_node();
-
-    for (unsigned i = 0; i < MANY_CONFLICTS; i++) {
-        has_priority = false;
-        ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0);
-        has_priority = true;
-        ck_assert_uint_eq(pause_after_conflict_ms(SHARED_BATCH), 0);
-    }
+    ck_assert_uint_ge(pause_ms, row->pause_ms_min);
+    ck_assert_int_eq(pause_ms > 0, row->pause_ms_min > 0);
+    ck_assert_uint_eq(scheduler_rank(&scheduler), pause_ms > 0 ? 0 : 1);
 }
 
 TEST(a_failed_shared_commit_is_repeated_alone_if_that_is_safe_and_may_help)
