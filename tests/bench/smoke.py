@@ -252,7 +252,9 @@ def may_be_empty(row_name, column, cells):
 class Script(unittest.TestCase):
     def test_script_prints_its_tables_with_a_figure_in_every_cell(self):
         """results.py finds the figures for README.md by the names of rows and columns."""
-        environment = dict(os.environ, SHOW_BUILD=BUILD, **TINY_SIZES)  # so it builds nothing
+        # varved would refuse the variables of the tests, such as VARVE_BUDGET, as unknown settings.
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith("VARVE_")}
+        environment = dict(inherited, SHOW_BUILD=BUILD, **TINY_SIZES)  # so it builds nothing
 
         done = subprocess.run(
             ["sh", os.path.join(HERE, NAME + ".sh")],
