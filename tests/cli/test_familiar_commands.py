@@ -340,7 +340,8 @@ class Token(FolderCase):
         self.varve(
             "--token-file", "/dev/stdin", "put", "k", given=(self.TOKEN + "\nvalue").encode()
         )
-        # Two connections share the token, although a pipe can be read only once.
+        # Two connections share the token, although a pipe can be read only once. One of the random
+        # operations may be a flush, so this token also has the scope admin.
         self.output_of(
             "varve-tool",
             "stress",
@@ -348,7 +349,7 @@ class Token(FolderCase):
             "--threads=2",
             self.url,
             env={"VARVE_CLIENT_TOKEN_FILE": "/dev/stdin"},
-            given=self.TOKEN.encode(),
+            given=TOKENS["root"][1].encode(),
         )
 
         self.assertEqual(self.varve("get", "k", env={"VARVE_CLIENT_TOKEN": self.TOKEN}), b"value")
