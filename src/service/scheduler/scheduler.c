@@ -10,10 +10,10 @@
 /* An attempt with this much work, such as 120 adds, waits for its rerun among the long ones. */
 #define LONG_ATTEMPT_BYTES (WORK_TURN_BYTES / 16)
 
-/* On a node, a request is starving if priority has helped nobody for the first of these times, or
- * has not helped the request itself for the second. */
+/* On a node, a request is starving once it has had priority for this long while no batch with
+ * priority has won. */
 #define PRIORITY_IN_VAIN_MS 500u
-#define PRIORITY_MS_MAX 10000u
+#define PRIORITY_MS_MAX 10000u /* after this long it is starving even if others win */
 /* It then pauses for a sixteenth to an eighth of its time with priority, but at most a second. */
 #define BACKOFF_FRACTION 16u
 #define BACKOFF_MS_MAX 1000u
@@ -186,8 +186,9 @@ static bool priority_has_failed(struct scheduler *scheduler, uint64_t now_ms)
     if (scheduler->priority_ms == 0)
         scheduler->priority_ms = now_ms;
 
-    return now_ms >= max_u64(scheduler->priority_ms, last_win_ms) + PRIORITY_IN_VAIN_MS ||
-           now_ms >= scheduler->priority_ms + PRIORITY_MS_MAX;
+    const uint64_t with_priority_ms = now_ms - scheduler->priority_ms;
+    const uint64_t in_vain_ms = min_u64(with_priority_ms, left_of(now_ms, last_win_ms));
+    return in_vain_ms >= PRIORITY_IN_VAIN_MS || with_priority_ms >= PRIORITY_MS_MAX;
 }
 
 /* Plans a pause before the next attempt of a request that starves on a node. The pauses grow with

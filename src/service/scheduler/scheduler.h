@@ -77,8 +77,9 @@ struct scheduler {
     enum scheduler_destination destination;
     unsigned conflicts; /* in a row */
     /* On a single server. */
-    bool has_used_worker, is_long; /* the attempt that has lost did so, and did much work */
-    bool has_been_rerun;           /* since its conflict */
+    bool has_used_worker; /* its first attempt has run on a worker */
+    bool is_long;         /* that attempt did much work, so its rerun waits among the long ones */
+    bool has_been_rerun;  /* since its conflict */
     /* In a cluster. Times are of monotonic_ms. */
     uint64_t first_conflict_ms;
     uint64_t priority_ms;         /* when all nodes first gave it priority; 0: they have not */
