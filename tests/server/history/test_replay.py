@@ -112,3 +112,11 @@ class Rules(unittest.TestCase):
         self.assert_broken_rules(
             [seen_expired, remove_expiry(AROUND_EXPIRY, 2)], "a touch revives an expired key"
         )
+
+    def test_a_get_whose_response_was_lost_is_not_taken_to_have_seen_an_expired_key(self):
+        later = (EXPIRY + 20, EXPIRY + 30)
+        put = {"op": "put", "key": "k", "value": "6"}
+        _, commit = write(later, 2, put, {}, {"value": "6", "modified_at_ms": later[0]})
+        unanswered = Request([GET, put], later[0], outcome=UNKNOWN)
+
+        self.assert_broken_rules([read(AROUND_EXPIRY, 1, ABSENT), (unanswered, commit)])

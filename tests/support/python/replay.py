@@ -304,19 +304,20 @@ class Replay:
             self.report("no state explains a refusal", request, *items)
 
     def check_expired_keys_stay_expired(self):
-        """Refusals do not count here, because several states may explain one."""
+        """Only responses with results count here. Several states may explain a refusal, and several
+        instants a commit whose response was lost."""
+        done = {r: execution for r, execution in self.executions.items() if r.outcome == DONE}
         witnesses = {}  # for a key and its expiry time: the first response that showed it expired
-        for request in sorted(self.executions, key=lambda request: request.received):
-            if request.outcome == DONE:
-                for pair in self.executions[request].seen_expired:
-                    witnesses.setdefault(pair, request)
+        for request in sorted(done, key=lambda request: request.received):
+            for pair in done[request].seen_expired:
+                witnesses.setdefault(pair, request)
 
-        for request, execution in self.executions.items():
+        for request, execution in done.items():
             for pair in execution.seen_alive & witnesses.keys():
                 witness = witnesses[pair]
                 if witness.received < request.sent:
                     self.report("an expired key is seen again", pair, witness, request)
                 elif pair in execution.extended and witness.revision < execution.commit.revision:
                     # Readers do not hold their time back for a commit that takes longer.
-                    if request.outcome == DONE and request.received - request.sent < LAG_MS:
+                    if request.received - request.sent < LAG_MS:
                         self.report("a touch revives an expired key", pair, witness, request)
