@@ -776,11 +776,11 @@ class Limits(ClusterCase):
 @pytest.mark.gate
 @pytest.mark.races_timer
 class Starving(ClusterCase):
-    """No priority holds plain puts back. A transaction that reads their key, and takes longer than
-    the time between two of them, therefore loses every attempt."""
+    """No priority holds expiries back. One of the keys expires every 2 ms, for 20 s. An attempt to
+    add to all of them takes longer than 2 ms, so each one loses."""
 
     TIMEOUT_S = 3
-    KEYS = ["n%d" % i for i in range(10000)]  # the puts write the first
+    KEYS = ["n%d" % i for i in range(10000)]
     REASON = "kept it from committing until request_timeout"
 
     @classmethod
@@ -789,21 +789,16 @@ class Starving(ClusterCase):
         cls.node = cls.add_node("a", request_timeout="%ds" % cls.TIMEOUT_S).start()
 
     def starve(self, send):
-        """Returns the result of `send`, which must have kept trying beside the puts."""
+        """Returns the result of `send`, which must have kept trying while the keys expired."""
+        puts = [
+            {"op": "put", "key": key, "value": "1", "encoding": "utf8", "ttl_ms": 2 * (i + 1)}
+            for i, key in enumerate(self.KEYS)
+        ]
+        self.assertEqual(self.node.request("POST", "/kv/batch", {"ops": puts}).status, 200)
+        began = time.monotonic()
 
-        def keep_putting():
-            while not is_over:
-                self.put(self.node, self.KEYS[0], b"1")
+        result = send()
 
-        is_over = False
-        with concurrent.futures.ThreadPoolExecutor(2) as pool:
-            jobs = [pool.submit(keep_putting) for _ in range(2)]
-            began = time.monotonic()
-            try:
-                result = send()
-            finally:
-                is_over = True
-        [job.result() for job in jobs]
         self.assertGreaterEqual(time.monotonic() - began, self.TIMEOUT_S)
         return result
 
@@ -822,7 +817,7 @@ class Starving(ClusterCase):
         reply = self.starve(lambda: conn.pipeline(commands)[-1])
 
         self.assertRegex(str(reply), "^BUSY .*" + self.REASON)
-        self.assertIsNone(conn.call("get", self.KEYS[-1]))
+        self.assertEqual(conn.call("get", self.KEYS[-1]), b"1")
 
 
 class Settings(unittest.TestCase):
