@@ -204,8 +204,13 @@ struct compaction_debt {
 };
 
 /* Computes how far compactions are behind in this version, which decides how much writes are slowed
- * down. */
+ * down.
+ *
+ * `*tiers_share` carries the bytes that the tiers are allowed from one version to the next, so that
+ * a shrinking last level adds no debt. With 0, only this version counts. With UINT64_MAX, the tiers
+ * are allowed the size that they have. */
 struct compaction_debt compaction_debt_of(const struct version *version,
-                                          const struct compaction_policy *policy);
+                                          const struct compaction_policy *policy,
+                                          uint64_t *tiers_share);
 
 #endif

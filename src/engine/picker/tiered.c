@@ -438,7 +438,9 @@ static enum varve_status plan_automatic(const struct version *version,
     const bool level0_is_due = runs >= level0_trigger;
     const bool level0_can_wait = runs < compaction_level0_soft_limit(policy);
     const bool tiers_are_large = tiers_are_due && tiers_bytes >= share + share / 2;
-    const bool tiers_are_at_limit = compaction_debt_of(version, policy).tiers_percent == 100;
+    uint64_t earlier_share = 0; /* so that they also catch up with a last level that has shrunk */
+    const bool tiers_are_at_limit =
+        compaction_debt_of(version, policy, &earlier_share).tiers_percent == 100;
     const bool tiers_first =
         (tiers_are_large && level0_can_wait) || (tiers_are_at_limit && policy->is_turn_of_tiers);
 

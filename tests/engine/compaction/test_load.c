@@ -121,6 +121,44 @@ TEST(store_above_the_limit_on_runs_works_its_way_down_while_it_accepts_writes)
     simulations_run(life_above_the_limit, /* seeds */ budget_choose(1, 2, 200));
 }
 
+static void life_after_dropping_an_archive(struct simulation *sim)
+{
+    /* The tiers grow to nearly a quarter of the store, with updates of a fifth of its keys. */
+    sim->f.options.compaction = VARVE_COMPACTION_TIERED;
+    simulation_restart(sim, STOP_BY_CLOSE);
+    struct workload archive = {WORKLOAD_UPDATES, .prefix = 'a', .value_bytes = VALUE_BYTES,
+                               .capacity = MIB(32) / VALUE_BYTES};
+    workload_load(&archive, &sim->client);
+    struct workload records = records_load(sim, MIB(8));
+    (void)bulk_load(sim, &records, MIB(12), /* worker_mb_per_s */ 200);
+    simulation_pass_time(sim, SECOND_US);
+
+    sim->phase = "after the drop";
+    ck_ok(rig_delete_range(sim->f.db, "a", "b", VARVE_SYNC_OFF, NULL));
+    rig_flush(sim->f.db);
+    while (rig_stats(sim->f.db).table_bytes > MIB(24))
+        must(db_step(sim->f.db));
+    const unsigned debt_percent = rig_stats(sim->f.db).debt_percent;
+    simulation_restart(sim, STOP_BY_KILL);
+    const unsigned debt_percent_after_restart = rig_stats(sim->f.db).debt_percent;
+    const struct bulk_load_peaks peaks = bulk_load(sim, &records, MIB(16), 200);
+
+    EXPECT(sim, debt_percent == 0 && debt_percent_after_restart == 0, "debts of %u and %u %%",
+           debt_percent, debt_percent_after_restart);
+    EXPECT(sim, peaks.level0_runs < sim->f.options.level0_stop, "%s", "writes have stopped");
+
+    /* The tiers must catch up although the load has never paused. They may have half of the last
+     * level's 8 MiB, plus 16 memtables. Level 0 has less than 2 MiB. */
+    EXPECT(sim, rig_stats(sim->f.db).table_bytes < MIB(8 + 4 + 1 + 2), "space: %" PRIu64 " bytes",
+           rig_stats(sim->f.db).table_bytes);
+}
+
+/* The same tiers are then far above their share, but writers have added no work by that. */
+TEST(dropping_an_archive_adds_no_debt_and_the_tiers_catch_up_under_load)
+{
+    simulations_run(life_after_dropping_an_archive, /* seeds */ budget_choose(1, 2, 50));
+}
+
 /* Overwrites records with half of their size, in bursts of two to four memtables. */
 static void life_in_bursts(struct simulation *sim)
 {

@@ -251,12 +251,42 @@ TEST_EACH(compaction_debt_rises_linearly_above_what_is_allowed, expected, debt_c
 {
     const struct compaction_policy policy = policy_make(expected->style, COMPACTION_DUE);
     struct version *version = version_parse(expected->version);
+    uint64_t tiers_share = 0; /* no earlier version counts */
 
-    const struct compaction_debt debt = compaction_debt_of(version, &policy);
+    const struct compaction_debt debt = compaction_debt_of(version, &policy, &tiers_share);
 
     ck_assert_uint_eq(debt.level0_percent, expected->debt.level0_percent);
     ck_assert_uint_eq(debt.tiers_percent, expected->debt.tiers_percent);
     version_unref(version);
+}
+
+/* Returns the debt of the tiers in the next version of a store. */
+static unsigned next_tiers_percent(uint64_t *tiers_share, const char *text)
+{
+    const struct compaction_policy policy = policy_make(TIERED, COMPACTION_DUE);
+    struct version *version = version_parse(text);
+    const struct compaction_debt debt = compaction_debt_of(version, &policy, tiers_share);
+    version_unref(version);
+    return debt.tiers_percent;
+}
+
+/* The sizes are those of debt_cases: tiers may have 12 plus their share, and their debt is full at
+ * 48 plus twice the share. */
+TEST(tiers_get_a_debt_by_growing_but_not_by_a_last_level_that_shrinks)
+{
+    uint64_t share = 0;
+    ck_assert_uint_eq(next_tiers_percent(&share, "1/3/3:a-k*212 3/1/1:a-k*800"), 0);
+
+    /* The share stays 200, although a quarter of the last level is now 25. */
+    ck_assert_uint_eq(next_tiers_percent(&share, "1/3/3:a-k*212 3/1/1:a-k*100"), 0);
+
+    /* It follows the tiers down to 64, but not up again: 126 is halfway from 76 to 176. */
+    ck_assert_uint_eq(next_tiers_percent(&share, "1/3/3:a-k*76 3/1/1:a-k*100"), 0);
+    ck_assert_uint_eq(next_tiers_percent(&share, "1/3/3:a-k*126 3/1/1:a-k*100"), 50);
+
+    /* Once they have caught up, the quarter applies again, and the debt is full at 98. */
+    ck_assert_uint_eq(next_tiers_percent(&share, "1/3/3:a-k*10 3/1/1:a-k*100"), 0);
+    ck_assert_uint_eq(next_tiers_percent(&share, "1/3/3:a-k*98 3/1/1:a-k*100"), 100);
 }
 
 /* The simulated tree. Its keys are the first letters of the alphabet. */
