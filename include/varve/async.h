@@ -2,6 +2,10 @@
  * varve/async.h: asynchronous writes. The caller provides the memory of a request, and gets
  * finished requests back through a receiver. All requests of a commit group arrive in one call, so
  * that an event loop is woken up once for all of them.
+ *
+ * While compactions are behind, each write is delayed by its size, for at most 3 seconds. No later
+ * write passes an asynchronous one meanwhile. So a bulk load that must not delay small writes
+ * should use varve_write, which they do pass.
  */
 #ifndef VARVE_ASYNC_H
 #define VARVE_ASYNC_H

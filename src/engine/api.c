@@ -48,6 +48,16 @@ void varve_write_in_turn(struct varve_db *db, struct commit_source *source,
     commit_submit_for_turn(&db->commit, source, request, queue, goes_first);
 }
 
+uint64_t varve_charge_write(struct varve_db *db, size_t bytes, size_t op_count)
+{
+    return commit_charge(&db->commit, slowdown_bytes(bytes, op_count));
+}
+
+void varve_allow_reordering(struct varve_db *db)
+{
+    db->commit.async_is_unordered = true;
+}
+
 /* A range deletion is submitted at most this many times. Once may not be enough, because other
  * writers can take the room that it has waited for. */
 #define RANGE_ATTEMPTS_MAX 16u

@@ -67,17 +67,17 @@ struct validation {
     struct key_index pending; /* the writes of the members that have been accepted so far */
 };
 
-/* Validates the conditions of one request. The decision is COMMIT_ACCEPTED, COMMIT_CONFLICT, or
- * COMMIT_AGAIN if the request has to read its condition keys again. */
+/* Validates the conditions of one request. Its decision becomes COMMIT_ACCEPTED,
+ * COMMIT_CONFLICT, or COMMIT_AGAIN if it has to read its condition keys again. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
                                                 const struct validation *state,
-                                                enum commit_decision *ret_decision)
+                                                struct pending *pending)
 {
     /* The keys were read before the request was queued, and later writes are looked up in the
      * memtables. If a flush has taken some of those writes away, the read is stale. */
     if (!conditions_are_covered(batch, state->read_state, state->last_sequence)) {
         if (batch->conditions.reads < CONDITION_READS_MAX) {
-            *ret_decision = COMMIT_AGAIN;
+            pending->decision = COMMIT_AGAIN;
             return VARVE_OK;
         }
 
@@ -88,7 +88,7 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
     bool hold = false;
     RETURN_UNLESS_OK(
         conditions_validate(batch, state->read_state, &state->pending, state->time_ms, &hold));
-    *ret_decision = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
+    pending->decision = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
     return VARVE_OK;
 }
 
@@ -105,7 +105,7 @@ static void member_decide_locked(struct commit_env *env, struct commit_group *gr
         read_state_range_count(state->read_state) + ranges > RANGE_TOMBSTONES_MAX)
         status = status_raise(VARVE_BUSY);
     else if (batch->conditions.count > 0)
-        status = member_validate_locked(env, batch, state, &pending->decision);
+        status = member_validate_locked(env, batch, state, pending);
 
     /* The conditions of later members must see what this one writes. */
     if (status == VARVE_OK && pending->decision == COMMIT_ACCEPTED && group->conditional)

@@ -51,4 +51,14 @@ void varve_write_in_turn(struct varve_db *db, struct commit_source *source,
 struct varve_write_request *commit_turn_next(struct commit_turn *turn,
                                              enum commit_turn_queue queue);
 
+/* Returns for how many microseconds a request must wait before it asks for a turn, and charges the
+ * slowdown (slowdown.h) for its `op_count` operations with `bytes` of keys and values. A turn
+ * delays nothing, so call this unless the request has been submitted as a batch before. Thread
+ * safe. */
+uint64_t varve_charge_write(struct varve_db *db, size_t bytes, size_t op_count);
+
+/* Declares that no asynchronous write to this store depends on the order in which they are
+ * submitted, so that small ones may pass those that are delayed. Call it before the first write. */
+void varve_allow_reordering(struct varve_db *db);
+
 #endif

@@ -196,6 +196,14 @@ void stall_set_debt(struct stall *stall, struct compaction_debt debt)
         quiet_period_begin(stall);
 }
 
+bool stall_slows_writes(const struct stall *stall)
+{
+    /* In another state puts are refused. They must not hold up the deletes that free a full
+     * disk. */
+    return atomic_load_explicit(&stall->debt_percent, memory_order_relaxed) > 0 &&
+           core_state(stall->core) == VARVE_STATE_OK && !atomic_load(&stall->core->interrupted);
+}
+
 static void wait_begin(struct stall *stall, enum varve_stall_cause cause)
 {
     mutex_lock(&stall->mu.lock);

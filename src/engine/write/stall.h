@@ -51,6 +51,9 @@ void stall_deinit(struct stall *stall);
  * be called on any thread, with any locks held except leaf locks. */
 void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 
+/* Returns whether writes are to be delayed for the debt now. Takes no lock. */
+bool stall_slows_writes(const struct stall *stall);
+
 /* Returns why a write must wait before it is appended to the WAL, or VARVE_STALL_BY_NOTHING. Used
  * by the commit leader and for status reports. `must_rotate`: the write needs a new memtable. */
 enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate);

@@ -17,21 +17,13 @@
 #include "engine/wal/disk_reserve.h"
 #include "engine/wal/wal.h"
 #include "engine/write/disk_admission.h"
+#include "engine/write/slowdown.h"
 #include "engine/write/stall.h"
 #include "engine/write/write_request.h"
 
 #define GROW_RETRY_US ((uint64_t)500000)
 /* A range deletion that waits for room looks at the snapshots again at this interval. */
 #define RANGES_CHECK_MS 100u
-
-/* A commit group is slowed down in slices. At 100 % of compaction debt, each gets a fixed delay,
- * and one of two that go by its size. The steep one admits 4 MiB a second. */
-#define SLOWDOWN_FIXED_US 200.0
-#define SLOWDOWN_SLICE_BYTES ((size_t)1 << 20)
-#define SLOWDOWN_GENTLE_US 20000.0
-#define SLOWDOWN_STEEP_US 250000.0
-/* Writes that have waited this long are not delayed further. After 5 s, varved refuses new ones. */
-#define SLOWDOWN_WAIT_US_MAX 3000000u
 
 /* A memtable below an eighth of memtable_bytes is not flushed early to free memory. If readers hold
  * the memory, such flushes would free little and create many small tables. */
@@ -197,43 +189,17 @@ static enum varve_status room_retry_locked(struct write_controller *controller,
     }
 }
 
-/* Returns the delay that the compaction debt now demands for `bytes`, at most a slice. */
-static uint64_t slowdown_us(struct write_controller *controller, size_t bytes)
+/* Delays a commit group by the compaction debt, if the store has only one writer. The writes of
+ * other stores have had their delays before they were queued. Releases wal.lock meanwhile, which
+ * flushes and backups need. */
+static void slow_down_only_writer_locked(struct write_controller *controller,
+                                         const struct write_size *size)
 {
-    const double debt = atomic_load(&controller->stall->debt_percent) / 100.0;
-    double slice_us = SLOWDOWN_GENTLE_US * debt;
-
-    /* The cube spans the speeds of all disks, so writers settle at what compactions can follow well
-     * before a limit is reached. It would gain nothing while none can run, as on a full disk. */
-    if (background_is_compacting(controller->background))
-        slice_us = max_double(slice_us, SLOWDOWN_STEEP_US * debt * debt * debt);
-    return (uint64_t)(SLOWDOWN_FIXED_US * debt + slice_us * (double)bytes / SLOWDOWN_SLICE_BYTES);
-}
-
-/* Backpressure: delays a commit group of `bytes` by the compaction debt, so that writes slow down
- * gradually instead of stopping. Releases wal.lock meanwhile, which flushes and backups need. */
-static void slow_down_locked(struct write_controller *controller, size_t bytes)
-{
-    struct core *core = controller->core;
-    if (atomic_load_explicit(&controller->stall->debt_percent, memory_order_relaxed) == 0)
+    const struct core *core = controller->core;
+    if (!stall_slows_writes(controller->stall) || !(core_is_replica(core) || core->stepped))
         return;
-    /* Puts are refused then. They must not hold up the deletes that would free a full disk. */
-    if (core_state(core) != VARVE_STATE_OK)
-        return;
-    COUNT(core->counters.slowdowns, 1);
-
-    /* Sleep slice by slice, so that a large batch notices when the debt falls. */
-    uint64_t waited_us = stall_writes_wait_ms(controller->stall) * 1000;
     mutex_unlock(&controller->wal->lock);
-    for (size_t left = bytes; left > 0; left = left_of(left, SLOWDOWN_SLICE_BYTES)) {
-        if (waited_us >= SLOWDOWN_WAIT_US_MAX || atomic_load(&core->interrupted))
-            break;
-        const uint64_t delay_us = slowdown_us(controller, min_u64(left, SLOWDOWN_SLICE_BYTES));
-        if (!core->stepped) /* without threads, the simulation lets the counted time pass */
-            sleep_us(delay_us);
-        COUNT(core->counters.slowdown_us, delay_us);
-        waited_us += delay_us;
-    }
+    slowdown_sleep(controller->stall, slowdown_bytes(size->bytes, size->entries));
     mutex_lock(&controller->wal->lock);
 }
 
@@ -241,7 +207,7 @@ enum varve_status write_controller_find_locked(struct write_controller *controll
                                                const struct write_size *size)
 {
     assert(mutex_is_held(&controller->wal->lock));
-    slow_down_locked(controller, size->bytes);
+    slow_down_only_writer_locked(controller, size);
     controller->stall->causes = 0; /* this group has not stalled yet */
 
     /* The list of range tombstones is full, so the group's range deletions will be refused. But the

@@ -1,6 +1,6 @@
 /*
- * engine/write/write_controller.h: makes room for writes: rotates a full memtable, stalls or slows
- * down writes while flushes and compactions are behind, and keeps to the limit on memory. It leaves
+ * engine/write/write_controller.h: makes room for writes: rotates a full memtable, stops writes
+ * while flushes and compactions are too far behind, and keeps to the limit on memory. It leaves
  * disk space to write/disk_admission.h.
  */
 #ifndef ENGINE_WRITE_WRITE_CONTROLLER_H
@@ -44,9 +44,10 @@ struct write_controller {
  * compaction. */
 
 /* Makes room for `size` in the memtable and in the active segment, and seals the previous segment
- * if that is necessary. Sleeps first if compactions are behind. VARVE_READ_ONLY, VARVE_NO_SPACE,
- * VARVE_BUSY, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_CANCELLED (see varve_interrupt): nothing was
- * written. After VARVE_NO_SPACE, a group with only deletes may still succeed. */
+ * if that is necessary. A replica sleeps first if compactions are behind. VARVE_READ_ONLY,
+ * VARVE_NO_SPACE, VARVE_BUSY, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_CANCELLED (see
+ * varve_interrupt): nothing was written. After VARVE_NO_SPACE, a group with only deletes may still
+ * succeed. */
 MUST_CHECK enum varve_status write_controller_find_locked(struct write_controller *controller,
                                                           const struct write_size *size);
 

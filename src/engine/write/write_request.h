@@ -39,7 +39,7 @@ enum commit_decision {
 
 enum request_place {
     REQUEST_HELD = 1, /* in no list: owned by the function that took it from its caller or a list */
-    REQUEST_LISTED,   /* in one request_list: the queue, a group, or a list of completed requests */
+    REQUEST_LISTED,   /* in one request_list, such as the queue, a group, or completed requests */
     REQUEST_RETURNED, /* owned by its caller again: the engine must not touch it */
 };
 
@@ -47,8 +47,9 @@ enum request_place {
 struct pending {
     struct batch_sealed sealed;
     struct commit_waiter *waiter; /* NULL: asynchronous */
-    enum commit_decision decision;
-    enum request_place place;
+    enum commit_decision decision : 8;
+    enum request_place place : 8;
+    uint32_t due_us; /* the low bits of the monotonic time at which its delay ends (slowdown.h) */
 };
 _Static_assert(sizeof(struct pending) <= sizeof(((struct varve_write_request *)0)->reserved),
                "struct pending must fit into a request's reserved words");

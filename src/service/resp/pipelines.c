@@ -146,8 +146,7 @@ void pipelines_add(struct pipelines *pipelines, struct session *session)
 
     /* With a hot key it is bound to lose, and would take the other pipelines of its part along. So
      * it leaves for its rerun at once, which also saves it the wait for a sync. */
-    if (transaction_has_read_hot_key(transaction, &pipelines->loop->service->hot_keys,
-                                     part->begin)) {
+    if (scheduler_abandon_if_hot(&session->scheduler, transaction, part->begin)) {
         const struct varve_write_request lost = {.status = VARVE_CONFLICT};
         transaction_go_back(transaction, part->begin);
         end_pipeline(pipelines, session, &lost, /* is_shared */ false);

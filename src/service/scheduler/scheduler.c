@@ -100,11 +100,12 @@ enum varve_status scheduler_admit_attempt(struct scheduler *scheduler)
 {
     if (scheduler->conflicts == 0)
         return VARVE_OK;
+    if (scheduler->backoff.until_ms != 0)
+        return work_pause(scheduler->work, RETRY_BACKOFF);
 
     /* In a cluster etcd sets the order of commits, so a request can only try again. */
     if (scheduler->service->cluster != NULL)
-        return scheduler->backoff.until_ms != 0 ? work_pause(scheduler->work, RETRY_BACKOFF)
-                                                : VARVE_OK;
+        return VARVE_OK;
 
     RETURN_UNLESS_OK(scheduler_admit_write(scheduler));
     return work_pause(scheduler->work, RETRY_IN_COMMIT);
@@ -355,6 +356,23 @@ enum scheduler_action scheduler_decide_commit(struct scheduler *scheduler,
     default: /* in a shared batch another client may be the cause, so try again alone */
         return decide(scheduler, is_shared ? RETRY_SHARED_FAILURE : RETRY_NONE, status);
     }
+}
+
+bool scheduler_abandon_if_hot(struct scheduler *scheduler, const struct transaction *transaction,
+                              struct transaction_mark since)
+{
+    struct service *service = scheduler->service;
+    if (!transaction_has_read_hot_key(transaction, &service->hot_keys, since))
+        return false;
+
+    /* The store would have delayed this attempt if compactions are behind, and delays no rerun. So
+     * the request pauses for as long before its rerun. */
+    const struct transaction_mark end = transaction_mark(transaction);
+    const uint64_t delay_us =
+        varve_charge_write(transaction->db, end.bytes - since.bytes, end.writes - since.writes);
+    if (delay_us > 0)
+        scheduler->backoff.until_ms = monotonic_ms() + delay_us / 1000;
+    return true;
 }
 
 void scheduler_forget_conflicts(struct scheduler *scheduler)

@@ -48,7 +48,7 @@ enum scheduler_destination {
     SCHEDULER_TO_STORE,           /* a commit, with the other writes of the loop's iteration */
     SCHEDULER_TO_STORE_BY_WORKER, /* a commit whose submission is too slow for the loop */
     SCHEDULER_TO_COMMIT_THREAD,   /* a rerun, and the commit that it plans */
-    SCHEDULER_TO_TIMER,           /* until the end of its pause after conflicts */
+    SCHEDULER_TO_TIMER,           /* until the end of its pause before a further attempt */
     SCHEDULER_TO_CACHE,           /* until the cache of its put has room */
     SCHEDULER_TO_BARRIER,         /* until this node has applied all acknowledged writes */
     SCHEDULER_TO_SLOT,            /* until its slot is no longer frozen, or has arrived */
@@ -75,16 +75,16 @@ struct scheduler {
 
     enum retry_reason reason; /* of the last action */
     enum scheduler_destination destination;
-    unsigned conflicts; /* in a row */
+    unsigned conflicts;           /* in a row */
+    struct mailbox_timer backoff; /* `until_ms` is 0 unless its next attempt has to wait */
     /* On a single server. */
     bool has_used_worker; /* its first attempt has run on a worker */
     bool is_long;         /* that attempt did much work, so its rerun waits among the long ones */
     bool has_been_rerun;  /* since its conflict */
     /* In a cluster. Times are of monotonic_ms. */
     uint64_t first_conflict_ms;
-    uint64_t priority_ms;         /* when all nodes first gave it priority; 0: they have not */
-    bool is_starving;             /* that has not helped, so it pauses before each attempt */
-    struct mailbox_timer backoff; /* `until_ms` is 0 unless it has to pause now */
+    uint64_t priority_ms; /* when all nodes first gave it priority; 0: they have not */
+    bool is_starving;     /* that has not helped, so it pauses before each attempt */
 
     /* The commit or the barrier. Whatever the request waits for, this arrives in the mailbox. */
     struct varve_write_request write;
@@ -126,6 +126,11 @@ MUST_CHECK enum scheduler_action scheduler_decide(struct scheduler *scheduler,
  * given up after request_timeout. `is_shared`: the batch also had the writes of other clients. */
 MUST_CHECK enum scheduler_action scheduler_decide_commit(struct scheduler *scheduler,
                                                          enum varve_status *status, bool is_shared);
+
+/* Decides whether an attempt is bound to lose, because it has read a hot key after the savepoint
+ * `since`. The protocol then does not commit it, and continues as after VARVE_CONFLICT. */
+bool scheduler_abandon_if_hot(struct scheduler *scheduler, const struct transaction *transaction,
+                              struct transaction_mark since);
 
 /* What a client is told when a node has given up. */
 #define CONFLICTS_TEXT                                                                             \

@@ -49,6 +49,7 @@ void service_set_store(struct service *service, struct varve_db *db)
     /* The other half of the store's write queue is left to small batches, which are not charged. */
     quotas_set_limit(&service->quotas, RESOURCE_COMMITS,
                      min_u64(bytes, service->config->engine.write_queue_bytes / 2));
+    varve_allow_reordering(db); /* a connection submits a write only after its last one is done */
     atomic_store_explicit(&service->db, db, memory_order_release);
 }
 

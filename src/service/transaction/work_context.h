@@ -46,7 +46,7 @@ enum retry_reason {
     RETRY_BARRIER,      /* it reads on a node, and needs a barrier first */
     RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
     RETRY_IN_COMMIT,    /* it has lost a conflict on a single server */
-    RETRY_BACKOFF,      /* it keeps losing conflicts in a cluster */
+    RETRY_BACKOFF,      /* it keeps losing conflicts in a cluster, or has to be slowed down */
     RETRY_WAIT_IS_OVER, /* its wait for a barrier, a quota, a cache, a slot or a time has ended */
 
     /* A read or a write has failed with VARVE_MOVED. */

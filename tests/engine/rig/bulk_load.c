@@ -14,10 +14,6 @@
 /* The client's speed if nothing slows it down. */
 #define CLIENT_MB_PER_S 500.0
 
-/* The part of a slowdown that each commit gets, whatever its size. A real load has commits of a
- * thousand puts, so this part must not help to hold back the single puts here. */
-#define COMMIT_DELAY_US_PER_DEBT_PERCENT 2u
-
 /* The running load. It is global because the functions of an environment have no context. */
 static struct load {
     struct simulation *sim;
@@ -45,7 +41,6 @@ static double put_once(void)
 {
     struct varve_db *db = load.sim->f.db;
     const uint64_t bytes = load.sim->client.bytes, delayed_us = db->core.counters.slowdown_us;
-    const uint64_t commit_us = COMMIT_DELAY_US_PER_DEBT_PERCENT * db->stall.debt_percent;
     workload_step(load.workload, &load.sim->client);
     while (db->core.gauges.waiting_memtables > 0)
         must(db_step(db)); /* flushes go before compactions */
@@ -53,7 +48,7 @@ static double put_once(void)
     load.stopped_bytes = 0;
     load.peaks.level0_runs = max_u64(load.peaks.level0_runs, db->core.gauges.level0_runs);
     return (double)(load.sim->client.bytes - bytes) / CLIENT_MB_PER_S +
-           (double)left_of(db->core.counters.slowdown_us - delayed_us, commit_us);
+           (double)(db->core.counters.slowdown_us - delayed_us);
 }
 
 /* Lets the client write for as long as the worker needs to merge `bytes`. */

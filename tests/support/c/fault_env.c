@@ -6,6 +6,7 @@
 #include "fault_env.h"
 
 #include <fnmatch.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -15,7 +16,8 @@
 struct fault_env {
     struct env env;
     struct env *base;
-    uint64_t disk_bytes; /* 0: as the base environment says */
+    uint64_t disk_bytes;       /* 0: as the base environment says */
+    _Atomic uint64_t clock_us; /* likewise */
     struct {
         struct mutex lock;
         struct fault_rule rule; /* no rule if `operations` is 0 */
@@ -24,6 +26,8 @@ struct fault_env {
         int64_t wall_offset_ms;
         size_t handles;
         uint64_t prefetches, prefetched_bytes, writeback_bytes, read_bytes;
+        uint64_t page_cache; /* how often it has been emptied; 0: it is not simulated */
+        struct disk_traffic traffic;
     } mu;
 };
 
@@ -32,7 +36,14 @@ struct fault_file {
     struct fault_env *fault;
     struct env_file *base;
     char *path;
+    /* For each page, the round trip with which it arrives; 0: it has not been asked for. These are
+     * guarded by the environment's lock, and valid while `page_cache` is the environment's. */
+    uint64_t *arrivals;
+    size_t page_count;
+    uint64_t page_cache;
 };
+
+#define PAGE_BYTES 4096u
 
 static struct fault_env *fault_of(struct env *env)
 {
@@ -105,6 +116,61 @@ static void handles_add(struct fault_env *fault, int change)
     mutex_unlock(&fault->mu.lock);
 }
 
+enum page_access { PAGES_TRY, PAGES_PREFETCH, PAGES_READ };
+
+/* Makes `file->arrivals` valid for `page_count` pages. */
+static void arrivals_prepare_locked(struct fault_file *file, size_t page_count)
+{
+    if (file->page_cache != file->fault->mu.page_cache)
+        file->page_count = 0;
+    file->page_cache = file->fault->mu.page_cache;
+    if (page_count <= file->page_count)
+        return;
+
+    uint64_t *arrivals = must_calloc(page_count, sizeof *arrivals);
+    if (file->page_count > 0)
+        memcpy(arrivals, file->arrivals, file->page_count * sizeof *arrivals);
+    free(file->arrivals);
+    file->arrivals = arrivals;
+    file->page_count = page_count;
+}
+
+/* Lets the simulated page cache serve a call. Returns whether all its pages were there already. */
+static bool pages_access(struct fault_file *file, uint64_t offset, uint64_t size,
+                         enum page_access access)
+{
+    struct disk_traffic *traffic = &file->fault->mu.traffic;
+    const size_t end = (size_t)((offset + size + PAGE_BYTES - 1) / PAGE_BYTES);
+    bool are_there = true;
+
+    mutex_lock(&file->fault->mu.lock);
+    if (file->fault->mu.page_cache != 0) {
+        arrivals_prepare_locked(file, end);
+        for (size_t page = (size_t)(offset / PAGE_BYTES); page < end; page++) {
+            uint64_t *arrival = &file->arrivals[page];
+            are_there = are_there && *arrival != 0 && *arrival <= traffic->round_trips;
+            if (*arrival == 0 && access != PAGES_TRY) {
+                *arrival = traffic->round_trips + 1;
+                traffic->bytes += PAGE_BYTES;
+            }
+        }
+        traffic->round_trips += !are_there && access == PAGES_READ;
+    }
+    mutex_unlock(&file->fault->mu.lock);
+    return are_there;
+}
+
+/* True if the rule is about the blocking reads of this file. */
+static bool rule_awaits_reads(struct fault_file *file)
+{
+    const struct fault_rule *rule = &file->fault->mu.rule;
+    mutex_lock(&file->fault->mu.lock);
+    const bool awaits =
+        (rule->operations & FAULT_READ) != 0 && path_matches(rule->pattern, file->path);
+    mutex_unlock(&file->fault->mu.lock);
+    return awaits;
+}
+
 /* Shortens or corrupts the result of a successful read, if `rule->read` asks for that. */
 static void read_corrupt(const struct fault_rule *rule, uint8_t *data, size_t *ret_size)
 {
@@ -122,6 +188,7 @@ static enum varve_status file_read(struct env_file *file, uint64_t offset, void 
     enum varve_status status = fault_check_two(self->fault, FAULT_READ, self->path, NULL, &rule);
     if (rule.end_offset != 0 && (offset >= rule.end_offset || offset + size <= rule.offset))
         status = VARVE_OK;
+    (void)pages_access(self, offset, size, PAGES_READ);
     if (status == VARVE_OK)
         status = env_file_read(self->base, offset, data, size, ret_size);
     if (status == VARVE_OK)
@@ -139,6 +206,8 @@ static enum varve_status file_read_cached(struct env_file *file, uint64_t offset
     struct fault_rule rule = {0};
     enum varve_status status = fault_check_two(self->fault, (enum fault_operation)FAULT_READ_CACHED,
                                                self->path, NULL, &rule);
+    if (rule_awaits_reads(self) || !pages_access(self, offset, size, PAGES_TRY))
+        return VARVE_WOULD_BLOCK;
     if (status == VARVE_OK)
         status = env_file_read_cached(self->base, offset, data, size, ret_size);
     if (status == VARVE_OK)
@@ -153,6 +222,7 @@ static void file_will_read(struct env_file *file, uint64_t offset, uint64_t size
     self->fault->mu.prefetches++;
     self->fault->mu.prefetched_bytes += size;
     mutex_unlock(&self->fault->mu.lock);
+    (void)pages_access(self, offset, size, PAGES_PREFETCH);
     env_file_will_read(self->base, offset, size);
 }
 
@@ -206,6 +276,7 @@ static enum varve_status file_close(struct env_file *file)
     enum varve_status status = fault_check(self->fault, FAULT_CLOSE, self->path);
     enum varve_status closed = env_file_close(self->base);
     handles_add(self->fault, -1);
+    free(self->arrivals);
     free(self->path);
     free(self);
     return status != VARVE_OK ? status : closed;
@@ -357,7 +428,9 @@ static uint64_t fault_wall_ms(struct env *env)
 
 static uint64_t fault_mono_us(struct env *env)
 {
-    return env_mono_us(fault_of(env)->base);
+    struct fault_env *fault = fault_of(env);
+    const uint64_t now_us = atomic_load(&fault->clock_us);
+    return now_us != 0 ? now_us : env_mono_us(fault->base);
 }
 
 static uint64_t fault_uptime_us(struct env *env)
@@ -464,6 +537,27 @@ void fault_env_prefetches(struct fault_env *fault, uint64_t *ret_count, uint64_t
     *ret_count = fault->mu.prefetches;
     *ret_bytes = fault->mu.prefetched_bytes;
     mutex_unlock(&fault->mu.lock);
+}
+
+void fault_env_empty_page_cache(struct fault_env *fault)
+{
+    mutex_lock(&fault->mu.lock);
+    fault->mu.page_cache++;
+    fault->mu.traffic = (struct disk_traffic){0};
+    mutex_unlock(&fault->mu.lock);
+}
+
+struct disk_traffic fault_env_disk_traffic(struct fault_env *fault)
+{
+    mutex_lock(&fault->mu.lock);
+    const struct disk_traffic traffic = fault->mu.traffic;
+    mutex_unlock(&fault->mu.lock);
+    return traffic;
+}
+
+void fault_env_set_clock(struct fault_env *fault, uint64_t now_us)
+{
+    atomic_store(&fault->clock_us, now_us);
 }
 
 uint64_t fault_env_read_bytes(struct fault_env *fault)

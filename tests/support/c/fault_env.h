@@ -36,7 +36,8 @@ enum fault_operation {
     FAULT_RANDOM = 1 << 17, /* the random source; these calls have no path */
 };
 #define FAULT_KINDS 18
-/* A read that uses only the page cache. Not in FAULT_ANY, because such a read may fail anyway. */
+/* A read that uses only the page cache. Not in FAULT_ANY, because such a read may fail anyway.
+ * While a rule has FAULT_READ, its files are not in the page cache, so that reads meet the rule. */
 #define FAULT_READ_CACHED (1u << FAULT_KINDS)
 #define FAULT_ANY ((1u << FAULT_KINDS) - 1)
 
@@ -90,6 +91,22 @@ void fault_env_set_disk_bytes(struct fault_env *fault, uint64_t bytes);
 
 /* The number of prefetch requests, and their total size. */
 void fault_env_prefetches(struct fault_env *fault, uint64_t *ret_count, uint64_t *ret_bytes);
+
+/* What a disk would have done that serves any number of requests in one round trip. */
+struct disk_traffic {
+    uint64_t round_trips; /* that readers have waited for */
+    uint64_t bytes;       /* of the pages that were read or prefetched */
+};
+
+/* Simulates a page cache from now on, and empties it. A read of a missing page takes a round trip,
+ * or fails if it must not wait. A prefetched page arrives with the next round trip. No real time
+ * passes. Each open file has pages of its own. */
+void fault_env_empty_page_cache(struct fault_env *fault);
+/* Returns the traffic since the last call of fault_env_empty_page_cache. */
+struct disk_traffic fault_env_disk_traffic(struct fault_env *fault);
+
+/* Makes the monotonic clock stand at `now_us`. With 0 it is that of the base environment again. */
+void fault_env_set_clock(struct fault_env *fault, uint64_t now_us);
 
 /* The number of bytes that calls of kind FAULT_READ asked for. */
 uint64_t fault_env_read_bytes(struct fault_env *fault);
