@@ -127,6 +127,17 @@ VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_get_with(struct varve_db *db, struct varve_slice key, const struct varve_snapshot *snapshot,
                unsigned flags, struct varve_value *ret_value);
 
+#define VARVE_PREFETCH_KEYS_MAX 128
+/* Starts the disk reads that gets of these keys will need, so that the disk works on them at the
+ * same time. It is a hint: it changes no result and reports no error, and it may itself wait for
+ * the disk. `flags` is 0 or VARVE_GET_NO_VALUE, as the gets will have it.
+ *
+ * Returns how many of the first keys it has covered: at most VARVE_PREFETCH_KEYS_MAX, fewer if they
+ * need more than 4 MiB, and at least one unless `count` is 0. Get those, and then call it again for
+ * the rest. For keys that are in memory it only costs time, about as much as their gets. */
+VARVE_API size_t varve_prefetch(struct varve_db *db, const struct varve_slice *keys, size_t count,
+                                unsigned flags);
+
 VARVE_API void varve_value_release(struct varve_value *value); /* accepts a zeroed one */
 /* How much memory the value pins: its block, or all memtables that existed when it was read. If
  * that is much more than the value's size and you need the value for long, copy and release it. */

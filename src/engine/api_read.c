@@ -9,9 +9,11 @@
 #include <varve/iterator.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "engine/core/core.h"
 #include "engine/db_impl.h"
 #include "engine/read/lookup.h"
+#include "engine/read/prefetch.h"
 
 /* Records what a varve_value pins. Stored in the value's `reserved` field. */
 struct value_pin {
@@ -189,6 +191,19 @@ enum varve_status varve_get(struct varve_db *db, struct varve_slice key,
                             const struct varve_snapshot *snapshot, struct varve_value *ret_value)
 {
     return varve_get_with(db, key, snapshot, 0, ret_value);
+}
+
+size_t varve_prefetch(struct varve_db *db, const struct varve_slice *keys, size_t count,
+                      unsigned flags)
+{
+    uint64_t sequence = 0;
+    if (core_is_forked(&db->core)) /* the gets will report it */
+        return min_u64(count, VARVE_PREFETCH_KEYS_MAX);
+    struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    count = prefetch_keys(&db->lookups, read_state, sequence, keys, count,
+                          /* wants_values */ (flags & VARVE_GET_NO_VALUE) == 0);
+    read_state_unref(read_state);
+    return count;
 }
 
 size_t varve_value_pinned_bytes(const struct varve_value *value)

@@ -3,13 +3,14 @@
  * block. One block is pinned at a time; a seek within the same block does not fetch it again.
  *
  * Tables are opened for random access, so the kernel does not read ahead on its own. The iterator
- * requests prefetching instead. It cannot know where the scan will stop, so each request is half as
- * large as what the scan has already read in sequence, up to PREFETCH_BYTES_MAX. A short scan thus
- * reads little that it does not use, and a long one soon makes large requests. Blocks that come
- * from the block cache do not count, and trigger no prefetching. Data blocks and value blocks are
- * watched separately, so a scan that reads no values does not prefetch them either.
+ * requests prefetching instead, in either direction. It cannot know where the scan will stop, so it
+ * keeps as much requested ahead as the scan has already read in sequence, up to AHEAD_BYTES_MAX. A
+ * short scan thus reads little that it does not use, and a long one soon makes large requests.
+ * Blocks that come from the block cache do not count, and trigger no prefetching. Data blocks and
+ * value blocks are watched separately, so a scan that reads no values does not prefetch them
+ * either.
  *
- * A sequential scan also reads the prefetched blocks, many at once, into its own readahead buffer,
+ * A forward scan also reads the prefetched blocks, many at once, into its own readahead buffer,
  * if the fetcher allows it. These blocks do not enter the block cache, where a long scan would
  * evict others. After each buffer the iterator fetches one block normally, to find out whether the
  * following blocks are cached.
@@ -25,19 +26,24 @@
 #include "format/index_cursor.h"
 #include "os/memory/heap.h"
 
-#define PREFETCH_BYTES_MIN ((uint64_t)4 << 10) /* the kernel reads whole pages anyway */
-#define PREFETCH_BYTES_MAX ((uint64_t)256 << 10)
+#define REQUEST_BYTES_MIN ((uint64_t)4 << 10) /* the kernel reads whole pages anyway */
+#define REQUEST_BYTES_MAX ((uint64_t)256 << 10)
+#define AHEAD_BYTES_MAX (2 * REQUEST_BYTES_MAX)
 #define READAHEAD_BUFFER_BYTES_MAX ((uint64_t)128 << 10)
 /* A sequential scan may leave gaps, because data blocks and value blocks are interleaved. */
 #define GAP_BYTES_MAX ((uint64_t)32 << 10)
-#define NO_OFFSET UINT64_MAX /* every block lies before it, and so counts as a jump */
+#define NO_POSITION UINT64_MAX /* every block lies before it, and so counts as a jump */
 /* Enough for most keys. Room for the longest one is too large for malloc's thread cache. */
 #define KEY_ROOM_BYTES 256u
 
+/* A scan as the prefetching sees it. A *position* counts bytes in the direction of the scan: from
+ * the beginning of the table's data, or backward from its end. So both directions follow one
+ * rule. */
 struct prefetch {
-    uint64_t read_end;         /* end of the last block; NO_OFFSET at first and after a jump */
+    bool backward;
+    uint64_t read_end;         /* position after the last block; NO_POSITION after a jump */
     uint64_t sequential_bytes; /* how much of the file the scan has read in sequence */
-    uint64_t until;            /* end of the last request; 0: none yet */
+    uint64_t until;            /* position after the last request; 0: none yet */
 };
 
 struct sstable_iterator {
@@ -55,7 +61,7 @@ struct sstable_iterator {
     struct block_iterator data;
     struct block_ref value; /* the value block of the current entry, if it was read */
     uint64_t value_offset;
-    size_t next_at; /* the data block that continues a sequential scan */
+    size_t next_at; /* the data block after the last one that was entered */
     struct prefetch data_prefetch, value_prefetch;
 };
 
@@ -85,28 +91,63 @@ static void invalidate(struct sstable_iterator *it, enum varve_status status)
     it->base.status = status;
 }
 
+/* Converts the offset of `bytes` in the table's data to their position in a scan, or back. */
+static uint64_t position_of(const struct sstable_reader *reader, bool backward, uint64_t offset,
+                            uint64_t bytes)
+{
+    return backward ? left_of(sstable_reader_data_end(reader), offset + bytes) : offset;
+}
+
+/* Asks the kernel to prefetch what follows the scan's last block, unless enough is requested. */
+static void prefetch_request(struct prefetch *prefetch, struct sstable_reader *reader)
+{
+    /* Make the next request when half of the last ones is used up, so that the disk works while the
+     * scan does. */
+    const uint64_t ahead = min_u64(prefetch->sequential_bytes, AHEAD_BYTES_MAX);
+    const uint64_t requested = left_of(prefetch->until, prefetch->read_end);
+    if (requested > ahead / 2)
+        return;
+
+    const uint64_t from = prefetch->read_end + requested;
+    const uint64_t wanted =
+        min_u64(max_u64(ahead - requested, REQUEST_BYTES_MIN), REQUEST_BYTES_MAX);
+    const uint64_t bytes = min_u64(wanted, left_of(sstable_reader_data_end(reader), from));
+    if (bytes > 0)
+        sstable_reader_will_read(reader, position_of(reader, prefetch->backward, from, bytes),
+                                 bytes);
+    prefetch->until = from + bytes;
+}
+
 /* Records that the iterator has reached the block at `handle`. If that continues a sequential scan,
  * asks the kernel to prefetch what follows. `was_read`: the block came from the file, not from the
  * block cache. */
 static void prefetch_advance(struct prefetch *prefetch, struct sstable_reader *reader,
                              struct block_handle handle, bool was_read)
 {
-    const uint64_t previous_end = prefetch->read_end, end = block_handle_end(handle);
-    const uint64_t read_bytes = was_read ? end - handle.offset : 0;
-    prefetch->read_end = end;
+    const uint64_t bytes = block_handle_end(handle) - handle.offset;
+    const uint64_t read_bytes = was_read ? bytes : 0;
+    const uint64_t begin = position_of(reader, prefetch->backward, handle.offset, bytes);
 
-    /* A jump begins a new scan, which may be a short one. */
-    if (handle.offset < previous_end) {
-        *prefetch = (struct prefetch){.read_end = end, .sequential_bytes = read_bytes};
+    if (begin < prefetch->read_end) {
+        /* A short step back does not end a scan. A backward one makes it for each large value. */
+        if (prefetch->read_end - begin < min_u64(prefetch->sequential_bytes, GAP_BYTES_MAX))
+            return;
+
+        /* A new scan begins, which may be a short one. After a jump it is taken to go forward. */
+        const bool backward = prefetch->read_end != NO_POSITION && !prefetch->backward;
+        *prefetch = (struct prefetch){
+            .backward = backward,
+            .read_end = position_of(reader, backward, handle.offset, bytes) + bytes,
+            .sequential_bytes = read_bytes};
         return;
     }
 
     /* A large gap counts against the scan, because prefetching it is a waste. It does not end the
      * scan, because a long one skips the values that newer runs have overwritten. */
-    const uint64_t gap = handle.offset - previous_end;
+    const uint64_t gap = begin - prefetch->read_end;
+    prefetch->read_end = begin + bytes;
     if (gap > GAP_BYTES_MAX) {
-        prefetch->sequential_bytes -= min_u64(gap, prefetch->sequential_bytes);
-        prefetch->sequential_bytes += read_bytes;
+        prefetch->sequential_bytes = left_of(prefetch->sequential_bytes, gap) + read_bytes;
         return;
     }
 
@@ -115,27 +156,17 @@ static void prefetch_advance(struct prefetch *prefetch, struct sstable_reader *r
         return;
     prefetch->sequential_bytes += gap + read_bytes;
 
-    /* A request for less than two blocks would save no read. */
-    const uint64_t half = prefetch->sequential_bytes / 2;
-    if (half < 2 * handle.size)
-        return;
-
-    /* Make the next request a little before the last one is used up, so that the disk works while
-     * the scan does. This lead is wasted too if the scan stops, so it also grows with the scan. */
-    const uint64_t lead = min_u64(prefetch->sequential_bytes / 8, PREFETCH_BYTES_MAX / 2);
-    if (end + lead < prefetch->until)
-        return;
-    const uint64_t from = max_u64(prefetch->until, end);
-    const uint64_t bytes = min_u64(max_u64(half, PREFETCH_BYTES_MIN), PREFETCH_BYTES_MAX);
-    sstable_reader_will_read(reader, from, bytes);
-    prefetch->until = from + bytes;
+    /* A seek with a few steps may touch two blocks, so a scan begins with the third. */
+    if (prefetch->sequential_bytes > 2 * bytes + bytes / 2)
+        prefetch_request(prefetch, reader);
 }
 
 /* True when block `at` and the following ones should be read into the readahead buffer. */
 static bool may_read_ahead(const struct sstable_iterator *it, size_t at, struct block_handle handle)
 {
     return it->index.fetcher->account != NULL && it->pin.pin != NULL && it->pin.was_read &&
-           at == it->next_at && handle.offset < it->data_prefetch.until;
+           at == it->next_at && !it->data_prefetch.backward &&
+           handle.offset < it->data_prefetch.until;
 }
 
 /* Fills the readahead buffer. Errors are ignored here: the iterator then fetches the block
@@ -191,9 +222,9 @@ static enum varve_status block_replace(struct sstable_iterator *it, size_t at)
     RETURN_UNLESS_OK(block_load(it, at, handle));
     it->pinned_at = at;
 
-    /* Let the kernel prefetch only while blocks are entered in order. */
-    if (at != it->next_at) /* a jump, however short */
-        it->data_prefetch.read_end = it->value_prefetch.read_end = NO_OFFSET;
+    /* Let the kernel prefetch only while each block is a neighbor of the last one. */
+    if (at != it->next_at && at + 2 != it->next_at) /* a jump, however short */
+        it->data_prefetch.read_end = it->value_prefetch.read_end = NO_POSITION;
     it->next_at = at + 1;
     prefetch_advance(&it->data_prefetch, it->index.reader, handle, it->pin.was_read);
 
@@ -253,13 +284,17 @@ static inline bool skip_if_damaged(struct sstable_iterator *it)
 
 /* Returns the outermost block that may have entries within `bound`. Looks it up in the index at the
  * first call. If the index cannot be read, the bound is ignored: a move that needs that part
- * reports it. */
+ * reports it. If the fetcher has only started to read it, the next call tries again. */
 static size_t bound_resolve(struct sstable_iterator *it, struct bound *bound)
 {
     size_t at = 0;
-    if (bound->key.size > 0 && index_cursor_find(&it->index, bound->key, &at) == VARVE_OK)
+    if (bound->key.size == 0)
+        return bound->at;
+    const enum varve_status status = index_cursor_find(&it->index, bound->key, &at);
+    if (status == VARVE_OK)
         bound->at = min_u64(at, it->index.count - 1);
-    bound->key.size = 0;
+    if (status != VARVE_WOULD_BLOCK)
+        bound->key.size = 0;
     return bound->at;
 }
 
@@ -430,7 +465,7 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
     it->base.block = &it->data;       /* enables the fast path of entry_iterator_step */
     it->pinned_at = it->index.count;  /* no block is pinned */
     it->end.at = it->index.count - 1; /* no bound */
-    it->data_prefetch.read_end = it->value_prefetch.read_end = NO_OFFSET;
+    it->data_prefetch.read_end = it->value_prefetch.read_end = NO_POSITION;
     *ret_iterator = &it->base;
     return VARVE_OK;
 }
@@ -446,12 +481,14 @@ uint64_t sstable_iterator_sequential_bytes(struct entry_iterator *base)
     return max_u64(it->data_prefetch.sequential_bytes, it->value_prefetch.sequential_bytes);
 }
 
-void sstable_iterator_continue_scan(struct entry_iterator *base, uint64_t sequential_bytes)
+void sstable_iterator_continue_scan(struct entry_iterator *base, uint64_t sequential_bytes,
+                                    bool backward)
 {
-    /* The scan has arrived at offset 0, so the first block is not a jump. */
+    /* The scan has arrived at position 0, so its first block here is not a jump. */
     struct sstable_iterator *it = sstable_iterator_of(base);
-    it->data_prefetch = it->value_prefetch =
-        (struct prefetch){.read_end = 0, .sequential_bytes = sequential_bytes};
+    it->next_at = backward ? it->index.count + 1 : 0;
+    it->data_prefetch = it->value_prefetch = (struct prefetch){
+        .backward = backward, .read_end = 0, .sequential_bytes = sequential_bytes};
 }
 
 void sstable_iterator_bound(struct entry_iterator *it, struct varve_slice start,

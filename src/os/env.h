@@ -62,7 +62,7 @@ struct env_file_ops {
      * If NULL, read is used. */
     enum varve_status (*read_cached)(struct env_file *file, uint64_t offset, void *data,
                                      size_t size, size_t *ret_size);
-    /* Asks for prefetching. Never blocks. May be NULL. */
+    /* Starts to read a range into the page cache, without waiting for the data. May be NULL. */
     void (*will_read)(struct env_file *file, uint64_t offset, uint64_t size);
     /* Writes all data and extends the file if needed. After a failure any part may have been
      * written. */

@@ -12,6 +12,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -37,6 +38,7 @@
 struct posix_file {
     struct env_file base;
     int fd;
+    atomic_bool lacks_nowait;  /* its file system or the kernel has no non-blocking reads */
     struct mmap_window window; /* used by `store` */
 };
 
@@ -185,8 +187,14 @@ static enum varve_status file_read(struct env_file *file, uint64_t offset, void 
 static enum varve_status file_read_cached(struct env_file *file, uint64_t offset, void *data,
                                           size_t size, size_t *ret_size)
 {
+    struct posix_file *posix = posix_file(file);
+    if (atomic_load_explicit(&posix->lacks_nowait, memory_order_relaxed))
+        return VARVE_WOULD_BLOCK;
+
     const struct iovec piece = {.iov_base = data, .iov_len = size};
-    ssize_t n = preadv2(posix_file(file)->fd, &piece, 1, (off_t)offset, RWF_NOWAIT);
+    ssize_t n = preadv2(posix->fd, &piece, 1, (off_t)offset, RWF_NOWAIT);
+    if (n < 0 && (errno == EOPNOTSUPP || errno == ENOSYS || errno == EINVAL || errno == EPERM))
+        atomic_store_explicit(&posix->lacks_nowait, true, memory_order_relaxed);
     if (n < 0 || (size_t)n < size)
         return VARVE_WOULD_BLOCK;
     *ret_size = size;

@@ -214,8 +214,8 @@ OWNED_CALLS = [
     ),
     (
         "service",
-        r"\bvarve_(?:get\w*|snapshot_acquire|iterator_new)\s*\(",
-        "src/service/transaction/transaction.c",
+        r"\bvarve_(?:get\w*|prefetch|snapshot_acquire|iterator_new)\s*\(",
+        "src/service/transaction/transaction.c src/service/transaction/upcoming_keys.c",
         "keys are read through a transaction",
     ),
     (

@@ -248,7 +248,8 @@ struct compaction_debt compaction_debt_of(const struct version *version,
         .level0_percent =
             percent_between(compaction_level0_runs(version), compaction_level0_soft_limit(policy),
                             policy->level0_stop),
-        .tiers_percent = is_leveled ? leveled_debt(version, policy) : tiered_debt(version, policy, tiers_share),
+        .tiers_percent =
+            is_leveled ? leveled_debt(version, policy) : tiered_debt(version, policy, tiers_share),
     };
 }
 

@@ -268,6 +268,30 @@ static enum varve_status target_set(struct varve_iterator *it, struct varve_slic
     return buf_append_fixed64(&it->target, tag);
 }
 
+enum seek { SEEK_FIRST, SEEK_LAST, SEEK_TARGET };
+
+/* Moves the merged iterator to one of its ends, or to `it->target`, and lets the disk reads of all
+ * runs overlap. The first pass waits for none: it starts the reads that it would need, and fails if
+ * there was one. The seek is then repeated, which costs little in the runs that have their
+ * block. */
+static inline void merged_move(struct varve_iterator *it, enum seek seek)
+{
+    struct cache_fetcher *fetcher = &it->entries->fetcher;
+    struct entry_iterator *merged = it->merged;
+    enum block_kind first_started = BLOCK_KIND_FILTER;
+    do {
+        cache_fetcher_begin_pass(fetcher, first_started);
+        if (seek == SEEK_TARGET)
+            merged->ops->seek(merged, buf_slice(&it->target));
+        else if (seek == SEEK_FIRST)
+            merged->ops->seek_first(merged);
+        else
+            merged->ops->seek_last(merged);
+        first_started = cache_fetcher_next_kind(fetcher);
+    } while (fetcher->started != BLOCK_KINDS);
+    fetcher->waits_below = BLOCK_KINDS; /* the steps that follow have to wait for their blocks */
+}
+
 /* Seeks the merged iterator. May switch to a newer read state, which invalidates slices into the
  * old one. `user_key` may be such a slice, because it is copied first. */
 static enum varve_status merged_seek(struct varve_iterator *it, struct varve_slice user_key,
@@ -275,7 +299,7 @@ static enum varve_status merged_seek(struct varve_iterator *it, struct varve_sli
 {
     RETURN_UNLESS_OK(target_set(it, user_key, tag));
     renew_if_outdated(it);
-    it->merged->ops->seek(it->merged, buf_slice(&it->target));
+    merged_move(it, SEEK_TARGET);
     return VARVE_OK;
 }
 
@@ -286,7 +310,7 @@ static void merged_step_before(struct varve_iterator *it)
     if (it->merged->valid)
         it->merged->ops->prev(it->merged);
     else if (it->merged->status == VARVE_OK)
-        it->merged->ops->seek_last(it->merged);
+        merged_move(it, SEEK_LAST);
     while (it->skips_damage && it->merged->valid &&
            entry_key_compare(it->merged->key, buf_slice(&it->target)) >= 0)
         it->merged->ops->prev(it->merged);
@@ -684,7 +708,7 @@ enum varve_status varve_iterator_seek_first(struct varve_iterator *it)
         return varve_iterator_seek(it, buf_slice(&it->start));
     RETURN_UNLESS_OK(prepare_seek(it));
     renew_if_outdated(it);
-    it->merged->ops->seek_first(it->merged);
+    merged_move(it, SEEK_FIRST);
     return find_forward(it);
 }
 
@@ -693,7 +717,7 @@ enum varve_status varve_iterator_seek_last(struct varve_iterator *it)
     RETURN_UNLESS_OK(prepare_seek(it));
     if (it->end.size == 0) {
         renew_if_outdated(it);
-        it->merged->ops->seek_last(it->merged);
+        merged_move(it, SEEK_LAST);
         return find_backward(it);
     }
     enum varve_status status = merged_seek_before(it, buf_slice(&it->end), TAG_BEFORE_ALL);
@@ -820,7 +844,7 @@ static enum varve_status position_save(struct varve_iterator *it)
 
 static void position_restore(struct varve_iterator *it)
 {
-    it->merged->ops->seek(it->merged, buf_slice(&it->target));
+    merged_move(it, SEEK_TARGET);
     if (it->backward)
         merged_step_before(it);
 }

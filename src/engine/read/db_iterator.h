@@ -13,6 +13,7 @@
 #include <varve/iterator.h>
 
 #include "engine/range_del/tombstone_list.h"
+#include "engine/table/block_cache.h"
 #include "format/entry.h"
 
 /* The state of the store that an iterator shows. */
@@ -29,6 +30,7 @@ struct entry_source {
     struct tombstone_view ranges;  /* the range tombstones that belong to `merged` */
     const _Atomic bool *outdated;  /* set when `renew` would free memory */
     uint64_t skipped;              /* blocks, tables and keys that could not be read */
+    struct cache_fetcher fetcher;  /* through which `merged` may read its blocks */
     const struct entry_source_ops *ops;
 };
 struct entry_source_ops {

@@ -133,8 +133,10 @@ static enum varve_status children_open(struct state_source *source,
                                                      source->fill, buf_slice(&source->start),
                                                      buf_slice(&source->end), &children[*count]));
             struct entry_iterator *child = children[(*count)++];
-            if (source->skips_damage)
+            if (source->skips_damage) /* a seek in several passes would count damage again */
                 run_iterator_skip_damage(child, &source->base.skipped);
+            else
+                run_iterator_use_fetcher(child, &source->base.fetcher.base);
             run_iterator_skip_ranges(child, ranges);
         }
     }
@@ -334,7 +336,7 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
     size_t bytes = 0;
     enum varve_status status =
         lookup_key_state(source->iterators->lookups, source->stripe->read_state, sequence, user_key,
-                         /* must_not_wait */ false, &state, &bytes);
+                         LOOKUP_MAY_WAIT, &state, &bytes);
     *ret_revision = state.revision;
     return status;
 }
@@ -457,6 +459,7 @@ static enum varve_status source_new(struct iterators *iterators,
     if (source == NULL)
         return status_raise(VARVE_NO_MEMORY);
     source->base.ops = &source_ops;
+    source->base.fetcher = block_cache_own_fetcher(iterators->lookups->blocks);
     source->iterators = iterators;
     source->fill = options->fill_cache;
     source->skips_damage = options->skip_damaged;

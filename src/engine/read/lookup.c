@@ -83,6 +83,8 @@ static void counting_release(struct block_fetcher *fetcher, struct block_ref *re
 static struct block_fetcher *lookup_fetcher(const struct lookup *lookup)
 {
     struct block_cache *blocks = lookup->env->blocks;
+    if (lookup->prefetcher != NULL)
+        return lookup->prefetcher;
     return lookup->must_not_wait ? block_cache_fetcher_non_blocking(blocks)
                                  : block_cache_fetcher(blocks);
 }
@@ -102,6 +104,8 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
         lookup->filtered_out++;
         return VARVE_NOT_FOUND;
     }
+    if (status == VARVE_WOULD_BLOCK && lookup->prefetcher != NULL)
+        return VARVE_NOT_FOUND; /* so that the filters of older runs are read at the same time */
     if (status != VARVE_OK)
         RETURN_UNLESS_OK(tolerate_damaged_filter(lookup, reader, status));
 
@@ -273,9 +277,11 @@ static enum varve_status entry_to_key_state(uint64_t tag, struct varve_slice val
 }
 
 enum varve_status lookup_key_state(const struct lookup_env *env, struct read_state *read_state,
-                                   uint64_t sequence, struct varve_slice key, bool must_not_wait,
-                                   struct key_state *ret_state, size_t *bytes)
+                                   uint64_t sequence, struct varve_slice key,
+                                   enum lookup_waiting waiting, struct key_state *ret_state,
+                                   size_t *bytes)
 {
+    const bool must_not_wait = waiting != LOOKUP_MAY_WAIT;
     uint8_t target[ENTRY_KEY_BYTES_MAX];
     struct lookup lookup = {.env = env,
                             .read_state = read_state,
@@ -297,10 +303,11 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
         status = core_expiry_seen(env->core, ret_state->expires_ms, !must_not_wait);
 
     /* Add the work of this lookup to *bytes: the size of the entry, or that of the blocks that were
-     * not cached and had to be unpacked. The blocks count only if the thread must not wait, or if
-     * they are large. */
+     * not cached and had to be unpacked. The blocks count only on an event loop, or if they are
+     * large. */
     const size_t value_bytes = status == VARVE_OK ? lookup.value.size : 0;
-    const bool counts_blocks = must_not_wait || lookup.read_bytes > LARGE_BLOCK_BYTES;
+    const bool counts_blocks =
+        waiting == LOOKUP_ON_EVENT_LOOP || lookup.read_bytes > LARGE_BLOCK_BYTES;
     *bytes += counts_blocks ? max_u64(lookup.read_bytes, value_bytes) : value_bytes;
 
     struct block_fetcher *fetcher = block_cache_fetcher(env->blocks);

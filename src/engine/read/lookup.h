@@ -43,7 +43,8 @@ struct lookup {
     struct table_handle *gathered[LOOKUP_TABLES_AHEAD]; /* pinned tables to search, newest first */
     uint64_t hidden_below; /* the sequence of the newest range tombstone over the key, or 0 */
     size_t gathered_count;
-    bool must_not_wait; /* never block on the disk */
+    bool must_not_wait;               /* never block on the disk */
+    struct block_fetcher *prefetcher; /* if not NULL, the lookup only starts reads through it */
     /* Statistics: runs searched, filters probed, runs filtered out, blocks read, and filter false
      * positives. */
     unsigned runs, filters, filtered_out, blocks, false_positives;
@@ -76,12 +77,18 @@ MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
  * lookup_find, but never with VARVE_NOT_FOUND. */
 MUST_CHECK enum varve_status lookup_read_value(struct lookup *lookup, struct put *put);
 
+enum lookup_waiting {
+    LOOKUP_MAY_WAIT,
+    LOOKUP_TRIES_MEMORY,  /* returns VARVE_WOULD_BLOCK instead of waiting for the disk */
+    LOOKUP_ON_EVENT_LOOP, /* the same, and all blocks that it unpacks count as its work */
+};
+
 /* Reads the key's revision and expiry as of `sequence`, even if the key has expired. It reads no
- * value block. Adds the entry's size to `*bytes`, or that of the blocks that it had to read if they
- * are large. With `must_not_wait`, returns VARVE_WOULD_BLOCK instead of reading from disk. */
+ * value block. Adds its work to `*bytes`: the entry's size, or that of the blocks that it had to
+ * read if they are large. */
 MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env,
                                               struct read_state *read_state, uint64_t sequence,
-                                              struct varve_slice key, bool must_not_wait,
+                                              struct varve_slice key, enum lookup_waiting waiting,
                                               struct key_state *ret_state, size_t *bytes);
 
 /* Reads the revision and expiry of the key's newest entry in the memtables of `read_state`. Returns

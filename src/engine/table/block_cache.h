@@ -36,6 +36,44 @@ struct block_fetcher *block_cache_fetcher(struct block_cache *cache);
  * the disk. A block from either fetcher may be released through the other. */
 struct block_fetcher *block_cache_fetcher_non_blocking(struct block_cache *cache);
 
+/* A fetcher that belongs to one thread, and can be switched to only *start* reads. If a block is in
+ * neither the cache nor the page cache, it then asks the kernel to read it, and fails with
+ * VARVE_WOULD_BLOCK. So a caller lets its reads overlap by doing its work in passes: each waits for
+ * the kinds of blocks that the last one has started, and starts the next kind. Even a start may
+ * wait for the disk, so this is not for an event loop. */
+struct cache_fetcher {
+    struct block_fetcher base; /* must be first */
+    struct block_cache *cache;
+    enum block_kind waits_below; /* it may wait for the disk only for the kinds before this one */
+    bool starts_reads;           /* of the other kinds */
+    /* What the present pass has started. */
+    enum block_kind started; /* the first such kind; BLOCK_KINDS: none */
+    bool started_in_table_with_value_blocks;
+    uint64_t started_bytes; /* of all passes */
+};
+
+/* At most this much of a block is requested when its read is started. */
+#define PREFETCH_BYTES_MAX ((uint64_t)4 << 20)
+
+/* Returns such a fetcher, which waits for all blocks until a pass begins. It needs no cleanup, and
+ * its blocks may be released through any other fetcher of the cache. */
+struct cache_fetcher block_cache_own_fetcher(const struct block_cache *cache);
+
+/* Begins a pass that waits only for the kinds before `first_started`; BLOCK_KINDS: for all. */
+static inline void cache_fetcher_begin_pass(struct cache_fetcher *fetcher,
+                                            enum block_kind first_started)
+{
+    fetcher->waits_below = first_started;
+    fetcher->started = BLOCK_KINDS;
+    fetcher->started_in_table_with_value_blocks = false;
+}
+
+/* Returns the argument of cache_fetcher_begin_pass for the pass after the present one. */
+static inline enum block_kind cache_fetcher_next_kind(const struct cache_fetcher *fetcher)
+{
+    return fetcher->started < BLOCK_KINDS ? fetcher->started + 1 : BLOCK_KINDS;
+}
+
 /* Drops a block that will not be needed again. A pinned one is evicted later as usual. */
 void block_cache_drop(struct block_cache *cache, uint64_t file_id, uint64_t offset);
 /* The same for all blocks of a table. It looks at every cached block. */

@@ -16,6 +16,7 @@
 struct run_iterator {
     struct entry_iterator base;
     struct table_cache *cache;
+    struct block_fetcher *fetcher;
     const struct run *run;
     bool fill;
     struct varve_slice start, end; /* internal keys; empty: no bound */
@@ -78,8 +79,8 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
     /* Pass the bounds, the skipping of damage and the deleted ranges on to the table's iterator. */
     it->crosses_bounds =
         is_before_start(it, table_smallest(table)) || is_past_end(it, table_largest(table));
-    status = sstable_iterator_new(table_handle_reader(it->handle), table_cache_fetcher(it->cache),
-                                  it->fill, &it->child);
+    status =
+        sstable_iterator_new(table_handle_reader(it->handle), it->fetcher, it->fill, &it->child);
     if (status == VARVE_OK) {
         it->unfiltered = it->child;
         if (it->crosses_bounds)
@@ -120,6 +121,25 @@ static bool run_open_or_end(struct run_iterator *it, size_t at)
     return false;
 }
 
+/* Continues a scan in table `at`, from its first entry or, if `backward`, from its last. If opening
+ * it fails, ends the iteration and returns false. */
+static bool run_enter_neighbor(struct run_iterator *it, size_t at, bool backward)
+{
+    /* Carry the length of the scan over, so that a long one continues with large reads. */
+    const uint64_t sequential_bytes =
+        it->child != NULL ? sstable_iterator_sequential_bytes(it->unfiltered) : 0;
+    if (!run_open_or_end(it, at))
+        return false;
+    if (it->child == NULL) /* the table is skipped */
+        return true;
+    sstable_iterator_continue_scan(it->unfiltered, sequential_bytes, backward);
+    if (backward)
+        it->child->ops->seek_last(it->child);
+    else
+        it->child->ops->seek_first(it->child);
+    return true;
+}
+
 /* Makes the position of the table's iterator (`child`) that of the run's iterator. Ends the
  * iteration instead if the entry is outside the bounds. */
 static void run_set_current(struct run_iterator *it)
@@ -150,16 +170,8 @@ static void run_skip_forward(struct run_iterator *it)
             run_end(it, VARVE_OK);
             return;
         }
-
-        /* Carry the length of the scan over, so that a long one continues with large reads. */
-        const uint64_t sequential_bytes =
-            it->child != NULL ? sstable_iterator_sequential_bytes(it->unfiltered) : 0;
-        if (!run_open_or_end(it, it->at + 1))
+        if (!run_enter_neighbor(it, it->at + 1, /* backward */ false))
             return;
-        if (it->child != NULL) { /* NULL: the table is skipped */
-            sstable_iterator_continue_scan(it->unfiltered, sequential_bytes);
-            it->child->ops->seek_first(it->child);
-        }
     }
     run_set_current(it);
 }
@@ -174,10 +186,8 @@ static void run_skip_backward(struct run_iterator *it)
             run_end(it, VARVE_OK);
             return;
         }
-        if (!run_open_or_end(it, it->at - 1))
+        if (!run_enter_neighbor(it, it->at - 1, /* backward */ true))
             return;
-        if (it->child != NULL) /* NULL: the table is skipped */
-            it->child->ops->seek_last(it->child);
     }
     run_set_current(it);
 }
@@ -301,6 +311,7 @@ enum varve_status run_iterator_new_within(struct table_cache *cache, const struc
         return status_raise(VARVE_NO_MEMORY);
     it->base.ops = &run_ops;
     it->cache = cache;
+    it->fetcher = table_cache_fetcher(cache);
     it->run = run;
     it->fill = fill;
     it->start = start;
@@ -314,6 +325,11 @@ enum varve_status run_iterator_new(struct table_cache *cache, const struct run *
 {
     const struct varve_slice none = {0};
     return run_iterator_new_within(cache, run, fill, none, none, ret_iterator);
+}
+
+void run_iterator_use_fetcher(struct entry_iterator *it, struct block_fetcher *fetcher)
+{
+    ((struct run_iterator *)it)->fetcher = fetcher;
 }
 
 void run_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped)

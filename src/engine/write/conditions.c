@@ -12,6 +12,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "engine/core/store_clock.h"
+#include "engine/read/prefetch.h"
 #include "format/batch_codec.h"
 #include "format/entry.h"
 
@@ -298,21 +299,48 @@ static enum varve_status check_may_read_more(const struct varve_batch *batch, si
     return batch->conditions.check_fn(batch->conditions.context, bytes);
 }
 
+/* Starts the disk reads for the keys of some conditions, from number `first` on. Returns the number
+ * of the first one that it has not covered. */
+static size_t prefetch_from(const struct lookup_env *env, struct varve_batch *batch,
+                            struct read_state *read_state, size_t first)
+{
+    struct varve_slice keys[VARVE_PREFETCH_KEYS_MAX];
+    const size_t count = min_u64(batch->conditions.count - first, VARVE_PREFETCH_KEYS_MAX);
+    for (size_t i = 0; i < count; i++)
+        keys[i] = condition_key(batch, condition_at(batch, first + i));
+    return first + prefetch_keys(env, read_state, batch->conditions.sequence, keys, count,
+                                 /* wants_values */ false);
+}
+
 /* Reads the state of each condition's key into its `observed`. If `seen` has slots, it caches the
  * states, so that each key is read once. */
 static enum varve_status observe_all(const struct lookup_env *env, struct varve_batch *batch,
                                      struct read_state *read_state, bool must_not_wait,
                                      struct key_index *seen)
 {
-    size_t bytes = 0;
-    for (size_t i = 0; i < batch->conditions.count; i++) {
+    const uint64_t sequence = batch->conditions.sequence;
+    const size_t count = batch->conditions.count;
+    size_t bytes = 0, prefetched = 0;
+    for (size_t i = 0; i < count; i++) {
         struct condition *condition = condition_at(batch, i);
         struct varve_slice key = condition_key(batch, condition);
         if (key_index_get(seen, key, &condition->observed, NULL))
             continue;
         RETURN_UNLESS_OK(check_may_read_more(batch, bytes, must_not_wait));
-        RETURN_UNLESS_OK(lookup_key_state(env, read_state, batch->conditions.sequence, key,
-                                          must_not_wait, &condition->observed, &bytes));
+
+        /* A key that needs the disk starts the reads of the next ones together with its own. An
+         * event loop starts none, because even that may wait. */
+        enum lookup_waiting waiting = must_not_wait ? LOOKUP_ON_EVENT_LOOP : LOOKUP_MAY_WAIT;
+        if (!must_not_wait && i >= prefetched && i + 1 < count)
+            waiting = LOOKUP_TRIES_MEMORY;
+        enum varve_status status =
+            lookup_key_state(env, read_state, sequence, key, waiting, &condition->observed, &bytes);
+        if (status == VARVE_WOULD_BLOCK && waiting == LOOKUP_TRIES_MEMORY) {
+            prefetched = prefetch_from(env, batch, read_state, i);
+            status = lookup_key_state(env, read_state, sequence, key, LOOKUP_MAY_WAIT,
+                                      &condition->observed, &bytes);
+        }
+        RETURN_UNLESS_OK(status);
         if (seen->slot_count > 0)
             key_index_set(seen, (struct key_slot){.key = key, .state = condition->observed});
     }

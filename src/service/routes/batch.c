@@ -190,6 +190,12 @@ static enum varve_status seal_increment(struct exchange *exchange, const struct 
     return status;
 }
 
+static struct varve_slice read_key_at(const struct upcoming_keys *upcoming, size_t index)
+{
+    const struct varve_client_op *op = (const struct varve_client_op *)upcoming->context + index;
+    return operation_type_of(op->kind)->reads ? op->key : (struct varve_slice){0};
+}
+
 /* Executes the operations that this attempt has not executed yet. After VARVE_PAUSED, the next call
  * continues at the operation where this one has stopped. */
 static enum varve_status execute_ops(struct exchange *exchange, struct batch *batch)
@@ -199,11 +205,19 @@ static enum varve_status execute_ops(struct exchange *exchange, struct batch *ba
                                           batch->traits));
         batch->has_begun = true;
     }
-    for (; batch->done < batch->ops.count; batch->done++) {
-        RETURN_UNLESS_OK(work_check(&exchange->work));
-        RETURN_UNLESS_OK(execute_op(exchange, batch));
+
+    struct upcoming_keys upcoming = {read_key_at, batch->ops.ops, batch->ops.count, &batch->done};
+    enum varve_status status = VARVE_OK;
+    exchange->transaction.upcoming = &upcoming;
+    while (status == VARVE_OK && batch->done < batch->ops.count) {
+        status = work_check(&exchange->work);
+        if (status == VARVE_OK)
+            status = execute_op(exchange, batch);
+        if (status == VARVE_OK)
+            batch->done++;
     }
-    return VARVE_OK;
+    exchange->transaction.upcoming = NULL;
+    return status;
 }
 
 /* Parses the batch, executes its operations, and seals the transaction for the commit.

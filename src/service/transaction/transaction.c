@@ -476,10 +476,8 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
                                     unsigned flags, struct varve_value *ret_value)
 {
     struct work *work = transaction->work;
-    if (work->place == WORK_ON_LOOP)
-        flags |= VARVE_GET_CACHED; /* an event loop must not wait for the disk */
-    enum varve_status status =
-        varve_get_with(transaction->db, key, snapshot_of(transaction), flags, ret_value);
+    enum varve_status status = upcoming_keys_get(transaction->upcoming, work, transaction->db, key,
+                                                 snapshot_of(transaction), flags, ret_value);
 
     /* On a cluster node, a key that is due to expire pauses the request until the replicated log
      * has caught up with the clock. */
@@ -825,16 +823,27 @@ static enum varve_status look_up_next_condition(struct transaction *transaction)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
+static struct varve_slice unevaluated_key_at(const struct upcoming_keys *upcoming, size_t index)
+{
+    const struct transaction_condition *condition = &conditions_of(upcoming->context)[index];
+    return condition->is_evaluated ? (struct varve_slice){0} : condition->check.key;
+}
+
 /* Looks up the keys of all conditions on one snapshot. After VARVE_PAUSED, the next call continues
  * where this one has stopped. */
 static enum varve_status look_up_conditions(struct transaction *transaction)
 {
-    RETURN_UNLESS_OK(transaction_snapshot(transaction));
-    for (; transaction->validated < condition_count(transaction); transaction->validated++) {
+    struct upcoming_keys upcoming = {unevaluated_key_at, transaction, condition_count(transaction),
+                                     &transaction->validated};
+    enum varve_status status = transaction_snapshot(transaction);
+    transaction->upcoming = &upcoming;
+    while (status == VARVE_OK && transaction->validated < upcoming.count) {
         if (!conditions_of(transaction)[transaction->validated].is_evaluated)
-            RETURN_UNLESS_OK(look_up_next_condition(transaction));
+            status = look_up_next_condition(transaction);
+        transaction->validated += status == VARVE_OK;
     }
-    return VARVE_OK;
+    transaction->upcoming = NULL;
+    return status;
 }
 
 /* On a cluster node, fails with VARVE_READS_TOO_LARGE if checking the conditions would read more

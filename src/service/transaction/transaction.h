@@ -28,6 +28,7 @@
 #include "service/transaction/hot_keys.h"
 #include "service/transaction/read_barrier.h"
 #include "service/transaction/transaction_index.h"
+#include "service/transaction/upcoming_keys.h"
 #include "service/transaction/work_context.h"
 
 /* What the audit log shows of range deletions: a prefix that all deleted keys have, or its first
@@ -61,7 +62,8 @@ struct transaction {
     struct transaction_copy *copies; /* owned */
     size_t copied_bytes;             /* total size of `copies` */
     size_t depends_on; /* lowest index in `writes` that a read has used; the caller resets it */
-    struct varve_batch *batch; /* owned: filled by transaction_seal */
+    struct upcoming_keys *upcoming; /* borrowed: set during a loop that reads many keys; or NULL */
+    struct varve_batch *batch;      /* owned: filled by transaction_seal */
 };
 
 /* A put, a delete, or the deletion of the range from `key` to `value`. */

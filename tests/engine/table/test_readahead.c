@@ -50,62 +50,94 @@ static void flush_keys(struct fixture *f, unsigned count, unsigned step, size_t 
     rig_flush(f->db);
 }
 
-/* Reads the first `count` keys and their values, and returns what that has prefetched. The block
- * cache stays empty, so every scan reads from the files. */
-static struct prefetched scan_first_keys(struct fixture *f, unsigned count)
+enum direction { FORWARD, BACKWARD };
+
+/* Reads `count` keys and their values from one end of the store, and returns what that has
+ * prefetched. The block cache stays empty, so every scan reads from the files. */
+static struct prefetched scan_keys(struct fixture *f, enum direction direction, unsigned count)
 {
     const struct varve_iterator_options options = {.fill_cache = false};
     struct prefetched before = {0}, after = {0};
     struct varve_iterator *it = NULL;
     fault_env_prefetches(f->fault, &before.requests, &before.bytes);
     must_ok(varve_iterator_new(f->db, &options, &it));
-    must_ok(varve_iterator_seek_first(it));
+    must_ok(direction == FORWARD ? varve_iterator_seek_first(it) : varve_iterator_seek_last(it));
     for (unsigned i = 1; i < count; i++)
-        must_ok(varve_iterator_next(it));
+        must_ok(direction == FORWARD ? varve_iterator_next(it) : varve_iterator_prev(it));
     varve_iterator_free(it);
     fault_env_prefetches(f->fault, &after.requests, &after.bytes);
     return (struct prefetched){after.requests - before.requests, after.bytes - before.bytes};
 }
 
-TEST(scan_of_a_few_blocks_prefetches_nothing)
+static const struct scan_direction {
+    const char *name;
+    enum direction direction;
+} directions[] = {{"forward", FORWARD}, {"backward", BACKWARD}};
+
+TEST_EACH(scan_of_two_blocks_prefetches_nothing, row, directions)
 {
     struct fixture f;
     store_open(&f, /* table_bytes */ MIB(16));
     flush_keys(&f, /* count */ 1000, /* step */ 1, /* value_bytes */ 400);
 
-    const struct prefetched prefetched = scan_first_keys(&f, 25); /* 10 KB, which is three blocks */
+    const struct prefetched prefetched = scan_keys(&f, row->direction, 11); /* a block has ten */
 
     ck_assert_uint_eq(prefetched.bytes, 0);
     store_close(&f);
 }
 
-static const struct value_size {
+static const struct scan_kind {
     const char *name;
-    size_t bytes;
-} value_sizes[] = {{"in data blocks", 400}, {"in value blocks", 20000}};
+    enum direction direction;
+    size_t value_bytes;
+} scan_kinds[] = {
+    {"forward, values in data blocks", FORWARD, 400},
+    {"forward, values in value blocks", FORWARD, 20000},
+    {"backward, values in data blocks", BACKWARD, 400},
+    {"backward, values in value blocks", BACKWARD, 20000},
+};
 
 /* Nobody knows where a scan will stop; see "Readahead" in engine/table/README.md. */
-TEST_EACH(scan_prefetches_in_proportion_to_its_length, value_size, value_sizes)
+TEST_EACH(scan_prefetches_in_proportion_to_its_length, kind, scan_kinds)
 {
-    const size_t value_bytes = value_size->bytes;
+    const size_t value_bytes = kind->value_bytes;
     const unsigned keys = (unsigned)(MIB(2) / value_bytes);
     struct fixture f;
     store_open(&f, /* table_bytes */ MIB(16));
     flush_keys(&f, keys, /* step */ 1, value_bytes);
 
     for (unsigned count = 1; count < keys; count += 1 + count / 10) {
-        const struct prefetched prefetched = scan_first_keys(&f, count);
+        const struct prefetched prefetched = scan_keys(&f, kind->direction, count);
 
-        /* The requests cover the scan itself, and at most five eighths of its length beyond it.
-         * An entry has less than 30 bytes besides its value. The scan's last block may reach past
-         * its last entry, but the first four are not prefetched, which makes up for that. */
+        /* The requests cover the scan itself, and at most its length beyond it. An entry has less
+         * than 30 bytes besides its value. The scan's last block may reach past its last entry, but
+         * the first three are not prefetched, which makes up for that. */
         const uint64_t scanned_bytes = count * (value_bytes + 30);
-        ck_assert_uint_le(prefetched.bytes, scanned_bytes + scanned_bytes * 5 / 8);
+        ck_assert_uint_le(prefetched.bytes, 2 * scanned_bytes);
     }
     store_close(&f);
 }
 
-TEST(long_scan_enters_the_next_table_with_large_requests)
+/* Without prefetching, each block would take a round trip: 125 data blocks, or 25 value blocks. */
+TEST_EACH(scan_of_half_a_megabyte_waits_for_the_disk_at_most_12_times, kind, scan_kinds)
+{
+    const unsigned keys = (unsigned)(KIB(500) / kind->value_bytes);
+    struct fixture f;
+    store_open(&f, /* table_bytes */ MIB(16));
+    flush_keys(&f, 4 * keys, /* step */ 1, kind->value_bytes);
+    rig_compact_fully(f.db);
+    (void)scan_keys(&f, FORWARD, 4 * keys); /* opens the tables */
+    fault_env_empty_page_cache(f.fault);
+
+    (void)scan_keys(&f, kind->direction, keys);
+
+    /* The first three or four blocks come singly. Then each round trip nearly doubles what has been
+     * read. */
+    ck_assert_uint_le(fault_env_disk_traffic(f.fault).round_trips, 12);
+    store_close(&f);
+}
+
+TEST_EACH(long_scan_enters_the_next_table_with_large_requests, row, directions)
 {
     const unsigned keys = 8000; /* with values of 1000 bytes, they almost fill 8 MiB */
     struct fixture f;
@@ -114,7 +146,7 @@ TEST(long_scan_enters_the_next_table_with_large_requests)
     rig_compact_fully(f.db);
     ck_assert_uint_eq(rig_stats(f.db).tables, 8);
 
-    const struct prefetched prefetched = scan_first_keys(&f, keys);
+    const struct prefetched prefetched = scan_keys(&f, row->direction, keys);
 
     /* Ten requests are needed to grow to 256 KiB, and four of that size cover a table. If the scan
      * started over in each table, it would make about 90. */
@@ -123,7 +155,7 @@ TEST(long_scan_enters_the_next_table_with_large_requests)
     store_close(&f);
 }
 
-TEST(long_scan_keeps_large_requests_while_it_skips_overwritten_values)
+TEST_EACH(long_scan_keeps_large_requests_while_it_skips_overwritten_values, row, directions)
 {
     const unsigned keys = 200;
     struct fixture f;
@@ -132,7 +164,7 @@ TEST(long_scan_keeps_large_requests_while_it_skips_overwritten_values)
     /* Overwrite every fifth key, so that the scan leaves gaps of 40 KB in the older table. */
     flush_keys(&f, keys / 5, /* step */ 5, /* value_bytes */ 1);
 
-    const struct prefetched prefetched = scan_first_keys(&f, keys);
+    const struct prefetched prefetched = scan_keys(&f, row->direction, keys);
 
     /* The table has 8 MB, which is 31 requests of 256 KiB. The first few requests are smaller. They
      * cover all but the first values. A scan that started over at each gap would prefetch less than

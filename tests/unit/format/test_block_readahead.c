@@ -166,9 +166,9 @@ TEST(scan_survives_one_failed_read_into_the_buffer)
     open_new_table(COMPRESSION_NONE);
     struct entry_iterator *it = new_table_iterator(&f);
     it->ops->seek_first(it);
-    /* Prefetching starts after four blocks, and the seek has read one. So the fourth read from here
+    /* Prefetching starts after three blocks, and the seek has read one. So the third read from here
      * is the first that fills the buffer. */
-    const struct fault_rule rule = {.operations = FAULT_READ, .nth_call = 4, .status = VARVE_IO};
+    const struct fault_rule rule = {.operations = FAULT_READ, .nth_call = 3, .status = VARVE_IO};
     fault_env_set_rule(f.fault, &rule);
 
     scan_and_expect_entries_from(it, 0);

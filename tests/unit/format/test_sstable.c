@@ -824,14 +824,14 @@ TEST(only_a_sequential_scan_of_uncached_blocks_prefetches_and_each_byte_once)
     scan_to_the_end(it);
     expect_prefetched(&f, nothing);
 
-    /* Prefetching starts after four blocks, which are 16 KiB. Ten growing requests, from 8 KiB to
-     * 219 KiB, reach offset 711 KiB. Two of up to 256 KiB cover the rest of the table. */
+    /* Prefetching starts after three blocks, which are 12 KiB. Twelve requests grow by about a
+     * third each, and reach offset 660 KiB. Three of up to 256 KiB cover the rest of the table. */
     f.fetcher.as_cached = false;
     scan_to_the_end(it);
     const struct sstable_index *index = sstable_reader_index(f.reader);
     const uint64_t rest =
-        sstable_index_offset(index, index->count) - sstable_index_offset(index, 4);
-    expect_prefetched(&f, (struct prefetches){.requests = 10 + 2, .bytes = rest});
+        sstable_index_offset(index, index->count) - sstable_index_offset(index, 3);
+    expect_prefetched(&f, (struct prefetches){.requests = 12 + 3, .bytes = rest});
     entry_iterator_free(it);
     fixture_deinit(&f);
 }
