@@ -14,6 +14,9 @@
 #include "engine/table/merge_iterator.h"
 #include "engine/wal/disk_reserve.h"
 
+/* Flushes remember at most this many of their range tombstones, and then begin again. */
+#define FLUSHED_RANGES_MAX (4 * RANGE_TOMBSTONES_MAX)
+
 static struct merge_job job_make(struct version_set *versions, const struct flush_input *input)
 {
     uint64_t now_ms = core_store_time_ms(versions->core);
@@ -65,7 +68,8 @@ static enum varve_status run_write(struct version_set *versions, struct flush_in
     struct small_range_deletes small = {.options = &versions->core->options,
                                         .tables = versions->tables,
                                         .version = input->version,
-                                        .ranges = ranges};
+                                        .ranges = ranges,
+                                        .flushed_ranges = input->flushed_ranges};
     RETURN_UNLESS_OK(small_range_deletes_attach(&small, &input->entries));
     job.input = input->entries;
     do {
@@ -167,10 +171,48 @@ static enum varve_status table_room_make(const struct flush *flush, const struct
     return status_raise(VARVE_NO_SPACE);
 }
 
+/* Returns the remembered ranges, whose keys are deleted in `version`. If these cannot be used,
+ * first replaces them by the version's own. The list is borrowed from `flush`. */
+static struct tombstone_list *flushed_ranges_validate(struct flush *flush,
+                                                      const struct version *version)
+{
+    /* On a full disk, a job may drop an entry because a memtable hides it. That can uncover a value
+     * which an earlier range had deleted. Such a job sets `needed_sequence` in its edit, so this
+     * sees it if `version` has that edit. */
+    struct manifest *manifest = &flush->versions->manifest;
+    mutex_lock(&manifest->mu.lock);
+    const bool tables_rely_on_wal = manifest->mu.state.needed_sequence != 0;
+    mutex_unlock(&manifest->mu.lock);
+
+    const size_t count = tombstone_list_count(flush->flushed_ranges);
+    if (tables_rely_on_wal || count == 0 || count > FLUSHED_RANGES_MAX) {
+        tombstone_list_unref(flush->flushed_ranges);
+        flush->flushed_ranges = tombstone_list_ref(version->ranges);
+    }
+    return flush->flushed_ranges;
+}
+
+/* Remembers the range tombstones of a memtable that has been flushed. Without memory, forgets all
+ * instead, which only makes the next flush read more. */
+static void flushed_ranges_add(struct flush *flush, const struct tombstone_list *ranges)
+{
+    struct tombstone_list *before = flush->flushed_ranges;
+    struct buf added = {0};
+    flush->flushed_ranges = NULL;
+
+    /* No reader uses this list, so no snapshot needs a range that a newer one covers. */
+    if (tombstone_list_encode(ranges, &added) == VARVE_OK)
+        (void)!tombstone_list_add_pruned(before, buf_slice(&added),
+                                         /* since */ before != NULL ? before->sequence_max : 0,
+                                         &SNAPSHOTS_KEEP_NONE, &flush->flushed_ranges);
+    tombstone_list_unref(before);
+    buf_deinit(&added);
+}
+
 /* Writes the memtable to level 0, and installs the result. With `is_disk_full`, writes as little as
  * possible, and measures the table first. If it cannot fit, writes nothing, sets *ret_too_large and
  * returns VARVE_NO_SPACE. */
-static enum varve_status flush_memtable(const struct flush *flush, struct memtable *memtable,
+static enum varve_status flush_memtable(struct flush *flush, struct memtable *memtable,
                                         bool is_disk_full, bool *ret_too_large)
 {
     struct wal_set *wal = flush->wal;
@@ -189,10 +231,12 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     if (input.ranges != NULL || is_disk_full)
         read_state = read_state_slot_acquire(&versions->read_state, &sequence);
     input.keep = version_set_keep(versions);
-    if (is_disk_full)
+    if (is_disk_full) {
         input.all_ranges = read_state_ranges(read_state, input.keep.sequence);
-    else if (read_state != NULL)
+    } else if (read_state != NULL) {
         input.version = read_state->version;
+        input.flushed_ranges = flushed_ranges_validate(flush, input.version);
+    }
 
     /* Seal the memtable's WAL segment first, because the manifest edit declares it obsolete. Also
      * resolve an earlier edit whose outcome is unknown. */
@@ -231,6 +275,8 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
         goto out;
     }
 
+    if (input.ranges != NULL)
+        flushed_ranges_add(flush, input.ranges);
     memtable_set_flushed(memtable);
     iterators_reclaim(flush->iterators, /* all */ false);
     flush_account(flush->core, &edit, began_us);
@@ -243,7 +289,7 @@ out:
 
 /* Flushes the memtable. While the disk is too full for that, frees space and tries again. Returns
  * the last failure if nothing more can be freed. */
-static enum varve_status flush_finding_space(const struct flush *flush, struct memtable *memtable)
+static enum varve_status flush_finding_space(struct flush *flush, struct memtable *memtable)
 {
     bool too_large = false;
 
@@ -275,7 +321,7 @@ static enum varve_status flush_finding_space(const struct flush *flush, struct m
     }
 }
 
-enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
+enum varve_status flush_oldest(struct flush *flush, bool *ret_flushed)
 {
     struct core *core = flush->core;
     uint64_t sequence = 0;

@@ -11,7 +11,7 @@
 struct iterators;
 struct reserve;
 
-/* The parts of the store that a flush uses. */
+/* The parts of the store that a flush uses, and what one flush leaves to the next. */
 struct flush {
     struct core *core;
     struct version_set *versions;
@@ -19,12 +19,15 @@ struct flush {
     struct iterators *iterators;
     struct reserve *reserve;
     struct sweep *sweep;
+    /* The range tombstones of recent flushes, also those that became point tombstones. Later
+     * flushes do not read what these hide. The owner of the struct releases the list. */
+    struct tombstone_list *flushed_ranges;
 };
 
 /* Flushes the oldest waiting memtable, if there is one, and sets *ret_flushed if it did.
  * VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES: the memtable stays and the flush can be retried.
  * On VARVE_IO the store is read-only. */
-MUST_CHECK enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed);
+MUST_CHECK enum varve_status flush_oldest(struct flush *flush, bool *ret_flushed);
 
 /* The content of a memtable, or of a part of the WAL. */
 struct flush_input {
@@ -32,6 +35,8 @@ struct flush_input {
     struct tombstone_list *ranges;
     /* Has all older entries, so that small ranges can become point tombstones. May be NULL. */
     const struct version *version;
+    /* Older ranges, whose keys are known to be deleted in `version`. May be NULL. */
+    struct tombstone_list *flushed_ranges;
     /* If not empty, it hides entries in place of `ranges`. It has those and newer tombstones. */
     struct tombstone_view all_ranges;
     struct snapshots_keep keep;

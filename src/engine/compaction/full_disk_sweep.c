@@ -192,12 +192,18 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
     struct sweep *sweep = job->sweep;
     struct sweep_pass *pass = &sweep->last;
     const struct manifest_table *meta = &job->table->meta;
+
+    /* A flush may be turning a memtable's range into point tombstones, and leaves out the keys that
+     * have one. So such a range is no reason to drop a point tombstone. */
+    const struct tombstone_view ranges_of_version =
+        tombstone_view_of(&job->read_state->version->ranges, job->keep.sequence);
     const struct merge_job merge = {
         .core = sweep->core,
         .versions = sweep->compactions->versions,
         .input = input,
         .keep = job->keep,
         .ranges = job->ranges,
+        .ranges_over_deletes = &ranges_of_version,
         .level = job->source.level,
         .run_id = job->source.run.id,
         .table_bytes = UINT64_MAX,

@@ -136,7 +136,7 @@ struct merge_key_state {
     uint64_t tag;            /* the tag of the last entry read */
     struct put put;          /* its value, decoded */
     uint64_t newer_sequence; /* of the previous entry of the same key; 0: none */
-    bool older_are_hidden;   /* an entry of the key at or below the GC horizon was found */
+    bool older_are_hidden;   /* by an entry at or below the GC horizon, or by a range tombstone */
 };
 
 /* An entry that has expired for all readers counts as a tombstone with the same sequence. */
@@ -153,6 +153,16 @@ static bool entry_is_in_order(const struct merge_key_state *state, uint64_t tag,
     if (order != 0)
         return order < 0;
     return tag < state->tag || (tag == state->tag && entry_tag_kind(tag) == ENTRY_DELETE);
+}
+
+/* True if the job may drop the entry because a range tombstone hides it. */
+static bool range_hides_entry(const struct merge_job *job, struct varve_slice user_key,
+                              uint64_t tag)
+{
+    const struct tombstone_view *ranges = &job->ranges;
+    if (job->ranges_over_deletes != NULL && entry_tag_kind(tag) == ENTRY_DELETE)
+        ranges = job->ranges_over_deletes;
+    return tombstone_view_hides(*ranges, user_key, entry_tag_sequence(tag));
 }
 
 /* Decodes the input's current entry into `state`, and decides whether it must be written
@@ -182,8 +192,8 @@ static enum varve_status entry_examine(const struct merge_job *job, struct merge
 
     /* Drop an entry that a newer one or a range tombstone hides from all readers. Of two entries
      * with the same sequence keep the first; the second is a tombstone from discarding damage. */
-    if (state->older_are_hidden || state->newer_sequence == entry_tag_sequence(tag) ||
-        tombstone_view_hides(job->ranges, user_key, entry_tag_sequence(tag))) {
+    state->older_are_hidden = state->older_are_hidden || range_hides_entry(job, user_key, tag);
+    if (state->older_are_hidden || state->newer_sequence == entry_tag_sequence(tag)) {
         *ret_needed = false;
         return VARVE_OK;
     }

@@ -25,6 +25,8 @@ struct merge_job {
     /* Entries that these range tombstones hide are dropped. Its sequence is at most keep.sequence,
      * and it has every tombstone up to its newest one that can hide an entry of the input. */
     struct tombstone_view ranges;
+    /* If not NULL, only these of `ranges` make the merge drop point tombstones. */
+    const struct tombstone_view *ranges_over_deletes;
     uint32_t level;
     uint64_t run_id;
     uint64_t table_bytes; /* a table ends at this size, or at its share of a small disk */

@@ -34,21 +34,32 @@ static enum varve_status memtables_add(const struct neighbor_runs *neighbors,
     return VARVE_OK;
 }
 
-/* Adds an iterator for each run that is older than neighbors->table or, unless neighbors->older is
- * set, for each that is newer. The table's own run is neither. */
+/* True if the run is older than neighbors->table or, unless neighbors->older is set, if it is
+ * newer. The table's own run is neither. Without a table, it is true for all runs. */
+static bool run_is_selected(const struct neighbor_runs *neighbors, uint32_t level,
+                            const struct run *run)
+{
+    const struct table *table = neighbors->table;
+    if (table == NULL)
+        return true;
+    const bool is_own = level == table->meta.level && run->id == table->meta.run_id;
+    return !is_own && run_is_older(level, run->id, table) == neighbors->older;
+}
+
+/* Adds an iterator for each run that `neighbors` selects. */
 static enum varve_status runs_add(const struct neighbor_runs *neighbors, struct children *children)
 {
-    const struct manifest_table *meta = &neighbors->table->meta;
+    const struct varve_slice no_start = {0};
     for (uint32_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         const struct level *level = &neighbors->version->levels[l];
         for (size_t r = 0; r < level->run_count; r++) {
             const struct run *run = &level->runs[r];
-            const bool is_own = l == meta->level && run->id == meta->run_id;
-            if (is_own || run_is_older(l, run->id, neighbors->table) != neighbors->older)
+            if (!run_is_selected(neighbors, l, run))
                 continue;
 
             struct entry_iterator *child = NULL;
-            RETURN_UNLESS_OK(run_iterator_new(neighbors->tables, run, /* fill */ false, &child));
+            RETURN_UNLESS_OK(run_iterator_new_within(neighbors->tables, run, /* fill */ false,
+                                                     no_start, neighbors->end, &child));
             child_add(neighbors, run, child, children);
         }
     }

@@ -1,18 +1,19 @@
 /*
- * The keys under each tombstone are collected from the input and from every run, one source after
- * the other, and sorted once for each part of the flush. A key gets a point tombstone whatever its
- * entry is: a sweep may drop an older point tombstone meanwhile, because the range hides it.
+ * The keys under each tombstone are collected from the input and then from the merged runs, and are
+ * sorted once for each part of the flush. A key that is already deleted gets no second tombstone.
+ * "Keys that are already deleted" in engine/range_del/README.md says why that is safe.
  */
 #include "engine/compaction/small_range_deletes.h"
 
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "engine/compaction/neighbor_runs.h"
 #include "engine/table/merge_iterator.h"
 #include "format/range_tombstone.h"
 
-/* A range is small if it covers at most this many entries, and reading it takes at most this many
- * bytes. Nor may it cover more than a tenth of `memtable_entries`. */
+/* A range is small if it deletes at most this many entries, and reading it takes at most this many
+ * bytes. Nor may it delete more than a tenth of `memtable_entries`. */
 #define SMALL_ENTRIES_MAX 10000u
 #define SMALL_FRACTION 10u
 #define SMALL_BYTES_MAX ((size_t)16 << 20)
@@ -68,46 +69,89 @@ struct allowance {
     size_t entries, bytes;
 };
 
-/* Adds a point tombstone to `points` for each entry of `source` that the range tombstone deletes.
- * Charges what it reads to `left`. VARVE_TOO_LARGE: that is used up, so the range is not small. */
+/* Adds a point tombstone to `points` for each entry of `source` that the range tombstone deletes,
+ * unless it is deleted already. Charges what it reads to `left`. VARVE_TOO_LARGE: that is used up,
+ * so the range is not small. */
 static enum varve_status source_collect(const struct small_range_deletes *job,
                                         const struct range_tombstone *tombstone,
                                         struct entry_iterator *source, struct allowance *left,
                                         struct points *points)
 {
     const struct tombstone_view earlier = tombstone_view_of(&job->ranges, tombstone->sequence - 1);
-    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    const struct tombstone_view flushed = tombstone_view_of(&job->flushed_ranges, UINT64_MAX);
+    uint8_t target[ENTRY_KEY_BYTES_MAX], deleted_room[ENTRY_KEY_BYTES_MAX];
+    struct varve_slice deleted_key = {0}; /* of the last point tombstone that the range covers */
 
     source->ops->seek(source, entry_seek_key(target, tombstone->start));
     for (; source->valid; source->ops->next(source)) {
         const struct varve_slice key = entry_user_key(source->key);
-        const uint64_t sequence = entry_tag_sequence(entry_key_tag(source->key));
+        const uint64_t tag = entry_key_tag(source->key), sequence = entry_tag_sequence(tag);
         const bool is_covered = sequence < tombstone->sequence;
         if (!range_ends_after(tombstone->end, key))
             break;
 
-        /* Give up when the range exceeds its budget. A large value counts although it is not read,
-         * because a range tombstone frees its space sooner. */
-        struct put put;
-        RETURN_UNLESS_OK(entry_decode(entry_key_tag(source->key), source->value, &put));
-        const size_t bytes = source->key.size + source->value.size + put.reference.value_bytes;
-        points->bytes_read += source->key.size + source->value.size;
-        if (bytes > left->bytes || (is_covered && left->entries == 0))
+        const size_t bytes = source->key.size + source->value.size;
+        points->bytes_read += bytes;
+        if (bytes > left->bytes)
             return VARVE_TOO_LARGE;
         left->bytes -= bytes;
+
+        /* Skip what is deleted already: a point tombstone, the older entries of its key, which
+         * follow it, and what an earlier range hides. Otherwise a range that grows from a fixed
+         * start would delete the same keys in each flush, and would soon not be small. */
+        if (is_covered && entry_tag_kind(tag) == ENTRY_DELETE)
+            deleted_key = entry_user_key(entry_seek_key(deleted_room, key));
+        if (varve_slice_compare(key, deleted_key) == 0 ||
+            tombstone_view_hides(flushed, key, sequence) ||
+            tombstone_view_hides(earlier, key, sequence))
+            continue;
+        if (sequence > tombstone->sequence) /* a newer entry is not deleted */
+            continue;
+
+        /* A large value counts although it is not read, because a range tombstone frees its space
+         * sooner. */
+        struct put put;
+        RETURN_UNLESS_OK(entry_decode(tag, source->value, &put));
+        if (put.reference.value_bytes > left->bytes || (is_covered && left->entries == 0))
+            return VARVE_TOO_LARGE;
+        left->bytes -= put.reference.value_bytes;
         if (is_covered)
             left->entries--;
-
-        /* A newer entry is not deleted. One that an earlier range tombstone of this flush hides
-         * needs no second point tombstone. */
-        if (sequence > tombstone->sequence || tombstone_view_hides(earlier, key, sequence))
-            continue;
 
         /* An entry with the tombstone's own sequence follows it in the same batch, and must
          * stay. */
         RETURN_UNLESS_OK(point_add(points, key, tombstone->sequence, /* is_written */ !is_covered));
     }
     return source->status;
+}
+
+/* Makes a run's iterator seek past what earlier flushes have deleted, and selects the run. */
+static bool run_prepare(void *context, const struct run *run, struct entry_iterator *child)
+{
+    struct small_range_deletes *job = context;
+    /* A range over damage must stay a range, because that can remove the damaged table. So the
+     * flush has to meet the damage, even if its keys are deleted. */
+    if (run->totals.quarantined == 0)
+        run_iterator_skip_ranges(child, tombstone_view_of(&job->flushed_ranges, UINT64_MAX));
+    return true;
+}
+
+/* Calls source_collect for the merged runs of the version. */
+static enum varve_status runs_collect(struct small_range_deletes *job,
+                                      const struct range_tombstone *tombstone,
+                                      struct allowance *left)
+{
+    uint8_t end[ENTRY_KEY_BYTES_MAX];
+    struct entry_iterator *runs = NULL;
+    struct neighbor_runs all = {
+        .tables = job->tables, .version = job->version, .prepare = run_prepare, .context = job};
+    if (tombstone->end.size > 0)
+        all.end = entry_seek_key(end, tombstone->end);
+    enum varve_status status = neighbor_runs_open(&all, &runs);
+    if (runs != NULL)
+        status = source_collect(job, tombstone, runs, left, job->points);
+    entry_iterator_free(runs);
+    return status;
 }
 
 static bool overlaps_many(const struct tombstone_list *list,
@@ -127,8 +171,7 @@ static bool overlaps_many(const struct tombstone_list *list,
 /* Tries to convert a range tombstone into point tombstones, one for each key that it deletes, and
  * adds them to `points`. Returns false, and adds none, if it must remain a range: the work would
  * exceed a limit, or a table cannot be read. */
-static bool range_collect(const struct small_range_deletes *job,
-                          const struct range_tombstone *tombstone)
+static bool range_collect(struct small_range_deletes *job, const struct range_tombstone *tombstone)
 {
     struct points *points = job->points;
     const size_t count = points->count, key_bytes = points->keys.size;
@@ -138,20 +181,9 @@ static bool range_collect(const struct small_range_deletes *job,
     if (points->bytes_read > FLUSH_BYTES_MAX || overlaps_many(job->ranges, tombstone))
         return false;
 
-    /* Collect from the flushed entries, and then from the overlapping tables of each run. */
     enum varve_status status = source_collect(job, tombstone, job->input, &left, points);
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        for (size_t r = 0; status == VARVE_OK && r < job->version->levels[l].run_count; r++) {
-            const struct table_list under = run_under(&job->version->levels[l].runs[r], tombstone);
-            const struct run run = {.tables = under.tables, .table_count = under.count};
-            struct entry_iterator *source = NULL;
-            if (under.count == 0)
-                continue;
-            status = run_iterator_new(job->tables, &run, /* fill */ false, &source);
-            if (status == VARVE_OK)
-                status = source_collect(job, tombstone, source, &left, points);
-            entry_iterator_free(source);
-        }
+    if (status == VARVE_OK)
+        status = runs_collect(job, tombstone, &left);
     if (status == VARVE_OK)
         return true;
 

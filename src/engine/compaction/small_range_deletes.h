@@ -17,6 +17,8 @@ struct small_range_deletes {
     struct table_cache *tables;
     const struct version *version; /* has all entries that are older than the input */
     struct tombstone_list *ranges; /* the tombstones that are flushed with the input */
+    /* Ranges of earlier flushes. What they hide is deleted in `version`. May be NULL. */
+    struct tombstone_list *flushed_ranges;
     /* The caller leaves the rest zeroed. */
     struct entry_iterator *input; /* the entries that are flushed */
     struct points *points;        /* the point tombstones of the current part */

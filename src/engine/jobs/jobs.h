@@ -20,7 +20,7 @@ struct wal_set;
 
 /* The parts of the store that the jobs work on. */
 struct jobs {
-    const struct flush *flush;
+    struct flush *flush;
     struct running_compactions *compactions;
     struct sweep *sweep;
     struct garbage *garbage;

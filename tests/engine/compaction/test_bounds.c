@@ -1,8 +1,9 @@
 /*
  * The bounds on space, writes and shape hold through the lives that stores have: with a mixture of
- * applications, growing large, under a steady load, and in a program that is restarted all the
- * time. rig/simulation.h has the checks, and says how to select seeds.
+ * applications, growing large, under a steady load, under a year of retention, and in a program
+ * that is restarted all the time. rig/simulation.h has the checks, and says how to select seeds.
  */
+#include <stdio.h>
 #include <string.h>
 
 #include "base/minmax.h"
@@ -370,6 +371,109 @@ static void steady_life(struct simulation *sim)
 TEST(disk_usage_files_runs_and_tombstones_level_off_under_a_steady_load)
 {
     simulations_run(steady_life, /* seeds */ budget_choose(2, 10, 200));
+}
+
+/*
+ * Time series, from which an hourly job deletes all that is older than a month.
+ */
+
+#define SERIES 8u
+#define POINTS_PER_HOUR 4u /* of each series */
+#define RETAINED_HOURS (30u * 24)
+/* An hour is scaled down like the data. The store takes a sample of garbage every few hours. */
+#define SCALED_HOUR_US (2 * SECOND_US)
+
+/* Appends the points of one hour to each series, and then runs the job that deletes old ones. */
+static void retention_hour(struct simulation *sim, struct workload series[SERIES])
+{
+    for (unsigned point = 0; point < POINTS_PER_HOUR * SERIES; point++)
+        workload_step(&series[point % SERIES], &sim->client);
+    for (size_t s = 0; s < SERIES; s++)
+        workload_retain_newest(&series[s], &sim->client, RETAINED_HOURS * POINTS_PER_HOUR);
+}
+
+/* What some days of retention have cost. */
+struct retention_costs {
+    uint64_t written_bytes, flush_blocks; /* the blocks that flushes have read */
+    uint64_t peaks[GAUGE_COUNT];
+};
+
+/* Runs the retention for some days, with a flush after every `hours_per_flush`. */
+static struct retention_costs retention_days(struct simulation *sim, struct workload series[SERIES],
+                                             uint64_t days, uint64_t hours_per_flush)
+{
+    struct retention_costs costs = {0};
+    const uint64_t written_before = rig_stats(sim->f.db).flush_bytes + sim->compacted_bytes;
+    for (uint64_t hour = 1; hour <= days * 24; hour++) {
+        retention_hour(sim, series);
+        if (hour % hours_per_flush == 0) {
+            const uint64_t reads_before = rig_stats(sim->f.db).block_reads;
+            rig_flush(sim->f.db);
+            costs.flush_blocks += rig_stats(sim->f.db).block_reads - reads_before;
+
+            /* Ranges that stayed would fill the list, if there were hundreds of series. */
+            const uint64_t ranges = rig_stats(sim->f.db).range_tombstones;
+            EXPECT(sim, ranges == 0, "%" PRIu64 " ranges have not counted as small", ranges);
+        }
+        simulation_pass_time(sim, SCALED_HOUR_US);
+        if (hour % 24 == 0) {
+            gauges_note_peaks(sim, costs.peaks);
+            simulation_check_shape(sim);
+            simulation_check_writes(sim);
+        }
+    }
+    simulation_check_space(sim);
+    costs.written_bytes = rig_stats(sim->f.db).flush_bytes + sim->compacted_bytes - written_before;
+    return costs;
+}
+
+static void expect_level(struct simulation *sim, const char *what, uint64_t first, uint64_t last)
+{
+    /* What grows steadily is at least three times as high in the last third as in the first. Small
+     * numbers also vary by chance. */
+    const uint64_t slack = 2;
+    EXPECT(sim, last <= first * 3 / 2 + slack, "%s: %" PRIu64 " at first, %" PRIu64 " at last",
+           what, first, last);
+}
+
+/* After the first month, the live data stays the same. The passes are flushed one by one, or
+ * several together. */
+static void retention_life(struct simulation *sim)
+{
+    const uint64_t hours_per_flush = sim->seed / 2 % 2 == 0 ? 6 : 1; /* each with both styles */
+    const uint64_t days_per_third = budget_choose(30, 122, 122);
+    struct workload series[SERIES];
+    for (size_t s = 0; s < SERIES; s++)
+        series[s] = (struct workload){WORKLOAD_LOG, .prefix = (char)('a' + s), .value_bytes = 50,
+                                      .capacity = UINT64_MAX}; /* it deletes nothing by itself */
+    sim->phase = "the first month";
+    (void)retention_days(sim, series, RETAINED_HOURS / 24, hours_per_flush);
+
+    sim->phase = "retention";
+    const struct retention_costs first =
+        retention_days(sim, series, days_per_third, hours_per_flush);
+    const struct retention_costs middle =
+        retention_days(sim, series, days_per_third, hours_per_flush);
+    const struct retention_costs last =
+        retention_days(sim, series, days_per_third, hours_per_flush);
+    printf("seed %" PRIu64 ": the thirds of the retention wrote %" PRIu64 ", %" PRIu64
+           " and %" PRIu64 " KiB, and their flushes read %" PRIu64 ", %" PRIu64 " and %" PRIu64
+           " blocks\n",
+           sim->seed, first.written_bytes / KIB(1), middle.written_bytes / KIB(1),
+           last.written_bytes / KIB(1), first.flush_blocks, middle.flush_blocks, last.flush_blocks);
+
+    must(first.flush_blocks > 0); /* the counter sees the reads of flushes */
+    expect_level(sim, "written bytes", first.written_bytes, last.written_bytes);
+    expect_level(sim, "blocks that flushes read", first.flush_blocks, last.flush_blocks);
+    for (size_t g = 0; g < GAUGE_COUNT; g++)
+        expect_level(sim, gauge_names[g], first.peaks[g], last.peaks[g]);
+    simulation_rest_and_check(sim);
+}
+
+/* Each range contains all keys that its series has ever deleted, but may cost only new ones. */
+TEST(writes_space_and_work_level_off_in_a_year_of_hourly_retention)
+{
+    simulations_run(retention_life, /* seeds */ budget_choose(2, 4, 200));
 }
 
 /*

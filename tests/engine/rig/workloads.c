@@ -72,10 +72,11 @@ static void delete_key(const struct workload *workload, struct workload_client *
     workload_delete(client, varve_slice_str(key.text));
 }
 
-/* Deletes all keys that are older than `end` with one range. */
-static void delete_until(struct workload *workload, struct workload_client *client, uint64_t end)
+/* Deletes all keys that are older than `end` with one range, which begins at the number `start`. */
+static void delete_until(struct workload *workload, struct workload_client *client, uint64_t start,
+                         uint64_t end)
 {
-    const struct key first = key_of(workload, workload->oldest), last = key_of(workload, end);
+    const struct key first = key_of(workload, start), last = key_of(workload, end);
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
     must_ok(
@@ -101,7 +102,7 @@ static void trim(struct workload *workload, struct workload_client *client)
         return;
 
     if (workload->kind == WORKLOAD_RANGE_LOG) {
-        delete_until(workload, client, workload->oldest + tenth);
+        delete_until(workload, client, workload->oldest, workload->oldest + tenth);
     } else if (workload->kind == WORKLOAD_CACHE) {
         for (uint64_t i = 0; i < tenth; i++)
             delete_key(workload, client, workload->oldest++);
@@ -138,6 +139,13 @@ void workload_step(struct workload *workload, struct workload_client *client)
 void workload_delete_oldest(struct workload *workload, struct workload_client *client)
 {
     delete_key(workload, client, workload->oldest++);
+}
+
+void workload_retain_newest(struct workload *workload, struct workload_client *client,
+                            uint64_t count)
+{
+    if (workload->next > count)
+        delete_until(workload, client, /* start */ 0, workload->next - count);
 }
 
 void workload_load(struct workload *workload, struct workload_client *client)

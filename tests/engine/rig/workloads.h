@@ -48,6 +48,10 @@ void workload_delete(struct workload_client *client, struct varve_slice key);
 void workload_step(struct workload *workload, struct workload_client *client);
 /* Deletes the oldest key of a log or a cache by name. */
 void workload_delete_oldest(struct workload *workload, struct workload_client *client);
+/* Deletes all keys of a log but the newest `count`, as a job for retention does. Its range always
+ * begins at the log's first key, so it contains the ranges of all earlier calls. */
+void workload_retain_newest(struct workload *workload, struct workload_client *client,
+                            uint64_t count);
 
 /* Puts all `capacity` records of WORKLOAD_UPDATES. */
 void workload_load(struct workload *workload, struct workload_client *client);
