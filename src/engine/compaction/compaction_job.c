@@ -523,6 +523,15 @@ static void plan_register_locked(struct compaction *compaction, const struct com
     all->running[all->running_count++] = plan;
 }
 
+/* True if a worker is verifying a table in which a read has met damage. */
+static bool is_inspecting_locked(const struct running_compactions *all)
+{
+    for (size_t i = 0; i < all->running_count; i++)
+        if (all->running[i]->inspect)
+            return true;
+    return false;
+}
+
 /* Chooses a plan for the task, and registers it unless it is empty. Sets *ret_is_unblocked if the
  * task has no running compaction to wait for. */
 static enum varve_status compaction_plan_locked(struct compaction *compaction,
@@ -541,8 +550,8 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
      * discarding a table has to read all that are older. */
     if (task->losses != NULL) {
         policy.only = oldest_quarantined(compaction->version);
-        if (policy.only == NULL) { /* no damage is left */
-            *ret_is_unblocked = true;
+        if (policy.only == NULL) { /* no damage is left, unless a worker is about to confirm some */
+            *ret_is_unblocked = !is_inspecting_locked(compaction->all);
             return VARVE_OK;
         }
     }

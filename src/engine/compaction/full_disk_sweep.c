@@ -34,6 +34,9 @@
 #define SWEEP_PAUSE_AFTER_FAILURE_US ((uint64_t)16000000)
 #define SWEEP_WRITES_FRACTION 64u
 
+/* A job that waits for another's sweep checks at least at this interval. */
+#define WAIT_CHECK_MS 100u
+
 struct sweep_job {
     struct sweep *sweep;
     struct read_state *read_state;
@@ -439,6 +442,8 @@ bool sweep_free_space(struct sweep *sweep)
         replaced = passes_run(sweep);
         reserve_job_end(sweep->reserve);
     }
+    if (replaced)
+        atomic_fetch_add(&sweep->successes, 1);
     atomic_store(&sweep->busy, false);
 
     if (due) /* a compaction may have waited for the sweep */
@@ -446,4 +451,13 @@ bool sweep_free_space(struct sweep *sweep)
     if (replaced) /* a flush that lacked space may fit now */
         background_schedule_flush(sweep->background);
     return replaced;
+}
+
+bool sweep_await_or_free_space(struct sweep *sweep)
+{
+    const uint64_t successes = atomic_load(&sweep->successes);
+    for (uint64_t seen = 0; atomic_load(&sweep->busy);)
+        if (!background_wait(sweep->background, &seen, WAIT_CHECK_MS))
+            break; /* a store without threads has no job to run */
+    return atomic_load(&sweep->successes) != successes || sweep_free_space(sweep);
 }

@@ -20,7 +20,8 @@ struct sweep {
     struct wal_set *wal;
     struct reserve *reserve;
     struct background *background;
-    atomic_bool busy; /* a sweep is running; only that sweep uses `last` */
+    atomic_bool busy;           /* a sweep is running; only that sweep uses `last` */
+    _Atomic uint64_t successes; /* the number of sweeps that have replaced a table */
     /* The last pass over all tables. If it freed nothing, the next waits until these change. */
     struct sweep_pass {
         bool replaced_nothing;
@@ -39,5 +40,8 @@ struct sweep {
  * replaced a table. Returns false at once if another sweep is running, or if too little has changed
  * since the last one. The calling thread must hold no locks and have no running compaction. */
 bool sweep_free_space(struct sweep *sweep);
+/* Like sweep_free_space, but first waits for a sweep that is running. Returns true without a sweep
+ * of its own if that one has replaced a table. */
+bool sweep_await_or_free_space(struct sweep *sweep);
 
 #endif

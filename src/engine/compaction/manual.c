@@ -25,11 +25,9 @@ void manual_unref_locked(struct manual_compaction *request)
     free(request);
 }
 
-void manual_end_locked(struct background *background, struct manual_compaction *request,
-                       enum varve_status status)
+void manual_end_first_locked(struct background *background, enum varve_status status)
 {
-    if (background->mu.manual != request)
-        return;
+    struct manual_compaction *request = background->mu.manual;
     background->mu.manual = request->next;
     request->next = NULL;
     request->done = true;

@@ -48,10 +48,9 @@ MUST_CHECK enum varve_status manual_compact_for_reads(const struct manual *manua
  * any case the caller frees *ret_losses (discard_damage.h), which must be empty. */
 MUST_CHECK enum varve_status manual_discard(const struct manual *manual, struct buf *ret_losses);
 
-/* Completes `request` with `status` and removes it from the head of the queue. If it is not at the
- * head, it has already been removed and nothing happens. */
-void manual_end_locked(struct background *background, struct manual_compaction *request,
-                       enum varve_status status);
+/* Completes the first request of the queue with `status`, and removes it. No job may still be
+ * working on it. */
+void manual_end_first_locked(struct background *background, enum varve_status status);
 /* Releases a reference to the request, and frees it with the last one. */
 void manual_unref_locked(struct manual_compaction *request);
 

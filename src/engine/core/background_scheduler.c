@@ -87,7 +87,7 @@ bool background_has_manual(struct background *background)
 bool background_manual_is_ready_locked(const struct background *background)
 {
     const struct manual_compaction *first = background->mu.manual;
-    return first != NULL &&
+    return first != NULL && !first->is_ending &&
            atomic_load(&background->core->gauges.first_live_segment) > first->segment_id;
 }
 

@@ -26,8 +26,8 @@ struct background_job_state {
     bool again;  /* the job was scheduled while `queued`, so it runs once more */
 };
 
-/* A manual compaction (manual.h). The queue holds one reference, and so does each waiting caller
- * and each job that works on it. Guarded by background.lock. */
+/* A manual compaction (manual.h). The queue holds one reference, and so does each waiting caller.
+ * Guarded by background.lock. */
 struct manual_compaction {
     struct manual_compaction *next;
     unsigned references;
@@ -39,6 +39,8 @@ struct manual_compaction {
     bool for_reads;       /* requested by housekeeping, to drop garbage */
     bool discard_damaged; /* only gives up the damage in quarantined tables (discard_damage.h) */
     struct buf losses;    /* what that has lost so far */
+    unsigned jobs;        /* those that are working on it; it stays queued until they have ended */
+    bool is_ending;       /* a job has failed or found nothing left, so no more begin */
     bool begun, done;
     enum varve_status status; /* the result, valid once it is done */
 };
@@ -145,7 +147,7 @@ struct compaction_slot *background_claim_slot_locked(struct background *backgrou
 void background_submit_slot(struct background *background, struct compaction_slot *slot);
 
 /* True if the first queued manual compaction can start, because all writes that it covers are
- * flushed. False if the queue is empty. */
+ * flushed. False if the queue is empty, or if that request only waits for its last jobs. */
 bool background_manual_is_ready_locked(const struct background *background);
 bool background_is_compacting_locked(const struct background *background);
 /* True if a job is to look for an automatic or a manual compaction, and may start. */
