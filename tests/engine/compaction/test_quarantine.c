@@ -906,11 +906,14 @@ static const struct damage_under_load {
     const char *name;
     enum varve_compaction style;
     bool accepts_loss; /* otherwise discarding is only previewed */
+    size_t workers;
 } damages_under_load[] = {
-    {"tiered, damage stays", VARVE_COMPACTION_TIERED, .accepts_loss = false},
-    {"leveled, damage stays", VARVE_COMPACTION_LEVELED, .accepts_loss = false},
-    {"tiered, damage is discarded", VARVE_COMPACTION_TIERED, .accepts_loss = true},
-    {"leveled, damage is discarded", VARVE_COMPACTION_LEVELED, .accepts_loss = true},
+    {"tiered, damage stays", VARVE_COMPACTION_TIERED, .accepts_loss = false, .workers = 1},
+    {"leveled, damage stays", VARVE_COMPACTION_LEVELED, .accepts_loss = false, .workers = 1},
+    {"tiered, damage is discarded", VARVE_COMPACTION_TIERED, .accepts_loss = true, .workers = 1},
+    {"leveled, damage is discarded", VARVE_COMPACTION_LEVELED, .accepts_loss = true, .workers = 1},
+    {"tiered, four workers discard", VARVE_COMPACTION_TIERED, .accepts_loss = true, .workers = 4},
+    {"leveled, four workers discard", VARVE_COMPACTION_LEVELED, .accepts_loss = true, .workers = 4},
 };
 
 /* A writer thread aborts the test if one of its puts fails. */
@@ -925,6 +928,7 @@ TEST_EACH(damage_beside_concurrent_writers_refuses_no_write_and_uncovers_no_old_
     tmpdir_make(&dir);
     rig_options(&options);
     options.compaction = row->style;
+    options.compaction_workers = row->workers;
     options.level0_stop = 8; /* so writes soon stall if compactions get stuck */
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
     struct writer writers[WRITERS];

@@ -487,7 +487,7 @@ static void open_small_store_with_threads(struct fixture *f)
 {
     f->options.max_memtables = 2;
     f->options.group_bytes = KIB(4);
-    f->options.compaction_workers = 3;
+    f->options.compaction_workers = 4;
     ck_ok(db_open(RIG_STORE, &f->options, f->env, /* stepped */ false, &f->db, NULL));
 }
 

@@ -6,7 +6,7 @@
  * A history has wide and small disjoint tables, snapshots, single jobs, idle and manual
  * compactions, and reopenings. Blocks go bad while they are cached, files vanish and come back, and
  * sectors read only at the second try. Damage is discarded. VARVE_HISTORIES sets the number of
- * histories for each style, and VARVE_SEED the first.
+ * histories for each style, and VARVE_SEED the first. Every third history has four workers.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -525,6 +525,17 @@ static void begin_with_few_tables(struct history *h)
     do_read(h);
 }
 
+/* The store has no threads, so its jobs would never overlap. This runs those of the other workers
+ * at the end of a compaction or a discard, when it has installed its edit but is still running. */
+static void run_other_workers(void *history, enum varve_log_level level, const char *line)
+{
+    struct history *h = history;
+    if (strstr(line, " bytes read, ") == NULL && strstr(line, "replaced the damaged table") == NULL)
+        return;
+    for (unsigned jobs = pick(h, 4); jobs > 0; jobs--)
+        (void)db_step(h->db);
+}
+
 static void run_history_and_check_reads(uint64_t seed, enum varve_compaction style,
                                         struct totals *totals)
 {
@@ -542,6 +553,11 @@ static void run_history_and_check_reads(uint64_t seed, enum varve_compaction sty
     h.options.level_multiplier = 2 + pick(&h, 2);
     h.options.max_levels = 2 + pick(&h, VARVE_LEVELS_MAX - 1);
     h.options.bloom_bits_per_key = prng_chance(&h.prng, 20) ? pick(&h, 3) : 10;
+    if (seed % 3 == 0) {
+        h.options.compaction_workers = 4;
+        h.options.log = run_other_workers;
+        h.options.log_context = &h;
+    }
     store_open(&h);
     if (prng_chance(&h.prng, 50))
         begin_with_few_tables(&h);

@@ -59,6 +59,7 @@ struct walk {
     struct model model;
     uint64_t revision;      /* of the last write */
     bool revision_may_skip; /* revisions may have a gap before the next write */
+    unsigned opens;
     struct held_snapshot snapshots[SNAPSHOTS];
     struct cursor cursors[CURSORS];
     struct replica replicas[REPLICAS];
@@ -186,6 +187,7 @@ static void walk_open(struct walk *walk)
     struct varve_options options;
     struct varve_error error = {0};
     options_pick(walk, &options);
+    options.compaction_workers = walk->opens++ % 2 == 0 ? 4 : 1; /* both, in each walk */
     enum varve_status status =
         db_open(walk->path, &options, walk->env, walk->stepped, &walk->db, &error);
     ck_assert_msg(status == VARVE_OK, "seed %" PRIu64 ": %s: %s (%s)", walk->seed,

@@ -231,6 +231,7 @@ static void node_open(struct node *node)
     options.level0_trigger = 2 + below(3);
     options.compaction = below(2) ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
     options.wal_segments_spare = below(3);
+    options.compaction_workers = below(2) ? 4 : 1;
     if (world.history != 0 && below(2)) { /* below what the log has */
         options.max_value_bytes = 1024;
         options.group_bytes = 4096;
