@@ -104,6 +104,13 @@ static enum varve_status store_close(struct bench *bench)
     return store != NULL ? bench->engine->close(store, bench->ret_error) : VARVE_OK;
 }
 
+/* Closes the store and opens it again, which empties its block cache and unmaps its files. */
+static enum varve_status store_reopen(struct bench *bench)
+{
+    RETURN_UNLESS_OK(store_close(bench));
+    return store_open(bench);
+}
+
 static enum varve_status store_replace_by_empty(struct bench *bench)
 {
     enum varve_status status = store_close(bench);
@@ -262,6 +269,8 @@ static enum varve_status run_all(struct bench *bench)
         }
         if (workload->fresh && bench->is_filled)
             status = store_replace_by_empty(bench);
+        else if (workload->reopens)
+            status = store_reopen(bench);
         if (status == VARVE_OK)
             status = run_workload(bench, workload, i);
     }
@@ -344,6 +353,8 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
       "operations of fillrandom, overwrite and deleterandom (default num)", 1, NUM_MAX)            \
     X(reads, "reads", FLAG_COUNT, "N", "operations of random reads, seeks and YCSB (default num)", \
       1, NUM_MAX)                                                                                  \
+    X(scan_keys, "scan_keys", FLAG_COUNT, "N", "entries that scanrandom and scanreverse read", 1,  \
+      NUM_MAX, "1000")                                                                             \
     X(threads, "threads", FLAG_COUNT, "N", "threads that share the operations of a workload", 1,   \
       OPTIONS_THREADS_MAX, "1")                                                                    \
     X(key_bytes, "key_bytes", FLAG_SIZE, "SIZE", "size of a key", 1, GENERATOR_KEY_BYTES_MAX,      \
@@ -366,7 +377,7 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
       "tiered is RocksDB's universal", 0, 0, "own")                                                \
     X(compression, "compression", FLAG_CHOICE, "none|lz4|zstd", "on all levels", 0, 0, "none")     \
     X(verify, "verify", FLAG_SWITCH, NULL,                                                         \
-      "compare full scans with a model of all writes; needs one thread")                           \
+      "compare scans with a model of all writes; needs one thread")                                \
     X(watch, "watch", FLAG_SWITCH, NULL,                                                           \
       "report the peak size of the tables during each workload")                                   \
     X(duration_ms, "duration", FLAG_DURATION, "TIME",                                              \
@@ -521,6 +532,8 @@ static const char help_end[] =
     "Compactions that continue after a workload slow down the next one. To avoid that, add\n"
     "compact (it compacts everything) or waitforcompaction (it waits until nothing was\n"
     "written for 10 s).\n"
+    "Reads after dropcaches fill the caches again, so keep --reads small. With --json,\n"
+    "read_device_bytes shows how much they have read from the disk.\n"
     "LevelDB reports table bytes in MiB, RocksDB in hundredths of a GiB. LMDB reports none,\n"
     "has no cache, log or checksums, and its file is sparse.\n";
 

@@ -24,6 +24,7 @@ struct bench_options {
     size_t workload_count;
     uint64_t num, writes, reads, threads, key_bytes, families, value_bytes, cache_bytes, seed;
     uint64_t memtable_bytes, memory_budget_bytes;
+    uint64_t scan_keys;   /* the length of a scan in scanrandom and scanreverse */
     uint64_t duration_ms; /* time limit of random workloads; 0: none */
     uint64_t rate;        /* operations per second of random workloads; 0: unlimited */
     bool sync, json, use_existing_db, software_crc, verify, watch, histogram;

@@ -22,6 +22,7 @@
 #define ENGINE_BLOCK_BYTES ((size_t)4 << 10)
 #define ENGINE_BLOOM_BITS_PER_KEY 10
 #define ENGINE_BACKGROUND_THREADS 2
+#define ENGINE_BATCH_KEYS 100 /* the keys of one get_batch */
 
 enum engine_compaction {
     ENGINE_COMPACTION_OWN, /* the engine's default */
@@ -93,6 +94,12 @@ struct engine {
     /* VARVE_NOT_FOUND when the key is absent. */
     enum varve_status (*get)(void *store, struct varve_slice key, struct engine_value *ret_value,
                              struct varve_error *ret_error);
+    /* Gets several keys at once. On success the caller releases all values; on failure there are
+     * none to release. VARVE_NOT_FOUND when any key is absent. NULL if the store has nothing better
+     * than one get after another. */
+    enum varve_status (*get_batch)(void *store, const struct varve_slice keys[ENGINE_BATCH_KEYS],
+                                   struct engine_value ret_values[ENGINE_BATCH_KEYS],
+                                   struct varve_error *ret_error);
     void (*value_release)(struct engine_value *value);
 
     enum varve_status (*iterator_new)(void *store, void **ret_iterator,

@@ -18,6 +18,7 @@
 
 struct rocksdb_store {
     rocksdb_t *db;
+    rocksdb_column_family_handle_t *family; /* the default one, which holds all keys */
     rocksdb_options_t *options;
     rocksdb_block_based_table_options_t *tables;
     rocksdb_cache_t *cache;
@@ -38,6 +39,8 @@ static enum varve_status fail(char *text, const char *what, struct varve_error *
 
 static void store_free(struct rocksdb_store *store)
 {
+    if (store->family != NULL)
+        rocksdb_column_family_handle_destroy(store->family);
     if (store->db != NULL)
         rocksdb_close(store->db);
     if (store->options != NULL)
@@ -157,8 +160,13 @@ static enum varve_status rocksdb_engine_open(const struct engine_settings *setti
         return error_no_memory(ret_error);
     store->written_bytes_at_open = process_written_bytes();
     store_set_options(store, settings);
+
+    /* The batched MultiGet needs the column family's handle, which rocksdb_open does not give. */
+    const char *const family_name = "default";
+    const rocksdb_options_t *const family_options = store->options;
     char *text = NULL;
-    store->db = rocksdb_open(store->options, settings->path, &text);
+    store->db = rocksdb_open_column_families(store->options, settings->path, 1, &family_name,
+                                             &family_options, &store->family, &text);
     if (text != NULL) {
         store_free(store);
         return fail(text, "open", ret_error);
@@ -203,6 +211,14 @@ static enum varve_status rocksdb_engine_remove(void *self, struct varve_slice ke
     return text == NULL ? VARVE_OK : fail(text, "remove", ret_error);
 }
 
+/* Wraps a value that RocksDB has pinned, and takes ownership of it. */
+static struct engine_value value_of(rocksdb_pinnableslice_t *pinned)
+{
+    size_t size = 0;
+    const char *data = rocksdb_pinnableslice_value(pinned, &size);
+    return (struct engine_value){.data = varve_slice_of(data, size), .owner.peer = pinned};
+}
+
 static enum varve_status rocksdb_engine_get(void *self, struct varve_slice key,
                                             struct engine_value *ret_value,
                                             struct varve_error *ret_error)
@@ -215,11 +231,43 @@ static enum varve_status rocksdb_engine_get(void *self, struct varve_slice key,
         return fail(text, "get", ret_error);
     if (pinned == NULL)
         return VARVE_NOT_FOUND;
-    size_t size = 0;
-    const char *data = rocksdb_pinnableslice_value(pinned, &size);
-    ret_value->data = varve_slice_of(data, size);
-    ret_value->owner.peer = pinned;
+    *ret_value = value_of(pinned);
     return VARVE_OK;
+}
+
+/* Gets the keys with the batched MultiGet, which looks up all keys of a table together. */
+static enum varve_status rocksdb_engine_get_batch(void *self,
+                                                  const struct varve_slice keys[ENGINE_BATCH_KEYS],
+                                                  struct engine_value ret_values[ENGINE_BATCH_KEYS],
+                                                  struct varve_error *ret_error)
+{
+    struct rocksdb_store *store = self;
+    const char *key_data[ENGINE_BATCH_KEYS];
+    size_t key_sizes[ENGINE_BATCH_KEYS];
+    for (size_t i = 0; i < ENGINE_BATCH_KEYS; i++) {
+        key_data[i] = (const char *)keys[i].data;
+        key_sizes[i] = keys[i].size;
+    }
+    rocksdb_pinnableslice_t *pinned[ENGINE_BATCH_KEYS] = {0};
+    char *texts[ENGINE_BATCH_KEYS] = {0};
+    rocksdb_batched_multi_get_cf(store->db, store->read, store->family, ENGINE_BATCH_KEYS, key_data,
+                                 key_sizes, pinned, texts, /* sorted_input */ false);
+
+    /* The loop continues after a failure, because each key may have a message to free. */
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; i < ENGINE_BATCH_KEYS; i++) {
+        if (texts[i] != NULL)
+            status = fail(texts[i], "MultiGet", ret_error);
+        else if (pinned[i] != NULL)
+            ret_values[i] = value_of(pinned[i]);
+        else if (status == VARVE_OK)
+            status = VARVE_NOT_FOUND;
+    }
+    if (status != VARVE_OK) {
+        for (size_t i = 0; i < ENGINE_BATCH_KEYS; i++)
+            rocksdb_pinnableslice_destroy(pinned[i]); /* accepts NULL */
+    }
+    return status;
 }
 
 static void rocksdb_engine_value_release(struct engine_value *value)
@@ -410,6 +458,7 @@ const struct engine engine_rocksdb = {
     .put = rocksdb_engine_put,
     .remove = rocksdb_engine_remove,
     .get = rocksdb_engine_get,
+    .get_batch = rocksdb_engine_get_batch,
     .value_release = rocksdb_engine_value_release,
     .iterator_new = rocksdb_engine_iterator_new,
     .iterator_free = rocksdb_engine_iterator_free,

@@ -130,6 +130,24 @@ static void varve_engine_value_release(struct engine_value *value)
     varve_value_release(&value->owner.varve);
 }
 
+/* Gets the keys one after another. */
+static enum varve_status varve_engine_get_batch(void *store,
+                                                const struct varve_slice keys[ENGINE_BATCH_KEYS],
+                                                struct engine_value ret_values[ENGINE_BATCH_KEYS],
+                                                struct varve_error *ret_error)
+{
+    for (size_t i = 0; i < ENGINE_BATCH_KEYS; i++) {
+        const enum varve_status status =
+            varve_engine_get(store, keys[i], &ret_values[i], ret_error);
+        if (status != VARVE_OK) {
+            for (size_t earlier = 0; earlier < i; earlier++)
+                varve_engine_value_release(&ret_values[earlier]);
+            return status;
+        }
+    }
+    return VARVE_OK;
+}
+
 static enum varve_status varve_engine_iterator_new(void *store, void **ret_iterator,
                                                    struct varve_error *ret_error)
 {
@@ -310,6 +328,7 @@ const struct engine engine_varve = {
     .put = varve_engine_put,
     .remove = varve_engine_remove,
     .get = varve_engine_get,
+    .get_batch = varve_engine_get_batch,
     .value_release = varve_engine_value_release,
     .iterator_new = varve_engine_iterator_new,
     .iterator_free = varve_engine_iterator_free,

@@ -1,6 +1,8 @@
 /* Nothing is cached: each call asks the kernel, mostly through /proc/self. */
 #include "process.h"
 
+#include <errno.h>
+#include <fcntl.h>
 #include <fts.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -120,4 +122,35 @@ uint64_t process_directory_bytes(const char *path)
 uint64_t process_table_bytes(const char *path)
 {
     return files_bytes(path, is_table);
+}
+
+/* Drops one file from the page cache. Returns 0 or an errno value. */
+static int drop_file_pages(const char *path)
+{
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return errno == ENOENT ? 0 : errno; /* a compaction may have deleted it */
+
+    /* The kernel drops only clean pages, so the file is synced first. */
+    const int error = fdatasync(fd) != 0 ? errno : posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
+    close(fd);
+    return error;
+}
+
+enum varve_status process_drop_page_cache(const char *path, struct varve_error *ret_error)
+{
+    char *roots[] = {(char *)path, NULL};
+    FTS *walk = fts_open(roots, FTS_PHYSICAL | FTS_COMFOLLOW | FTS_NOCHDIR, NULL);
+    if (walk == NULL)
+        return error_set_path(ret_error, VARVE_IO, path, "cannot list it: %s", strerror(errno));
+    int error = 0;
+    for (FTSENT *entry = fts_read(walk); entry != NULL && error == 0; entry = fts_read(walk)) {
+        if (entry->fts_info == FTS_F)
+            error = drop_file_pages(entry->fts_path);
+    }
+    fts_close(walk);
+    if (error != 0)
+        return error_set_path(ret_error, VARVE_IO, path,
+                              "cannot drop a file from the page cache: %s", strerror(error));
+    return VARVE_OK;
 }

@@ -1,11 +1,13 @@
 /*
  * process.h: resource usage of this process and of a directory, as the kernel
- * reports it.
+ * reports it, and the directory's use of the page cache.
  */
 #ifndef TESTS_BENCH_PROGRAM_PROCESS_H
 #define TESTS_BENCH_PROGRAM_PROCESS_H
 
 #include <stdint.h>
+
+#include "base/status.h"
 
 /* On the monotonic clock. */
 uint64_t process_now_ns(void);
@@ -24,5 +26,11 @@ uint64_t process_device_read_bytes(void);    /* bytes that the page cache did no
 uint64_t process_directory_bytes(const char *path);
 /* The disk space of the tables only, recognized by their names. */
 uint64_t process_table_bytes(const char *path);
+
+/* Syncs all files in a directory and below it, and drops them from the page cache. The kernel keeps
+ * pages that a process has mapped, and all pages of a file system in memory. Ignores files that
+ * vanish meanwhile. VARVE_IO. */
+MUST_CHECK enum varve_status process_drop_page_cache(const char *path,
+                                                     struct varve_error *ret_error);
 
 #endif

@@ -128,6 +128,7 @@ static enum varve_status member_init(struct member *member, struct runner *runne
     task->threads = threads;
     task->flow = config->flow;
     task->path = config->path;
+    task->scan_keys = options->scan_keys;
     task->sync = options->sync || config->workload->sync;
     if (member->measured) {
         task->first = ops / threads * index + (index < ops % threads ? index : ops % threads);

@@ -62,5 +62,5 @@ void value_sums_forget(struct value_sums *sums, uint64_t number)
 
 bool value_sums_match(const struct value_sums *sums, uint64_t number, struct varve_slice value)
 {
-    return sums->sums == NULL || sums->sums[number] == sum_of(value);
+    return sums->sums == NULL || (number < sums->num && sums->sums[number] == sum_of(value));
 }

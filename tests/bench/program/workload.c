@@ -6,6 +6,7 @@
  */
 #include "workload.h"
 
+#include <stdlib.h>
 #include <string.h>
 #include <time.h>
 
@@ -17,8 +18,10 @@
 #define QUIET_NS ((uint64_t)10000000000) /* 10 s without a write: compactions are done */
 #define QUIET_POLL_NS 200000000
 #define QUIET_WAIT_MAX_NS ((uint64_t)1800000000000) /* half an hour */
-#define HOT_SHARE 100                               /* 1 / HOT_SHARE of the keys are hot */
-#define SCAN_TIMED_STEP 17 /* prime, so that timed steps do not align with block boundaries */
+#define IDLE_US 30000         /* background work uses the disk far more often than this */
+#define HOT_SHARE 100         /* 1 / HOT_SHARE of the keys are hot */
+#define TABLE_PROBE_STEP 5000 /* a third of the keys in one of LevelDB's tables, at default sizes */
+#define SCAN_TIMED_STEP 17    /* prime, so that timed steps do not align with block boundaries */
 
 static uint64_t choose_in_order(struct task *task, uint64_t i)
 {
@@ -89,23 +92,86 @@ static enum varve_status run_read_hot(struct task *task)
     return read_range(task, (task->keys->num + HOT_SHARE - 1) / HOT_SHARE);
 }
 
+/* Gets the key that would follow the key of `number`, and checks that it is not found. */
+static enum varve_status get_missing(struct task *task, uint64_t number)
+{
+    struct varve_slice key = generator_missing_key(&task->generator, number);
+    struct engine_value value = {0};
+    enum varve_status status = task->engine->get(task->store, key, &value, &task->error);
+    if (status == VARVE_OK) {
+        task->engine->value_release(&value);
+        return task_wrong(task, "was never written but is found", key);
+    }
+    if (status != VARVE_NOT_FOUND)
+        return status;
+    task->user_bytes += key.size;
+    return VARVE_OK;
+}
+
 static enum varve_status run_read_missing(struct task *task)
 {
     while (task_next(task)) {
-        uint64_t number = key_set_draw(task->keys, &task->numbers);
-        struct varve_slice key = generator_missing_key(&task->generator, number);
-        struct engine_value value = {0};
-        enum varve_status status = task->engine->get(task->store, key, &value, &task->error);
-        if (status == VARVE_OK) {
-            task->engine->value_release(&value);
-            return task_wrong(task, "was never written but is found", key);
-        }
-        if (status != VARVE_NOT_FOUND)
-            return status;
-        task->user_bytes += key.size;
+        RETURN_UNLESS_OK(get_missing(task, key_set_draw(task->keys, &task->numbers)));
         task_done(task);
     }
     return VARVE_OK;
+}
+
+/* Reads a batch of random keys with one get after another. */
+static enum varve_status get_batch_singly(struct task *task)
+{
+    for (size_t i = 0; i < ENGINE_BATCH_KEYS; i++)
+        RETURN_UNLESS_OK(task_get(task, key_set_draw(task->keys, &task->numbers)));
+    return VARVE_OK;
+}
+
+/* Reads a batch of random keys with the engine's get_batch. `key_room` has room for all of them. */
+static enum varve_status get_batch_at_once(struct task *task, uint8_t *key_room)
+{
+    uint64_t numbers[ENGINE_BATCH_KEYS];
+    struct varve_slice keys[ENGINE_BATCH_KEYS];
+    for (size_t i = 0; i < ENGINE_BATCH_KEYS; i++) {
+        numbers[i] = key_set_draw(task->keys, &task->numbers);
+
+        /* The key is copied, because the generator overwrites it with the next one. */
+        const struct varve_slice key = generator_key(&task->generator, numbers[i]);
+        uint8_t *copy = key_room + i * key.size;
+        memcpy(copy, key.data, key.size);
+        keys[i] = varve_slice_of(copy, key.size);
+    }
+
+    struct engine_value values[ENGINE_BATCH_KEYS] = {0};
+    enum varve_status status = task->engine->get_batch(task->store, keys, values, &task->error);
+    if (status == VARVE_NOT_FOUND)
+        return error_set(&task->error, VARVE_CORRUPT,
+                         "%s: a key of a batch was written but is not found", task->workload->name);
+    if (status != VARVE_OK)
+        return status;
+    for (size_t i = 0; i < ENGINE_BATCH_KEYS; i++) {
+        if (!generator_owns_value(&task->generator, numbers[i], values[i].data))
+            status = task_wrong(task, "has a value that was never written to it", keys[i]);
+        task->user_bytes += keys[i].size + values[i].data.size;
+        task->engine->value_release(&values[i]);
+    }
+    return status;
+}
+
+/* Reads batches of random keys, in the best way that the engine has. A batch is one operation. */
+static enum varve_status run_read_batches(struct task *task)
+{
+    uint8_t *key_room = malloc(ENGINE_BATCH_KEYS * task->generator.key_bytes);
+    if (key_room == NULL)
+        return error_no_memory(&task->error);
+    enum varve_status status = VARVE_OK;
+    while (task_next(task)) {
+        status = task->engine->get_batch != NULL ? get_batch_at_once(task, key_room)
+                                                 : get_batch_singly(task);
+        if (status != VARVE_OK)
+            break;
+        task_done(task);
+    }
+    free(key_room);
+    return status;
 }
 
 /* Checks an entry of a scan: keys must be strictly ascending (descending when backwards), and every
@@ -213,6 +279,80 @@ static enum varve_status run_seek_random(struct task *task)
     return VARVE_OK;
 }
 
+/* Checks the value of an entry in a scan from a random key, and returns the number of its key. */
+static enum varve_status scan_check(struct task *task, const struct engine_entry *entry,
+                                    uint64_t *ret_number)
+{
+    if (!generator_key_number(&task->generator, entry->key, GENERATOR_NUM_MAX, ret_number))
+        return task_wrong(task, "was never written", entry->key);
+    if (!generator_owns_value(&task->generator, *ret_number, entry->value))
+        return task_wrong(task, "has a value that was never written to it", entry->key);
+    if (!value_sums_match(task->sums, *ret_number, entry->value))
+        return task_wrong(task, "does not have the value that was written last", entry->key);
+    task->user_bytes += entry->key.size + entry->value.size;
+    return VARVE_OK;
+}
+
+/* Seeks the key of `number`, and reads `entries` entries from there, or fewer if the store ends.
+ * Skipped keys cannot be detected, because other threads may be inserting. */
+static enum varve_status scan_from(struct task *task, void *iterator, uint64_t number,
+                                   uint64_t entries, bool backwards)
+{
+    const struct engine *engine = task->engine;
+    struct engine_entry entry = {0};
+    struct varve_slice key = generator_key(&task->generator, number);
+    enum varve_status status = engine->iterator_seek(iterator, key, &entry, &task->error);
+    if (status == VARVE_END || (status == VARVE_OK && varve_slice_compare(entry.key, key) != 0))
+        return task_wrong(task, "was written but is not found by a seek", key);
+    if (status != VARVE_OK)
+        return status;
+    RETURN_UNLESS_OK(scan_check(task, &entry, &number));
+
+    for (uint64_t i = 1; i < entries; i++) {
+        status = backwards ? engine->iterator_prev(iterator, &entry, &task->error)
+                           : engine->iterator_next(iterator, &entry, &task->error);
+        if (status != VARVE_OK)
+            return status == VARVE_END ? VARVE_OK : status;
+        const uint64_t last_number = number;
+        RETURN_UNLESS_OK(scan_check(task, &entry, &number));
+        if (backwards ? number >= last_number : number <= last_number)
+            return task_wrong(task, "is out of order", entry.key);
+    }
+    return VARVE_OK;
+}
+
+/* Runs scan_from with a new iterator. Creating and freeing it is part of the measured time. */
+static enum varve_status scan_once(struct task *task, uint64_t number, uint64_t entries,
+                                   bool backwards)
+{
+    void *iterator = NULL;
+    RETURN_UNLESS_OK(task->engine->iterator_new(task->store, &iterator, &task->error));
+    const enum varve_status status = scan_from(task, iterator, number, entries, backwards);
+    task->engine->iterator_free(iterator);
+    return status;
+}
+
+/* Scans from random keys. A whole scan is one operation. */
+static enum varve_status scan_from_random_keys(struct task *task, bool backwards)
+{
+    while (task_next(task)) {
+        const uint64_t number = key_set_draw(task->keys, &task->numbers);
+        RETURN_UNLESS_OK(scan_once(task, number, task->scan_keys, backwards));
+        task_done(task);
+    }
+    return VARVE_OK;
+}
+
+static enum varve_status run_scan_random(struct task *task)
+{
+    return scan_from_random_keys(task, /* backwards */ false);
+}
+
+static enum varve_status run_scan_reverse(struct task *task)
+{
+    return scan_from_random_keys(task, /* backwards */ true);
+}
+
 /* The background writer: overwrites random keys until the readers finish, but at least once. */
 static enum varve_status run_writer(struct task *task)
 {
@@ -276,6 +416,42 @@ static enum varve_status run_wait_for_compaction(struct task *task)
     return VARVE_OK;
 }
 
+/* Drops the store's files from the page cache, and repeats that until nothing reads them back. A
+ * store may work in the background after it opens: varve samples its garbage, and any store may
+ * compact. That would warm the cache, and compete with the measured reads for the disk. */
+static enum varve_status drop_page_cache_until_idle(struct task *task)
+{
+    const uint64_t begin_ns = process_now_ns();
+    while (process_now_ns() - begin_ns <= QUIET_WAIT_MAX_NS) {
+        const uint64_t read_bytes = process_device_read_bytes();
+        const uint64_t written_bytes = process_written_bytes();
+        RETURN_UNLESS_OK(process_drop_page_cache(task->path, &task->error));
+        sleep_us(IDLE_US);
+        if (process_device_read_bytes() == read_bytes && process_written_bytes() == written_bytes)
+            return VARVE_OK;
+    }
+    return error_set(&task->error, VARVE_BUSY,
+                     "%s: timed out waiting for background work to finish", task->workload->name);
+}
+
+/* Puts a store that was just reopened into the state of one that is much larger than memory: it has
+ * its indexes and filters at hand, but must read its data blocks from the disk. */
+static enum varve_status run_drop_caches(struct task *task)
+{
+    uint64_t last_ns = process_now_ns();
+
+    /* RocksDB loads the index and filter of each table when the store opens, but varve and LevelDB
+     * at the table's first use. Gets of missing keys make them do so now, and the filters keep
+     * nearly all of these gets from reading a data block. */
+    for (uint64_t number = 0; number < task->keys->num; number += TABLE_PROBE_STEP)
+        RETURN_UNLESS_OK(get_missing(task, number));
+
+    RETURN_UNLESS_OK(drop_page_cache_until_idle(task));
+    task->ops = 1;
+    task_tick(task, &last_ns);
+    return VARVE_OK;
+}
+
 static const struct workload workloads[] = {
     {.name = "fillseq",
      .text = "write every key once, in order, to an empty store",
@@ -332,6 +508,11 @@ static const struct workload workloads[] = {
      .text = "get missing keys, each directly after an existing one",
      .needs_keys = true,
      .run = run_read_missing},
+    {.name = "multireadrandom",
+     .extent = WORKLOAD_READS,
+     .text = "get batches of 100 random existing keys; a batch is one operation",
+     .needs_keys = true,
+     .run = run_read_batches},
     {.name = "readseq",
      .text = "read all entries in order; every thread reads them all",
      .needs_keys = true,
@@ -345,6 +526,16 @@ static const struct workload workloads[] = {
      .text = "create an iterator, seek an existing key, read it, free the iterator",
      .needs_keys = true,
      .run = run_seek_random},
+    {.name = "scanrandom",
+     .extent = WORKLOAD_READS,
+     .text = "seekrandom that reads --scan-keys entries; a scan is one operation",
+     .needs_keys = true,
+     .run = run_scan_random},
+    {.name = "scanreverse",
+     .extent = WORKLOAD_READS,
+     .text = "like scanrandom, towards smaller keys",
+     .needs_keys = true,
+     .run = run_scan_reverse},
     {.name = "readwhilewriting",
      .extent = WORKLOAD_READS,
      .text = "readrandom while one extra thread overwrites keys",
@@ -396,6 +587,12 @@ static const struct workload workloads[] = {
      .extent = WORKLOAD_ONE,
      .silent = true,
      .run = run_wait_for_compaction},
+    {.name = "dropcaches",
+     .text = "reopen the store, load indexes and filters, drop its files from the page cache",
+     .extent = WORKLOAD_ONE,
+     .reopens = true,
+     .silent = true,
+     .run = run_drop_caches},
     {.name = "stats",
      .text = "print the store's statistics and what it has written since it was opened",
      .extent = WORKLOAD_ONE},
@@ -547,51 +744,11 @@ static enum varve_status insert(struct task *task)
     return status;
 }
 
-/* Checks the key order and that the value belongs to the key. Missing keys cannot be detected,
- * because other threads may be inserting. */
-static enum varve_status scan_check(struct task *task, const struct engine_entry *entry,
-                                    uint64_t *next_number)
-{
-    uint64_t number = 0;
-    if (!generator_key_number(&task->generator, entry->key, GENERATOR_NUM_MAX, &number))
-        return task_wrong(task, "was never written", entry->key);
-    if (number < *next_number)
-        return task_wrong(task, "is out of order", entry->key);
-    if (!generator_owns_value(&task->generator, number, entry->value))
-        return task_wrong(task, "has a value that was never written to it", entry->key);
-    task->user_bytes += entry->key.size + entry->value.size;
-    *next_number = number + 1;
-    return VARVE_OK;
-}
-
-static enum varve_status scan_from(struct task *task, void *iterator, uint64_t number,
-                                   uint64_t entries)
-{
-    struct engine_entry entry = {0};
-    struct varve_slice key = generator_key(&task->generator, number);
-    enum varve_status status = task->engine->iterator_seek(iterator, key, &entry, &task->error);
-    if (status == VARVE_END || (status == VARVE_OK && varve_slice_compare(entry.key, key) != 0))
-        return task_wrong(task, "was written but is not found by a seek", key);
-    uint64_t next_number = number;
-    while (status == VARVE_OK) {
-        status = scan_check(task, &entry, &next_number);
-        if (status != VARVE_OK || --entries == 0)
-            return status;
-        status = task->engine->iterator_next(iterator, &entry, &task->error);
-    }
-    return status == VARVE_END ? VARVE_OK : status;
-}
-
+/* Scans forwards from the key of `number`, over a random number of entries. */
 static enum varve_status ycsb_scan(struct task *task, uint64_t number)
 {
-    void *iterator = NULL;
-    uint64_t entries = 1 + random_below(&task->numbers, SCAN_ENTRIES_MAX);
-    enum varve_status status = task->engine->iterator_new(task->store, &iterator, &task->error);
-    if (status != VARVE_OK)
-        return status;
-    status = scan_from(task, iterator, number, entries);
-    task->engine->iterator_free(iterator);
-    return status;
+    const uint64_t entries = 1 + random_below(&task->numbers, SCAN_ENTRIES_MAX);
+    return scan_once(task, number, entries, /* backwards */ false);
 }
 
 static enum varve_status modify(struct task *task, uint64_t number)

@@ -28,6 +28,7 @@ struct task {
     const struct zipfian *zipfian; /* draws key ranks; only for YCSB workloads */
     const char *path;              /* the store's directory */
     bool sync;
+    uint64_t scan_keys;               /* the length of a scan in scanrandom and scanreverse */
     uint64_t first;                   /* run-wide index of this thread's first operation */
     uint64_t index, threads;          /* index of this thread, number of measured threads */
     struct pace pace;                 /* when operations start and how many there are */
@@ -60,6 +61,7 @@ struct workload {
     const char *name, *text; /* the text is for --help */
     enum workload_extent extent;
     bool fresh;                 /* needs an empty store */
+    bool reopens;               /* the store is closed and opened again before the run */
     bool needs_keys;            /* the store must not be empty */
     bool sync;                  /* every write is synced */
     bool removes;               /* deletes as many random keys as it has operations */
