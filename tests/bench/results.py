@@ -23,12 +23,14 @@ SHOWN = [
     ("library: get a random key", "engine", "readrandom"),
     ("library: seek to a random key", "engine", "seekrandom"),
     ("library: get a random key, data beyond the cache", "engine", "readrandom, beyond the cache"),
+    ("library: get 100 random keys, data not in memory", "cold", "batch of 100 gets"),
 ]
 # For each benchmark, its columns in RESULTS.md and their labels in README.md. varve's comes first.
 STORES = {
     "http": {"varved": "", "webdis": "Redis behind webdis ", "etcd": "etcd's JSON gateway "},
     "cluster": {"varved": "", "etcd": "three etcds by gRPC "},
     "engine": {"varve": "", "LevelDB": "LevelDB ", "RocksDB": "RocksDB "},
+    "cold": {"varve": "", "LevelDB": "LevelDB ", "RocksDB": "RocksDB "},
 }
 
 # The rows of the table of disk use and bytes written in README.md: title and scenario.
@@ -62,12 +64,20 @@ def figure(page, name, row, column, table_title=""):
     return None
 
 
+def speed_text(name, value):
+    """Formats a figure of a benchmark: a time for the library, and a rate for the servers."""
+    if name == "engine":
+        return f"{value:.1f} us"
+    if name == "cold":
+        return f"{round(value, -1):,.0f} us"
+    return f"{round(value, -2):,.0f}"
+
+
 def speed_rows(page):
     for title, name, row in SHOWN:
         own, *others = (
-            label + (f"{value:.1f} us" if name == "engine" else f"{round(value, -2):,.0f}")
+            label + speed_text(name, figure(page, name, row, column))
             for column, label in STORES[name].items()
-            for value in [figure(page, name, row, column)]
         )
         yield f"| {title} | {own} | {', '.join(others)} |\n"
 

@@ -4,8 +4,8 @@
 #
 #   sh tests/bench/results.sh [NAME]...
 #
-# The names are engine, scenarios, wear, lmdb, http, cost, ycsb, raw, resp, counter, ingest, import,
-# changes, cluster and shards.
+# The names are engine, engine_ycsb, cold, scenarios, wear, lmdb, http, cost, ycsb, raw, resp,
+# counter, ingest, import, changes, cluster and shards.
 #
 # Without arguments it runs all, which takes two hours on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
@@ -15,6 +15,8 @@ title="results"
 settings_of() {
     case $1 in
     engine) echo "ROUNDS=${ROUNDS:-3} THREADS=2" ;;
+    engine_ycsb) echo "ROUNDS=${ROUNDS:-3}" ;;
+    cold) echo "ROUNDS=${ROUNDS:-9}" ;;
     cost) ;;
     scenarios | wear) echo "ROUNDS=${ROUNDS:-1}" ;;
     http) echo "ROUNDS=${ROUNDS:-3} CONNECTIONS='32 256'" ;;
@@ -27,8 +29,8 @@ settings_of() {
 }
 
 [ $# -gt 0 ] ||
-    set -- engine scenarios wear lmdb http cost ycsb raw resp counter ingest import changes \
-        cluster shards
+    set -- engine engine_ycsb cold scenarios wear lmdb http cost ycsb raw resp counter ingest \
+        import changes cluster shards
 prepare
 export SHOW_BUILD="$build"
 failed=

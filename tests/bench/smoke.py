@@ -29,7 +29,7 @@ def run_varve_bench(*options):
 class VerifiedRun(unittest.TestCase):
     def test_workloads_read_back_what_they_have_written(self):
         """varve-bench fails if a key is missing or out of order, or has another key's value. With
-        --verify, each full scan also compares all values with a model of the last writes."""
+        --verify, each scan also compares all values with a model of the last writes."""
         keys = 2000
         memtable = "64K"  # the smallest; the keys fill several, so that reads meet tables too
         one_op_per_key = [
@@ -40,7 +40,10 @@ class VerifiedRun(unittest.TestCase):
             "readrandom",
             "readhot",
             "readmissing",
+            "multireadrandom",
             "seekrandom",
+            "scanrandom",
+            "scanreverse",
             "readwhilewriting",
             "readseq",
             "readreverse",
@@ -48,11 +51,12 @@ class VerifiedRun(unittest.TestCase):
         ]
         after_deletes = ["readseq", "compact", "readreverse"]
         ycsb = ["ycsba", "ycsbb", "ycsbc", "ycsbd", "ycsbe", "ycsbf"]
-        workloads = [*one_op_per_key, *after_deletes, *ycsb, "readseq"]
+        workloads = [*one_op_per_key, *after_deletes, *ycsb, "dropcaches", "readseq"]
 
         done = run_varve_bench(
             f"--num={keys}",
             f"--memtable-bytes={memtable}",
+            "--scan-keys=20",
             "--verify",
             "--json",
             "--benchmarks=" + ",".join(workloads),
@@ -76,11 +80,34 @@ class VerifiedRun(unittest.TestCase):
         self.assertGreater(inserted, 0)
         self.assertEqual(last["readseq"]["ops"], keys_left + inserted)
 
+    def test_batches_and_scans_read_as_many_entries_as_they_claim(self):
+        """cold.sh names these lengths in its rows. A shorter read would only look faster."""
+        reads, scan_keys, batch_keys = 10, 5, 100
+        entry_bytes = 16 + 100  # the default sizes of a key and a value
+
+        # With the default seed, no scan starts so near to an end of the store that it stops early.
+        done = run_varve_bench(
+            "--num=2000",
+            f"--reads={reads}",
+            f"--scan-keys={scan_keys}",
+            "--json",
+            "--benchmarks=fillseq,dropcaches,multireadrandom,scanrandom,scanreverse",
+        )
+
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        reports = map(json.loads, done.stdout.splitlines())
+        read_bytes = {report["workload"]: report["user_bytes"] for report in reports}
+        self.assertEqual(read_bytes["multireadrandom"], reads * batch_keys * entry_bytes)
+        self.assertEqual(read_bytes["scanrandom"], reads * scan_keys * entry_bytes)
+        self.assertEqual(read_bytes["scanreverse"], reads * scan_keys * entry_bytes)
+
     def test_run_fails_if_the_store_lacks_keys(self):
         """If varve-bench accepted wrong results, a run that passes would prove nothing."""
         complaints = {
             "readrandom": "was written but is not found",
+            "multireadrandom": "was written but is not found",
             "seekrandom": "was written but is not found by a seek",
+            "scanreverse": "was written but is not found by a seek",
             "readseq": "read 1000 entries, but 2000 keys were written",
         }
         folder = self.enterContext(tempfile.TemporaryDirectory())
@@ -130,6 +157,13 @@ SCENARIOS = [
     "documents",
     "overwrites",
 ]
+COLD_READS = [
+    "get",
+    "batch of 100 gets",
+    "seek and 4 nexts",
+    "scan of 1,000 keys",
+    "reverse scan of 1,000 keys",
+]
 # For each script, the titles of its tables and their rows.
 TABLES = {
     "lmdb": {
@@ -160,6 +194,17 @@ TABLES = {
             "readwhilewriting, 2 threads",
         ]
     },
+    "engine_ycsb": {
+        "workload": [
+            "A: 50 % reads, 50 % updates",
+            "B: 95 % reads, 5 % updates",
+            "C: only reads",
+            "D: 95 % reads of the newest keys, 5 % inserts",
+            "E: 95 % scans of 1 to 100 keys, 5 % inserts",
+            "F: 50 % reads, 50 % read-modify-writes",
+        ]
+    },
+    "cold": {"cold read": COLD_READS, "from the disk": COLD_READS},
     "growth": {
         "workload": [
             "fillseq",
@@ -201,6 +246,7 @@ COLUMNS = {
         "vs. better peer",
         "the same, crc in software",
     ],
+    "engine_ycsb": ["varve", "LevelDB", "RocksDB", "vs. better peer"],
     "growth": ["varve, 500 keys", "varve, 1000 keys"],
     "ingest": [
         "operations per second",
@@ -223,6 +269,8 @@ COLUMNS = {
 }
 # The columns of each table, by its title, for a script whose tables differ in them.
 COLUMNS_BY_TITLE = {
+    "cold read": ["varve", "LevelDB", "RocksDB", "vs. better peer"],
+    "from the disk": ["varve", "LevelDB", "RocksDB"],
     "HTTP, loops": ["add", "get and put", "put", "webdis INCR", "add/put", "add/webdis"],
     "refused, loops": ["add", "get and put", "put", "webdis INCR"],
     "Redis port, loops": ["INCR", "SET", "Redis INCR", "Redis SET", "INCR/SET", "INCR/Redis"],

@@ -1,0 +1,58 @@
+#!/bin/sh
+# Compares the engine with LevelDB and RocksDB in the workloads A to F of YCSB: microseconds per
+# operation, with one thread and the settings of engine.sh. ycsb.sh measures the server instead.
+#
+#   sh tests/bench/engine_ycsb.sh
+#
+# The stores have NUM (200,000) keys of 16 bytes with values of 1,000 bytes, YCSB's record size.
+# That is three write buffers, and fits into the block cache. In each of ROUNDS (3) rounds the
+# engines take turns, each time with a new store and process, and make READS (100,000) operations of
+# each workload. Writes are not synced. Prints a Markdown table of medians with minimum and maximum.
+# Takes about three minutes.
+title="engine_ycsb"
+. "$(dirname "$0")/../support/script.sh"
+. "$root/config/packaging/dependencies.sh"
+
+num=${NUM:-200000}
+reads=${READS:-100000}
+rounds=${ROUNDS:-3}
+
+# This is the order that YCSB recommends: D and E come last, because they add keys. The full scan
+# before A warms the caches.
+workloads=filluniquerandom,readseq,ycsba,ycsbb,ycsbc,ycsbf,ycsbd,ycsbe
+
+# run COLUMN VARVE-BENCH-ARGUMENT...: loads a new store, and notes the time of each workload.
+run() {
+    column=$1
+    shift
+    "$build/tests/bench/varve-bench" --num="$num" --reads="$reads" --value-bytes=1000 --json \
+        --cache-bytes=256M --db="$work/db" --benchmarks=$workloads "$@" >"$work/run.json" ||
+        fail "$column: $workloads"
+    rm -rf "$work/db"
+    note_time ycsba "A: 50 % reads, 50 % updates"
+    note_time ycsbb "B: 95 % reads, 5 % updates"
+    note_time ycsbc "C: only reads"
+    note_time ycsbd "D: 95 % reads of the newest keys, 5 % inserts"
+    note_time ycsbe "E: 95 % scans of 1 to 100 keys, 5 % inserts"
+    note_time ycsbf "F: 50 % reads, 50 % read-modify-writes"
+}
+
+# note_time WORKLOAD ROW: notes the time of a workload in the last run.
+note_time() {
+    note figures "$2" "$column" \
+        "$(sed -n "s/.*\"workload\":\"$1\".*\"us_per_op\":\([0-9.]*\).*/\1/p" "$work/run.json")"
+}
+
+install_packages libleveldb-dev librocksdb-dev || fail "LevelDB and RocksDB cannot be installed"
+prepare
+round=0
+while [ $round -lt "$rounds" ]; do
+    round=$((round + 1))
+    run varve --engine=varve --compression=lz4
+    run LevelDB --engine=leveldb
+    run RocksDB --engine=rocksdb --compression=lz4
+done
+echo "Microseconds per operation, $num keys, medians of $rounds rounds (minimum–maximum)."
+echo
+python3 "$root/tests/bench/table.py" --title workload --less-is-better \
+    --ratio "vs. better peer=varve/LevelDB,RocksDB" "$work/figures"
