@@ -130,13 +130,15 @@ static void varve_engine_value_release(struct engine_value *value)
     varve_value_release(&value->owner.varve);
 }
 
-/* Gets the keys one after another. */
+/* Prefetches the keys, and gets them. */
 static enum varve_status varve_engine_get_batch(void *store,
                                                 const struct varve_slice keys[ENGINE_BATCH_KEYS],
                                                 struct engine_value ret_values[ENGINE_BATCH_KEYS],
                                                 struct varve_error *ret_error)
 {
-    for (size_t i = 0; i < ENGINE_BATCH_KEYS; i++) {
+    for (size_t i = 0, prefetched = 0; i < ENGINE_BATCH_KEYS; i++) {
+        if (i == prefetched)
+            prefetched += varve_prefetch(store, keys + i, ENGINE_BATCH_KEYS - i, /* flags */ 0);
         const enum varve_status status =
             varve_engine_get(store, keys[i], &ret_values[i], ret_error);
         if (status != VARVE_OK) {
