@@ -86,11 +86,12 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_check(struct varve_batc
 VARVE_API bool varve_batch_check_held(const struct varve_batch *batch, size_t index,
                                       uint64_t *ret_revision);
 
-/* Lets the caller cancel a write whose conditions need many reads. The callback runs before each
- * read and receives the number of bytes read so far. It returns VARVE_OK, or the failure
- * with which the write ends, such as VARVE_CANCELLED or VARVE_READS_TOO_LARGE. It may run on any
- * thread, must be quick and must not call the store. To remove the callback, pass NULL or call
- * varve_batch_clear. */
+/* Lets the caller cancel a write that takes long. The callback runs before each read of a
+ * condition's key, and receives the number of bytes read so far. It also runs, with 0, just before
+ * the commit of a write that was delayed because compactions are behind. It returns VARVE_OK, or
+ * the failure with which the write ends, such as VARVE_CANCELLED or VARVE_READS_TOO_LARGE. It may
+ * run on any thread, must be quick and must not call the store. To remove the callback, pass NULL
+ * or call varve_batch_clear. */
 typedef enum varve_status (*varve_check_fn)(void *context, size_t bytes);
 VARVE_API void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn check_fn,
                                         void *context);

@@ -133,7 +133,8 @@ static void prefetch_advance(struct prefetch *prefetch, struct sstable_reader *r
         if (prefetch->read_end - begin < min_u64(prefetch->sequential_bytes, GAP_BYTES_MAX))
             return;
 
-        /* A new scan begins, which may be a short one. After a jump it is taken to go forward. */
+        /* A new scan begins, which may be a short one. After a jump it is taken to go forward.
+         * Otherwise this block lies against the old direction, which therefore turns round. */
         const bool backward = prefetch->read_end != NO_POSITION && !prefetch->backward;
         *prefetch = (struct prefetch){
             .backward = backward,
@@ -223,7 +224,8 @@ static enum varve_status block_replace(struct sstable_iterator *it, size_t at)
     it->pinned_at = at;
 
     /* Let the kernel prefetch only while each block is a neighbor of the last one. */
-    if (at != it->next_at && at + 2 != it->next_at) /* a jump, however short */
+    const bool is_next = at == it->next_at, is_previous = at + 2 == it->next_at;
+    if (!is_next && !is_previous) /* a jump, however short */
         it->data_prefetch.read_end = it->value_prefetch.read_end = NO_POSITION;
     it->next_at = at + 1;
     prefetch_advance(&it->data_prefetch, it->index.reader, handle, it->pin.was_read);
@@ -486,7 +488,7 @@ void sstable_iterator_continue_scan(struct entry_iterator *base, uint64_t sequen
 {
     /* The scan has arrived at position 0, so its first block here is not a jump. */
     struct sstable_iterator *it = sstable_iterator_of(base);
-    it->next_at = backward ? it->index.count + 1 : 0;
+    it->next_at = backward ? it->index.count + 1 : 0; /* as if it came from beyond that end */
     it->data_prefetch = it->value_prefetch = (struct prefetch){
         .backward = backward, .read_end = 0, .sequential_bytes = sequential_bytes};
 }

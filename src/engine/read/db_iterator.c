@@ -278,18 +278,18 @@ static inline void merged_move(struct varve_iterator *it, enum seek seek)
 {
     struct cache_fetcher *fetcher = &it->entries->fetcher;
     struct entry_iterator *merged = it->merged;
-    enum block_kind first_started = BLOCK_KIND_FILTER;
+    enum block_kind waits_below = WAITS_FOR_NOTHING;
     do {
-        cache_fetcher_begin_pass(fetcher, first_started);
+        cache_fetcher_begin_pass(fetcher, waits_below);
         if (seek == SEEK_TARGET)
             merged->ops->seek(merged, buf_slice(&it->target));
         else if (seek == SEEK_FIRST)
             merged->ops->seek_first(merged);
         else
             merged->ops->seek_last(merged);
-        first_started = cache_fetcher_next_kind(fetcher);
+        waits_below = cache_fetcher_next_kind(fetcher);
     } while (fetcher->started != BLOCK_KINDS);
-    fetcher->waits_below = BLOCK_KINDS; /* the steps that follow have to wait for their blocks */
+    fetcher->waits_below = WAITS_FOR_ALL; /* the steps that follow have to wait for their blocks */
 }
 
 /* Seeks the merged iterator. May switch to a newer read state, which invalidates slices into the

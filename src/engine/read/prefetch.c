@@ -18,12 +18,14 @@ static bool lookup_advance(struct lookup *lookup, struct cache_fetcher *fetcher,
 {
     struct put put;
     const bool is_found = lookup_find(lookup) == VARVE_OK;
+
+    /* A partition leads to another block, and a data block may refer to a value block. */
     const bool has_more = fetcher->started < BLOCK_KIND_DATA ||
                           (wants_value && fetcher->started_in_table_with_value_blocks);
 
     if (is_found && !has_more && wants_value &&
         entry_decode(lookup->tag, lookup->value, &put) == VARVE_OK) {
-        cache_fetcher_begin_pass(fetcher, BLOCK_KIND_FILTER); /* nothing follows a value */
+        cache_fetcher_begin_pass(fetcher, WAITS_FOR_NOTHING); /* no read follows a value's */
         const enum varve_status status = lookup_read_value(lookup, &put);
         (void)status;
     }
@@ -35,7 +37,7 @@ size_t prefetch_keys(const struct lookup_env *env, struct read_state *read_state
                      const struct varve_slice *keys, size_t count, bool wants_values)
 {
     /* For each key, the first kind of block that it has not started to read. */
-    enum block_kind next_kind[VARVE_PREFETCH_KEYS_MAX] = {BLOCK_KIND_FILTER};
+    enum block_kind waits_below[VARVE_PREFETCH_KEYS_MAX] = {WAITS_FOR_NOTHING};
     bool is_done[VARVE_PREFETCH_KEYS_MAX] = {false};
     uint8_t target[ENTRY_KEY_BYTES_MAX];
     count = min_u64(count, VARVE_PREFETCH_KEYS_MAX);
@@ -53,9 +55,9 @@ size_t prefetch_keys(const struct lookup_env *env, struct read_state *read_state
                                     .hash = hash_slice(keys[i]),
                                     .target = lookup_target(target, keys[i], sequence),
                                     .prefetcher = &fetcher.base};
-            cache_fetcher_begin_pass(&fetcher, next_kind[i]);
+            cache_fetcher_begin_pass(&fetcher, waits_below[i]);
             is_done[i] = !lookup_advance(&lookup, &fetcher, wants_values);
-            next_kind[i] = cache_fetcher_next_kind(&fetcher);
+            waits_below[i] = cache_fetcher_next_kind(&fetcher);
             needs_pass |= !is_done[i];
 
             /* The values are large. More of them might leave the page cache before their use. */

@@ -59,11 +59,15 @@ struct cache_fetcher {
  * its blocks may be released through any other fetcher of the cache. */
 struct cache_fetcher block_cache_own_fetcher(const struct block_cache *cache);
 
-/* Begins a pass that waits only for the kinds before `first_started`; BLOCK_KINDS: for all. */
+/* The two extremes of `waits_below`. */
+#define WAITS_FOR_NOTHING BLOCK_KIND_FILTER
+#define WAITS_FOR_ALL BLOCK_KINDS
+
+/* Begins a pass that waits only for the kinds of blocks before `waits_below`. */
 static inline void cache_fetcher_begin_pass(struct cache_fetcher *fetcher,
-                                            enum block_kind first_started)
+                                            enum block_kind waits_below)
 {
-    fetcher->waits_below = first_started;
+    fetcher->waits_below = waits_below;
     fetcher->started = BLOCK_KINDS;
     fetcher->started_in_table_with_value_blocks = false;
 }
@@ -71,7 +75,7 @@ static inline void cache_fetcher_begin_pass(struct cache_fetcher *fetcher,
 /* Returns the argument of cache_fetcher_begin_pass for the pass after the present one. */
 static inline enum block_kind cache_fetcher_next_kind(const struct cache_fetcher *fetcher)
 {
-    return fetcher->started < BLOCK_KINDS ? fetcher->started + 1 : BLOCK_KINDS;
+    return fetcher->started < BLOCK_KINDS ? fetcher->started + 1 : WAITS_FOR_ALL;
 }
 
 /* Drops a block that will not be needed again. A pinned one is evicted later as usual. */

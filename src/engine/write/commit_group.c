@@ -22,6 +22,7 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
     struct write_size *size = &group->size;
     pending->decision = COMMIT_ACCEPTED;
     group->conditional = group->conditional || request->batch->conditions.count > 0;
+    group->has_delayed = group->has_delayed || pending->was_delayed;
     size->count++;
     size->bytes += pending->sealed.bytes.size;
     size->entries += pending->sealed.op_count;
@@ -101,10 +102,16 @@ static void member_decide_locked(struct commit_env *env, struct commit_group *gr
     struct varve_batch *batch = request->batch;
     const size_t ranges = group->size.ranges + pending->sealed.ranges;
     enum varve_status status = VARVE_OK;
-    if (pending->sealed.ranges > 0 &&
+
+    /* Other writes have passed a delayed one, perhaps the next write of a client that has given up
+     * on it. So its caller may cancel it. */
+    if (pending->was_delayed && batch->conditions.check_fn != NULL)
+        status = batch->conditions.check_fn(batch->conditions.context, /* bytes */ 0);
+
+    if (status == VARVE_OK && pending->sealed.ranges > 0 &&
         read_state_range_count(state->read_state) + ranges > RANGE_TOMBSTONES_MAX)
         status = status_raise(VARVE_BUSY);
-    else if (batch->conditions.count > 0)
+    if (status == VARVE_OK && batch->conditions.count > 0)
         status = member_validate_locked(env, batch, state, pending);
 
     /* The conditions of later members must see what this one writes. */
@@ -205,9 +212,10 @@ static enum varve_status group_commit_locked(struct commit_env *env, struct comm
     atomic_store_explicit(&env->core->gauges.last_commit_us, group->began_us, memory_order_relaxed);
     enum varve_status status = group_find_room_locked(env, group);
 
-    /* A member's conditions may fail, its range deletions may exceed the store's limit, or it may
-     * depend on a member that has been refused. */
-    const bool may_shrink = group->conditional || group->size.ranges > 0 || group->turn.count > 0;
+    /* A member's conditions may fail, its range deletions may exceed the store's limit, it may be
+     * cancelled, or it may depend on a member that has been refused. */
+    const bool may_shrink =
+        group->conditional || group->has_delayed || group->size.ranges > 0 || group->turn.count > 0;
     if (status == VARVE_OK && may_shrink) {
         group_validate_locked(env, group);
         if (group->size.count == 0) /* no member is left to write */

@@ -17,6 +17,7 @@ struct commit_group {
     struct write_size size; /* total size of the accepted requests (members) */
     uint64_t began_us;      /* monotonic start time, taken before the lock is acquired */
     bool conditional;       /* at least one member has conditions */
+    bool has_delayed;       /* a member was delayed, and its caller may have given up meanwhile */
     bool needs_time_held;   /* a member relies on a key that is about to expire */
     const struct varve_position *position; /* of a replica, after the group; otherwise NULL */
     uint64_t entry_wall_ms; /* the wall-clock time of a replica's entry; otherwise 0 */

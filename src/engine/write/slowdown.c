@@ -54,10 +54,10 @@ void slowdown_sleep(struct stall *stall, size_t bytes)
 
 static size_t size_class_of(size_t bytes)
 {
-    size_t class = 0;
-    while (class + 1 < SLOWDOWN_CLASSES && bytes > (size_t)FIRST_CLASS_BYTES << (2 * class))
-        class ++;
-    return class;
+    size_t index = 0;
+    while (index + 1 < SLOWDOWN_CLASSES && bytes > (size_t)FIRST_CLASS_BYTES << (2 * index))
+        index++;
+    return index;
 }
 
 uint64_t slowdown_charge(struct slowdown *slowdown, size_t bytes, double us_per_byte,
@@ -68,12 +68,16 @@ uint64_t slowdown_charge(struct slowdown *slowdown, size_t bytes, double us_per_
 
     /* The write delays later ones of its own class and of all larger ones, so the budget is shared.
      * Smaller classes do not notice it. But they must leave some of the budget to larger classes
-     * that wait: below one such class they pay double, below two triple, and so on. */
+     * that wait: below one such class they pay double, below two triple, and so on.
+     *
+     * For example, a write of 4 KiB costs 1 ms while uploads of 1 MiB wait. Going down from the
+     * largest class, it adds 1 ms as far as that of the uploads, and 2 ms from there to its own. */
     unsigned sharers = 1;
     for (size_t i = SLOWDOWN_CLASSES; i-- > own;) {
         const double paid_us = max_double(slowdown->classes[i].paid_us, now) + cost_us * sharers;
         slowdown->classes[i].paid_us = min_double(paid_us, now + SLOWDOWN_DELAY_US_MAX);
-        if (slowdown->classes[i].waits_until_us > now_us)
+        const bool has_waiting_write = slowdown->classes[i].waits_until_us > now_us;
+        if (has_waiting_write)
             sharers++;
     }
 
@@ -96,6 +100,7 @@ bool slowdown_delay(struct slowdown *slowdown, struct varve_write_request *reque
     const size_t bytes = slowdown_bytes(pending->sealed.bytes.size, pending->sealed.op_count);
     const size_t list = keeps_order || follows_ordered ? ORDERED_LIST : size_class_of(bytes);
     request_list_push(&slowdown->delayed[list], request);
+    pending->was_delayed = true;
     pending->due_us = (uint32_t)(now_us + delay_us);
     slowdown->bytes += pending->sealed.bytes.size;
     if (keeps_order)

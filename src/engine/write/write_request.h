@@ -49,6 +49,7 @@ struct pending {
     struct commit_waiter *waiter; /* NULL: asynchronous */
     enum commit_decision decision : 8;
     enum request_place place : 8;
+    bool was_delayed;
     uint32_t due_us; /* the low bits of the monotonic time at which its delay ends (slowdown.h) */
 };
 _Static_assert(sizeof(struct pending) <= sizeof(((struct varve_write_request *)0)->reserved),

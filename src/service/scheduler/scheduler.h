@@ -128,7 +128,8 @@ MUST_CHECK enum scheduler_action scheduler_decide_commit(struct scheduler *sched
                                                          enum varve_status *status, bool is_shared);
 
 /* Decides whether an attempt is bound to lose, because it has read a hot key after the savepoint
- * `since`. The protocol then does not commit it, and continues as after VARVE_CONFLICT. */
+ * `since`. The protocol then does not commit it, and continues as after VARVE_CONFLICT. While
+ * writes are slowed down, this also charges the attempt, and plans a pause before its rerun. */
 bool scheduler_abandon_if_hot(struct scheduler *scheduler, const struct transaction *transaction,
                               struct transaction_mark since);
 

@@ -5,7 +5,7 @@
 static void prefetch(struct upcoming_keys *upcoming, const struct work *work, struct varve_db *db,
                      unsigned flags)
 {
-    struct varve_slice keys[VARVE_PREFETCH_KEYS_MAX];
+    struct varve_slice keys[VARVE_PREFETCH_KEYS_MAX] = {0};
     size_t positions[VARVE_PREFETCH_KEYS_MAX];
     size_t count = 0, at = *upcoming->position;
 

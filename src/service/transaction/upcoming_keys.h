@@ -1,7 +1,8 @@
 /*
  * service/transaction/upcoming_keys.h: lets the disk reads of a request with many keys overlap. The
  * request names the keys that it is about to read. When one of them is not in memory, the reads of
- * the next ones start together with its own. Keys that are in memory cost nothing more.
+ * the next ones start together with its own. Keys in memory cost nothing more, unless their values
+ * are over 256 KiB.
  */
 #ifndef SERVICE_TRANSACTION_UPCOMING_KEYS_H
 #define SERVICE_TRANSACTION_UPCOMING_KEYS_H

@@ -619,6 +619,38 @@ TEST(idle_commit_thread_does_housekeeping_again_and_again)
     world_free(world);
 }
 
+/* A writer may get the queue's lock just when the commit thread's wait of 50 ms has timed out, so
+ * that its signal wakes nobody. The test delays a request at that moment, as that writer would. If
+ * it misses the moment, it passes. */
+TEST(commit_thread_does_not_sleep_on_a_delayed_write_whose_signal_came_after_its_timeout)
+{
+    struct world *world = world_new(WITH_THREADS);
+    struct commit *commit = &world->commit;
+    struct varve_write_request request = {.receiver = &world->receiver};
+    must_ok(varve_batch_new(&request.batch));
+    must_ok(varve_batch_put(request.batch, varve_slice_str("a"), varve_slice_str("")));
+    must_ok(batch_seal(request.batch, &pending_of(&request)->sealed));
+    request_take(&request);
+    commit->sleep_ms_max = 3600 * 1000;
+    world->stall.debt_percent = 100; /* without a debt, the delay would end at once */
+    must_ok(commit_start(commit));
+    sleep_us(25000);
+
+    mutex_lock(&commit->queue.lock);
+    sleep_us(50000);
+    ck_assert(slowdown_delay(&commit->queue.slowdown, &request, /* delay_us */ 100000,
+                             /* keeps_order */ false, env_mono_us(world->core.env)));
+    commit->queue.wake_requested = true;
+    commit->queue.thread_sleeps = false;
+    cond_broadcast(&commit->queue.wake);
+    mutex_unlock(&commit->queue.lock);
+
+    while (atomic_load(&world->read_state.visible) == LAST_SEQUENCE_BEFORE)
+        sleep_us(1000);
+    world_free(world);
+    varve_batch_free(request.batch);
+}
+
 /*
  * Turns.
  */

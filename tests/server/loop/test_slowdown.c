@@ -23,35 +23,63 @@ static void set_full_debt(void)
     stall_set_debt(&service_db(&service)->stall, (struct compaction_debt){.tiers_percent = 100});
 }
 
-static uint64_t delayed_writes(void)
+static struct varve_stats store_stats(void)
 {
     struct varve_stats stats;
     varve_stats_read(service_db(&service), &stats);
-    return stats.slowdowns;
+    return stats;
 }
 
-/* The store's clock stands still, so the upload's delay does not end by itself. */
+/* Sends a PUT of a large value, and returns once the store has delayed it. The store's
+ * clock stands still, so the delay lasts until end_delays. */
+static void begin_upload(struct http_client *uploader, const char *target)
+{
+    struct text upload = {0};
+    text_append_request(&upload, "PUT", target, NULL, large_value(), LARGE_BYTES);
+    fault_env_set_clock(cache, monotonic_us());
+    set_full_debt();
+    client_open(uploader, loop_address);
+    ck_assert(http_client_send(uploader, upload.data, upload.bytes));
+    while (store_stats().slowdowns == 0)
+        (void)try_run_worker_job();
+    text_deinit(&upload);
+}
+
+static void end_delays(void)
+{
+    fault_env_set_clock(cache, 0);
+}
+
 TEST(small_put_passes_the_delayed_upload_of_another_client_on_the_same_loop)
 {
     struct http_client uploader;
     struct http_response response;
-    struct text upload = {0};
-    text_append_request(&upload, "PUT", "/raw/upload", NULL, large_value(), LARGE_BYTES);
-    fault_env_set_clock(cache, monotonic_us());
-    set_full_debt();
-    client_open(&uploader, loop_address);
-    ck_assert(http_client_send(&uploader, upload.data, upload.bytes));
-    while (delayed_writes() == 0)
-        (void)try_run_worker_job();
+    begin_upload(&uploader, "/raw/upload");
 
     send_request("PUT", "/kv/lock", RAW_FIELD, "mine");
 
     expect_committed_at(FIRST_UNUSED_REVISION);
-    fault_env_set_clock(cache, 0);
+    end_delays();
     ck_assert(http_client_receive(&uploader, &response));
     ck_assert_uint_eq(response.revision, FIRST_UNUSED_REVISION + 1);
     http_client_close(&uploader);
-    text_deinit(&upload);
+}
+
+TEST(delayed_upload_of_a_client_that_has_given_up_does_not_overwrite_its_next_write)
+{
+    struct http_client uploader;
+    begin_upload(&uploader, "/raw/file");
+    let_loop_iterate(ITERATIONS_UNTIL_SUSPENDED);
+
+    reset_connection(&uploader);
+    let_loop_run_for_ms(loop, TWO_CONNECTION_CHECKS_MS);
+    send_request("PUT", "/kv/file", RAW_FIELD, "newer");
+    expect_committed_at(FIRST_UNUSED_REVISION);
+    end_delays();
+
+    while (store_stats().memory_queue_bytes > 0)
+        sleep_us(POLL_US);
+    ck_assert(is_stored("file", "newer"));
 }
 
 /* An attempt that has read a hot key goes straight to its rerun, which the store does not delay. If
@@ -72,7 +100,7 @@ TEST(request_on_a_hot_key_is_delayed_once_like_any_other)
         (void)try_run_worker_job();
 
     expect_committed_at(FIRST_UNUSED_REVISION);
-    ck_assert_uint_eq(delayed_writes(), 1);
+    ck_assert_uint_eq(store_stats().slowdowns, 1);
     text_deinit(&body);
 }
 
