@@ -6,6 +6,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 
+#include "../replica/replica_steps.h"
 #include "base/minmax.h"
 #include "engine/write/slowdown.h"
 #include "fixture.h"
@@ -182,17 +183,23 @@ static void count_deliveries(struct varve_write_receiver *receiver,
         delivered++;
 }
 
-static void open_store_with_full_debt(void)
+static void open_store(bool may_be_replica)
 {
     fixture_prepare(&store);
     fixture_add_faults(&store);
     fault_env_set_clock(store.fault, START_US);
     store.options.memtable_bytes = MIB(64);
+    store.options.replica = may_be_replica;
     must_ok(db_open(RIG_STORE, &store.options, store.env, /* stepped */ false, &store.db, NULL));
     while (background_is_compacting(&store.db->background)) /* an open looks for work */
         sleep_us(100);
-    stall_set_debt(&store.db->stall, (struct compaction_debt){.tiers_percent = 100});
     delivered = 0;
+}
+
+static void open_store_with_full_debt(void)
+{
+    open_store(/* may_be_replica */ false);
+    stall_set_debt(&store.db->stall, (struct compaction_debt){.tiers_percent = 100});
 }
 
 static struct varve_slice zeros(size_t bytes)
@@ -327,4 +334,28 @@ TEST_EACH(delayed_write_is_committed_once_its_delay_has_no_more_purpose, ending,
     if (store.db != NULL)
         fixture_close(&store);
     fixture_deinit(&store);
+}
+
+/* The order of the replicated log is fixed, so the applier itself has to sleep. */
+TEST(replica_sleeps_for_the_bytes_of_each_entry)
+{
+    struct varve_batch *batch = NULL;
+    struct varve_applied applied = {0};
+    open_store(/* may_be_replica */ true);
+    must_ok(varve_replica_begin(store.db));
+    struct varve_position next = {.version = applied_position(store.db).version + 1};
+    must_ok(varve_batch_new(&batch));
+    must_ok(varve_batch_new(&applied.batch));
+    must_ok(varve_batch_put(batch, varve_slice_str("k"), zeros(MIB(1))));
+    must_ok(send_through_log(store.db, batch, applied.batch));
+    stall_set_debt(&store.db->stall, (struct compaction_debt){.tiers_percent = 100});
+    const uint64_t began_us = monotonic_us();
+
+    ck_ok(varve_apply(store.db, &next, &applied, 1));
+
+    ck_assert_uint_ge(monotonic_us() - began_us, 20000);
+    ck_assert_uint_eq(rig_stats(store.db).slowdowns, 1);
+    varve_batch_free(batch);
+    varve_batch_free(applied.batch);
+    fixture_close_and_deinit(&store);
 }
