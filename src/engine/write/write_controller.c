@@ -223,14 +223,20 @@ enum varve_status write_controller_find_locked(struct write_controller *controll
     return status;
 }
 
+static bool memtables_have_ranges(const struct read_state *read_state)
+{
+    return read_state_range_count(read_state) > tombstone_list_count(read_state->version->ranges);
+}
+
 /* True if a job is queued or running that may shorten the list of range tombstones. */
 static bool ranges_may_shrink(struct write_controller *controller,
                               const struct read_state *read_state, bool is_flushing,
                               bool is_compacting)
 {
-    for (size_t i = 0; is_flushing && i < read_state->waiting_count; i++)
-        if (memtable_ranges(read_state->waiting[i]) != NULL)
-            return true;
+    /* Any flush counts while memtables have tombstones, also one of a memtable without any. The
+     * active memtable is rotated for its tombstones only when no other one waits. */
+    if (is_flushing && read_state->waiting_count > 0 && memtables_have_ranges(read_state))
+        return true;
 
     const uint64_t horizon = snapshots_horizon(&controller->wal->versions->snapshots);
     return is_compacting && version_may_retire_ranges(read_state->version, horizon);
@@ -255,9 +261,7 @@ enum varve_status write_controller_await_ranges(struct write_controller *control
 
         /* Tombstones that only the active memtable has are not flushed by any job yet. Waiting does
          * not help then, but the caller's next attempt may rotate that memtable. */
-        const bool may_rotate =
-            read_state->waiting_count == 0 &&
-            read_state_range_count(read_state) > tombstone_list_count(read_state->version->ranges);
+        const bool may_rotate = read_state->waiting_count == 0 && memtables_have_ranges(read_state);
         read_state_unref(read_state);
 
         if (fits || (may_rotate && !may_shrink))

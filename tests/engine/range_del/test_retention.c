@@ -220,3 +220,24 @@ TEST(pass_drops_a_damaged_table_whose_keys_are_already_deleted)
     ck_assert_uint_eq(rig_stats(f.db).tables_damaged, 0);
     fixture_deinit(&f);
 }
+
+/* The ranges fill the list while an earlier memtable, which has none, waits for its flush. Their
+ * own memtable is rotated only after that flush, so the writer has to wait for both. */
+TEST(pass_over_many_series_waits_for_the_flush_of_the_puts_before_it)
+{
+    struct fixture f;
+    fixture_prepare(&f);
+    f.options.memtable_bytes = MIB(1);
+    f.options.memtable_entries = 4 * VARVE_RANGE_TOMBSTONES_MAX;
+    fixture_open(&f);
+    put_keys(&f, 0, SERIES_KEYS);
+    must_ok(varve_flush(f.db, /* wait */ false));
+    ck_assert_uint_eq(rig_stats(f.db).memtables, 2);
+
+    for (unsigned series = 0; series <= VARVE_RANGE_TOMBSTONES_MAX; series++)
+        ck_ok(
+            rig_delete_range(f.db, rig_key(series), rig_key(series + 1), VARVE_SYNC_OFF, &f.model));
+
+    rig_expect_model(f.db, &f.model);
+    fixture_deinit(&f);
+}
