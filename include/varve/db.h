@@ -132,8 +132,8 @@ varve_get_with(struct varve_db *db, struct varve_slice key, const struct varve_s
  * same time. It is a hint: it changes no result and reports no error, and it may itself wait for
  * the disk. `flags` is 0 or VARVE_GET_NO_VALUE, as the gets will have it.
  *
- * Returns how many of the first keys it has covered: at most VARVE_PREFETCH_KEYS_MAX, fewer if they
- * need more than 4 MiB, and at least one unless `count` is 0. Get those, and then call it again for
+ * Returns how many of the first keys it has covered: at most VARVE_PREFETCH_KEYS_MAX, fewer once
+ * they need some MiB, and at least one unless `count` is 0. Get those, and then call it again for
  * the rest. For keys that are in memory it only costs time, about as much as their gets. */
 VARVE_API size_t varve_prefetch(struct varve_db *db, const struct varve_slice *keys, size_t count,
                                 unsigned flags);
