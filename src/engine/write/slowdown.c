@@ -15,6 +15,10 @@
 #define GENTLE_US_PER_MIB 20000.0
 #define STEEP_US_PER_MIB 250000.0
 
+/* At 100 %, each write also costs this much. By their bytes alone, tiny writes would reach a high
+ * debt before they noticed it, and the tiers would take more disk space meanwhile. */
+#define US_PER_WRITE 20.0
+
 #define FIRST_CLASS_BYTES 256u
 #define ORDERED_LIST SLOWDOWN_CLASSES
 
@@ -33,6 +37,11 @@ double slowdown_us_per_byte(struct stall *stall)
     if (background_is_compacting(stall->background))
         us_per_mib = max_double(us_per_mib, STEEP_US_PER_MIB * debt * debt * debt);
     return us_per_mib / (double)MIB_BYTES;
+}
+
+double slowdown_cost_us(const struct stall *stall, size_t bytes, double us_per_byte)
+{
+    return us_per_byte * (double)bytes + US_PER_WRITE * atomic_load(&stall->debt_percent) / 100;
 }
 
 void slowdown_sleep(struct stall *stall, size_t bytes)
@@ -60,11 +69,10 @@ static size_t size_class_of(size_t bytes)
     return index;
 }
 
-uint64_t slowdown_charge(struct slowdown *slowdown, size_t bytes, double us_per_byte,
-                         uint64_t now_us)
+uint64_t slowdown_charge(struct slowdown *slowdown, size_t bytes, double cost_us, uint64_t now_us)
 {
     const size_t own = size_class_of(bytes);
-    const double now = (double)now_us, cost_us = us_per_byte * (double)bytes;
+    const double now = (double)now_us;
 
     /* The write delays later ones of its own class and of all larger ones, so the budget is shared.
      * Smaller classes do not notice it. But they must leave some of the budget to larger classes

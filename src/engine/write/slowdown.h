@@ -32,6 +32,10 @@ static inline size_t slowdown_bytes(size_t bytes, size_t op_count)
  * slowed down. Thread safe; hold no leaf lock. */
 double slowdown_us_per_byte(struct stall *stall);
 
+/* Returns the microseconds that a write of `bytes` costs in the shared budget, given the result of
+ * slowdown_us_per_byte. Takes no lock. */
+double slowdown_cost_us(const struct stall *stall, size_t bytes, double us_per_byte);
+
 /* Delays the only writer of a store, as in a replica, by the cost of `bytes`. Hold no lock. A store
  * without threads only counts the time, which a simulation then lets pass. */
 void slowdown_sleep(struct stall *stall, size_t bytes);
@@ -52,10 +56,9 @@ struct slowdown {
     size_t bytes;                                   /* of all delayed requests */
 };
 
-/* Charges the budget for a write of `bytes`, and returns its delay in microseconds. A short delay
- * is returned as 0, and is added to that of later writes. */
-uint64_t slowdown_charge(struct slowdown *slowdown, size_t bytes, double us_per_byte,
-                         uint64_t now_us);
+/* Charges the budget with the cost of a write of `bytes`, and returns its delay in microseconds. A
+ * short delay is returned as 0, and is added to that of later writes. */
+uint64_t slowdown_charge(struct slowdown *slowdown, size_t bytes, double cost_us, uint64_t now_us);
 
 /* Takes a held request with a sealed batch, if it has a delay or may not pass a request that has
  * one. Otherwise returns false. No later request passes one that `keeps_order`. */

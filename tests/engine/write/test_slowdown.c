@@ -99,8 +99,8 @@ static void simulate(const struct writers kinds[2], struct writers_result ret_re
 
         const struct writers *kind = &kinds[writer >= kinds[0].count];
         struct writers_result *result = &ret_results[kind - kinds];
-        const uint64_t delay_us =
-            slowdown_charge(&slowdown, kind->bytes, us_per_byte, next_us[writer]);
+        const uint64_t delay_us = slowdown_charge(
+            &slowdown, kind->bytes, us_per_byte * (double)kind->bytes, next_us[writer]);
         next_us[writer] += delay_us + COMMIT_US + kind->pause_us;
         result->share += (double)kind->bytes / BUDGET_BYTES_PER_S / LOAD_SECONDS;
         result->longest_delay_us = max_u64(result->longest_delay_us, delay_us);
@@ -167,11 +167,10 @@ TEST(no_write_is_delayed_for_more_than_3_seconds)
 
 /*
  * A store with threads and a full debt. Its clock stands still, so a delay ends only if the test
- * lets it. No compaction runs, so a MiB costs 20 ms.
+ * lets it. A MiB costs 20 ms, or 250 ms at the moments when a worker looks for a compaction.
  */
 
 #define START_US SECOND_US
-#define UPLOAD_DELAY_US 21000u /* a little more than that of a MiB */
 
 static struct fixture store;
 static _Atomic unsigned delivered;
@@ -191,15 +190,27 @@ static void open_store(bool may_be_replica)
     store.options.memtable_bytes = MIB(64);
     store.options.replica = may_be_replica;
     must_ok(db_open(RIG_STORE, &store.options, store.env, /* stepped */ false, &store.db, NULL));
-    while (background_is_compacting(&store.db->background)) /* an open looks for work */
-        sleep_us(100);
     delivered = 0;
+}
+
+static void ignore_debt(struct version_set *versions, struct compaction_debt debt)
+{
+}
+
+/* Sets the debt to 100 %. A new version, as after any edit of the manifest, does not reset it. */
+static void set_full_debt(void)
+{
+    struct varve_db *db = store.db;
+    mutex_lock(&db->versions.read_state.change);
+    db->versions.published = ignore_debt;
+    stall_set_debt(&db->stall, (struct compaction_debt){.tiers_percent = 100});
+    mutex_unlock(&db->versions.read_state.change);
 }
 
 static void open_store_with_full_debt(void)
 {
     open_store(/* may_be_replica */ false);
-    stall_set_debt(&store.db->stall, (struct compaction_debt){.tiers_percent = 100});
+    set_full_debt();
 }
 
 static struct varve_slice zeros(size_t bytes)
@@ -261,7 +272,7 @@ TEST(small_writes_pass_a_blocking_upload_that_is_delayed)
 
     rig_expect_absent(store.db, "blocking");
     ck_assert_uint_eq(varve_stall_ms(store.db), 0);
-    fault_env_set_clock(store.fault, START_US + UPLOAD_DELAY_US);
+    fault_env_set_clock(store.fault, START_US + SLOWDOWN_DELAY_US_MAX);
     pthread_join(upload.thread, NULL);
     ck_assert_uint_eq(upload.revision, small.revision + 1);
     varve_batch_free(small.batch);
@@ -277,7 +288,7 @@ TEST(no_write_passes_an_asynchronous_one_that_is_delayed)
     put_async(&upload, "k", MIB(1));
     put_async(&small, "k", /* value_bytes */ 4);
     blocking_put_begin(&blocking);
-    fault_env_set_clock(store.fault, START_US + UPLOAD_DELAY_US);
+    fault_env_set_clock(store.fault, START_US + SLOWDOWN_DELAY_US_MAX);
     pthread_join(blocking.thread, NULL);
     wait_for_deliveries(2);
 
@@ -286,6 +297,22 @@ TEST(no_write_passes_an_asynchronous_one_that_is_delayed)
     varve_batch_free(upload.batch);
     varve_batch_free(small.batch);
     fixture_close_and_deinit(&store);
+}
+
+/* Each write costs 20 us, and its bytes about 1 us. The 48th or so exceeds the millisecond that is
+ * not waited for, and all later ones follow it. By their bytes alone, none would be delayed. */
+TEST(tiny_writes_are_delayed_by_their_number)
+{
+    struct varve_write_request tiny[100];
+    open_store_with_full_debt();
+
+    for (size_t i = 0; i < ARRAY_COUNT(tiny); i++)
+        put_async(&tiny[i], "k", /* value_bytes */ 0);
+
+    ck_assert_uint_ge(rig_stats(store.db).slowdowns, 50);
+    fixture_close_and_deinit(&store);
+    for (size_t i = 0; i < ARRAY_COUNT(tiny); i++)
+        varve_batch_free(tiny[i].batch);
 }
 
 static void end_debt(void)
@@ -348,7 +375,7 @@ TEST(replica_sleeps_for_the_bytes_of_each_entry)
     must_ok(varve_batch_new(&applied.batch));
     must_ok(varve_batch_put(batch, varve_slice_str("k"), zeros(MIB(1))));
     must_ok(send_through_log(store.db, batch, applied.batch));
-    stall_set_debt(&store.db->stall, (struct compaction_debt){.tiers_percent = 100});
+    set_full_debt();
     const uint64_t began_us = monotonic_us();
 
     ck_ok(varve_apply(store.db, &next, &applied, 1));

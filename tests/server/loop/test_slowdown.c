@@ -18,9 +18,18 @@ static const char *large_value(void)
     return memset(value, 'v', LARGE_BYTES);
 }
 
+static void ignore_debt(struct version_set *versions, struct compaction_debt debt)
+{
+}
+
+/* Sets the debt to 100 %. A new version, as after any edit of the manifest, does not reset it. */
 static void set_full_debt(void)
 {
-    stall_set_debt(&service_db(&service)->stall, (struct compaction_debt){.tiers_percent = 100});
+    struct varve_db *db = service_db(&service);
+    mutex_lock(&db->versions.read_state.change);
+    db->versions.published = ignore_debt;
+    stall_set_debt(&db->stall, (struct compaction_debt){.tiers_percent = 100});
+    mutex_unlock(&db->versions.read_state.change);
 }
 
 static struct varve_stats store_stats(void)
