@@ -80,6 +80,13 @@ static void counting_release(struct block_fetcher *fetcher, struct block_ref *re
     own->cache->release(own->cache, ref);
 }
 
+/* Returns whether the lookup's blocks enter the cache. Those of a prefetch do not, so that the real
+ * lookup still counts as the one that has read them. */
+static inline bool fills_cache(const struct lookup *lookup)
+{
+    return lookup->prefetcher == NULL;
+}
+
 static struct block_fetcher *lookup_fetcher(const struct lookup *lookup)
 {
     struct block_cache *blocks = lookup->env->blocks;
@@ -115,7 +122,7 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
         {.fetch = counting_fetch, .fetch_at = counting_fetch_at, .release = counting_release},
         fetcher,
         &lookup->read_bytes};
-    status = sstable_reader_get(reader, &counting.base, lookup->target, /* fill */ true,
+    status = sstable_reader_get(reader, &counting.base, lookup->target, fills_cache(lookup),
                                 &lookup->tag, &lookup->value, &lookup->ref);
     if (has_filter && status == VARVE_NOT_FOUND)
         lookup->false_positives++;
@@ -250,7 +257,7 @@ enum varve_status lookup_read_value(struct lookup *lookup, struct put *put)
     struct block_fetcher *fetcher = lookup_fetcher(lookup);
     fetcher->release(fetcher, &lookup->ref);
     const enum varve_status status = sstable_reader_fetch_value(
-        table_handle_reader(handle), fetcher, &put->reference, /* fill */ true, &lookup->ref);
+        table_handle_reader(handle), fetcher, &put->reference, fills_cache(lookup), &lookup->ref);
     table_cache_release(lookup->env->tables, handle);
     if (status != VARVE_OK) {
         table_cache_suspect(lookup->env->tables, table, status);

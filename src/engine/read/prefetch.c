@@ -45,6 +45,7 @@ size_t prefetch_keys(const struct lookup_env *env, struct read_state *read_state
     /* A key that needs another pass has got to a later kind of block, so there are at most four. */
     for (bool needs_pass = true; needs_pass;) {
         struct cache_fetcher fetcher = block_cache_own_fetcher(env->blocks);
+        size_t read_bytes = 0; /* of blocks that the pass has unpacked */
         needs_pass = false;
         for (size_t i = 0; i < count; i++) {
             if (is_done[i] || keys[i].size == 0 || keys[i].size > VARVE_KEY_BYTES_MAX)
@@ -60,8 +61,10 @@ size_t prefetch_keys(const struct lookup_env *env, struct read_state *read_state
             waits_below[i] = cache_fetcher_next_kind(&fetcher);
             needs_pass |= !is_done[i];
 
-            /* The values are large. More of them might leave the page cache before their use. */
-            if (fetcher.started_bytes >= PREFETCH_BYTES_MAX)
+            /* The blocks are large. More of them might leave the page cache before their use, or
+             * would take long to unpack. */
+            read_bytes += lookup.read_bytes;
+            if (fetcher.started_bytes + read_bytes >= PREFETCH_BYTES_MAX)
                 count = i + 1;
         }
     }

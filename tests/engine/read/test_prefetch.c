@@ -166,6 +166,30 @@ TEST(prefetch_of_large_values_ends_after_4_mib)
     fixture_close_and_deinit(&f);
 }
 
+/* A prefetch reads what is in the page cache, to see whether another read follows. */
+TEST(prefetch_of_values_in_the_page_cache_ends_after_4_mib_and_caches_none)
+{
+    const struct layout large_values = {.key_count = 4 * RUNS, .value_bytes = KIB(250)};
+    struct varve_slice keys[4 * RUNS];
+    struct fixture f;
+    open_cold_store(&f, &large_values);
+    for (unsigned i = 0; i < 4 * RUNS; i++)
+        keys[i] = key_of(i);
+    const struct varve_iterator_options without_cache = {.fill_cache = false};
+    struct varve_iterator *it = NULL;
+    must_ok(varve_iterator_new(f.db, &without_cache, &it));
+    enum varve_status status = varve_iterator_seek_first(it);
+    while (status == VARVE_OK) /* brings all values into the page cache */
+        status = varve_iterator_next(it);
+    varve_iterator_free(it);
+    const uint64_t cached_bytes = rig_stats(f.db).memory_cache_bytes;
+
+    ck_assert_uint_eq(varve_prefetch(f.db, keys, 4 * RUNS, /* flags */ 0), 17); /* 4,250 KiB */
+
+    ck_assert_uint_eq(rig_stats(f.db).memory_cache_bytes, cached_bytes);
+    fixture_close_and_deinit(&f);
+}
+
 /* Seeks in a new iterator over the keys from `start` to `end`, on an empty page cache. Checks the
  * key that it finds, and returns the round trips. */
 static uint64_t round_trips_of_seek(struct fixture *f,
