@@ -472,6 +472,11 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
     return VARVE_OK;
 }
 
+void sstable_iterator_use_fetcher(struct entry_iterator *it, struct block_fetcher *fetcher)
+{
+    sstable_iterator_of(it)->index.fetcher = fetcher;
+}
+
 void sstable_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped)
 {
     sstable_iterator_of(it)->skipped = skipped;

@@ -287,6 +287,11 @@ static enum varve_status run_read_value(struct entry_iterator *base, struct put 
 static void run_free(struct entry_iterator *base)
 {
     struct run_iterator *it = (struct run_iterator *)base;
+
+    /* The caller's fetcher may be gone: a flush frees the entries of a paused iterator, whose owner
+     * may free the rest meanwhile. So release the blocks through the cache's own. */
+    if (it->child != NULL)
+        sstable_iterator_use_fetcher(it->unfiltered, table_cache_fetcher(it->cache));
     run_close_table(it);
     free(it);
 }

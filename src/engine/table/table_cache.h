@@ -85,8 +85,9 @@ MUST_CHECK enum varve_status run_iterator_new_within(struct table_cache *cache,
                                                      struct varve_slice start,
                                                      struct varve_slice end,
                                                      struct entry_iterator **ret_iterator);
-/* Makes the iterator get its blocks from `fetcher`, which belongs to the same block cache and must
- * outlive it. Call it before the first seek. */
+/* Makes the iterator get its blocks from `fetcher`, which belongs to the same block cache. It
+ * must be valid during each move, but not when the iterator is freed. Call it before the first
+ * seek. */
 void run_iterator_use_fetcher(struct entry_iterator *it, struct block_fetcher *fetcher);
 
 /* Makes the iterator skip tables and blocks that cannot be read instead of failing, and count them

@@ -4,6 +4,7 @@
  */
 #include <string.h>
 
+#include "engine/table/table_cache.h"
 #include "fixture.h"
 #include "must.h"
 #include "sizes.h"
@@ -242,4 +243,23 @@ TEST(seek_and_prefetch_work_without_non_blocking_reads)
     expect_get(&f, key, data_blocks->value_bytes);
 
     fixture_close_and_deinit(&f);
+}
+
+/* A flush may be freeing the runs of a paused iterator while its owner frees their fetcher. */
+TEST(iterator_of_a_run_is_freed_without_the_fetcher_of_its_seeks)
+{
+    struct entry_iterator *it = NULL;
+    struct fixture f;
+    open_cold_store(&f, data_blocks);
+    const struct run *run = &f.db->versions.manifest.mu.state.version->levels[0].runs[0];
+    struct cache_fetcher fetcher = block_cache_own_fetcher(f.db->blocks);
+    must_ok(run_iterator_new(f.db->tables, run, /* fill */ true, &it));
+    run_iterator_use_fetcher(it, &fetcher.base);
+    it->ops->seek_first(it);
+    ck_assert(it->valid);
+
+    fetcher = (struct cache_fetcher){0};
+    entry_iterator_free(it);
+
+    fixture_close_and_deinit(&f); /* which asserts that no block is still pinned */
 }

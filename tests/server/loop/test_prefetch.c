@@ -44,6 +44,17 @@ static void set_up(void)
     fault_env_empty_page_cache(disk);
 }
 
+static struct event_loop *resp_loop; /* NULL unless the test has started it */
+
+/* A loop is freed only after the store, whose commit thread may still be waking it. */
+static void tear_down(void)
+{
+    service_stop();
+    if (resp_loop != NULL)
+        event_loop_free(resp_loop);
+    resp_loop = NULL;
+}
+
 static void run_jobs_until_readable(int fd)
 {
     while (poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, /* timeout */ 0) == 0)
@@ -130,7 +141,6 @@ static const struct command_case {
 TEST_EACH(redis_command_reads_its_keys_from_the_disk_together, command, command_cases)
 {
     const uint64_t long_ago_ms = 1; /* 0 would mean no shutdown */
-    struct event_loop *resp_loop = NULL;
     char address[ADDRESS_BYTES], reply_type = 0;
     struct http_client client;
     struct text request = {0};
@@ -153,11 +163,10 @@ TEST_EACH(redis_command_reads_its_keys_from_the_disk_together, command, command_
     http_client_close(&client);
     event_loop_drain(resp_loop, long_ago_ms, long_ago_ms);
     event_loop_join(resp_loop);
-    event_loop_free(resp_loop);
     text_deinit(&request);
 }
 
 int main(void)
 {
-    return suite_run(set_up, service_stop);
+    return suite_run(set_up, tear_down);
 }
