@@ -225,15 +225,22 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	may be missing the last acknowledged writes. In a sharded store, use *backup create --stale*
 	instead.
 
-*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--delimiter* _CHAR_] [*--quoting* csv|none] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
+*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--records* _FIELD_] [*--delimiter* _CHAR_] [*--quoting* csv|none] [*--allow-short-rows*] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
 	Store each record of _FILE_, or of standard input, as a JSON document. With *--value*, store only
 	that field. *--key* names a field, or is a template such as *user/{country}/{id}*, in which *{{*
-	and *}}* are literal braces.
+	and *}}* are literal braces. In JSON, a dot names a nested field, as in *properties.name*; a member
+	with that exact name comes first.
 
 	Input that begins with *{* or *[* is JSON: one object after another, an array of objects, or an
-	object whose only member is such an array. Each record keeps its exact bytes. Other input is CSV
-	with a header, or TSV if its first line has a tab. *--csv* selects commas, and *--delimiter* any
-	other character. Cells stay strings, and a short row omits its last fields. All text must be UTF-8.
+	object whose only member is such an array. If the object has other members, as in GeoJSON, name
+	the array with *--records*. A record loses the white space between its tokens. Its numbers and
+	strings keep their bytes.
+
+	Other input is CSV with a header, or TSV if its first line has a tab. *--csv* selects commas, and
+	*--delimiter* any other character. The header must have the fields of *--key* and *--value*, and
+	each row as many cells as the header. With *--allow-short-rows*, a row may omit its last fields.
+	A row ends with LF or CR LF. A lone CR is part of its cell, unless the header ends with one. Cells
+	stay strings. All text must be UTF-8.
 
 	A cell may stand in quotes, as spreadsheets write it. With *--quoting none*, a quote is an
 	ordinary character, as in the TSV of many databases. If a quote joins lines of TSV that are
@@ -244,10 +251,12 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	remembered to find them; the import says so if there were more.
 
 	Every import checks a file or directory completely before it writes. From a pipe it writes as it
-	reads, and after an error it says how far it got. *--dry-run* only checks. It does not look up
-	which keys exist, nor whether the token has the scope *write*. A key outside the token's prefix
-	fails the check, with exit status 4. A token that may not read */stats* cannot learn the server's
-	limit for values, so a value above that is refused only when it is sent.
+	reads, within a second if the pipe pauses, and after an error it says how far it got.
+
+	*--dry-run* only checks. It does not look up which keys exist, nor whether the token has the scope
+	*write*. A key outside the token's prefix fails the check, with exit status 4. A token that may
+	not read */stats* cannot learn the server's limit for values, so a value above that is refused
+	only when it is sent.
 
 *import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
 	Write the keys that *export* has printed, from _FILE_ or from standard input (*-*). Several

@@ -85,31 +85,62 @@ bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text)
     return true;
 }
 
-/* Returns whether `quoted`, a JSON string, stands for the UTF-8 text `name`. */
-static bool is_name(struct varve_slice quoted, const char *name)
+bool scanner_string_is(struct varve_slice quoted, struct varve_slice text)
 {
     const struct varve_slice content = scanner_string_content(quoted);
-    /* Compare directly if there are no escapes, or if even escapes cannot make `name` that long. */
-    if (content.size > strlen(name) * strlen("\\uNNNN") ||
+    /* Compare directly if there are no escapes, or if even escapes cannot make `text` that long. */
+    if (content.size > text.size * strlen("\\uNNNN") ||
         memchr(content.data, '\\', content.size) == NULL)
-        return slice_is(content, name);
+        return content.size == text.size && slice_begins(content, text);
 
     json_t *string = json_loadb((const char *)quoted.data, quoted.size, JSON_DECODE_ANY, NULL);
-    const bool is_equal = string != NULL && strcmp(json_string_value(string), name) == 0;
+    const bool is_equal =
+        string != NULL &&
+        varve_slice_compare(varve_slice_str(json_string_value(string)), text) == 0;
     json_decref(string);
     return is_equal;
 }
 
-struct varve_slice scanner_find_member(struct varve_slice object, const char *name)
+static struct varve_slice find_member(struct varve_slice object, struct varve_slice name)
 {
     if (object.size == 0)
         return object;
     struct scanner scanner = scanner_of(object);
     for (struct varve_slice found, value; scanner_take_member(&scanner, &found, &value);) {
-        if (is_name(found, name))
+        if (scanner_string_is(found, name))
             return value;
     }
     return (struct varve_slice){0};
+}
+
+struct varve_slice scanner_find_member(struct varve_slice object, const char *name)
+{
+    return find_member(object, varve_slice_str(name));
+}
+
+struct varve_slice scanner_find_path(struct varve_slice object, const char *path)
+{
+    struct varve_slice found = scanner_find_member(object, path);
+    if (found.size > 0 || object.size == 0)
+        return found;
+
+    /* The name of an outer member may have dots too, so try each dot, the last one first. */
+    for (size_t dot = strlen(path); found.size == 0 && dot-- > 0;) {
+        if (path[dot] == '.')
+            found =
+                scanner_find_path(find_member(object, varve_slice_of(path, dot)), path + dot + 1);
+    }
+    return found;
+}
+
+struct varve_slice scanner_take_unbroken(struct scanner *scanner)
+{
+    scanner_skip_blanks(scanner);
+    const uint8_t *from = scanner->at, *at = from, *end = scanner->end;
+    while (at<end && * at> ' ') /* outside strings, valid JSON has no other control characters */
+        at = (*at == '"' ? string_end(at + 1, end) : at) + 1;
+    scanner->at = at;
+    return varve_slice_of(from, (size_t)(at - from));
 }
 
 bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count)

@@ -79,6 +79,17 @@ static inline bool scanner_take_member(struct scanner *scanner, struct varve_sli
 /* Returns the text of the member `name` of an object, or an empty slice. */
 struct varve_slice scanner_find_member(struct varve_slice object, const char *name);
 
+/* Like scanner_find_member, but if no member has that exact name, a dot in `path` leads into a
+ * nested object: a.b is the member b of the member a. `object` must be valid JSON. */
+struct varve_slice scanner_find_path(struct varve_slice object, const char *path);
+
+/* Skips white space, and takes the text up to the next white space outside a string. These pieces
+ * add up to the compact form of the JSON. The scanner's text must be valid JSON. */
+struct varve_slice scanner_take_unbroken(struct scanner *scanner);
+
+/* Returns whether `quoted`, a JSON string with its quotes, stands for the UTF-8 `text`. */
+bool scanner_string_is(struct varve_slice quoted, struct varve_slice text);
+
 /* Returns what is between the quotes of a string, with its escapes. Any other value is empty. */
 static inline struct varve_slice scanner_string_content(struct varve_slice value)
 {

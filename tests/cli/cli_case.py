@@ -52,6 +52,19 @@ def start_daemon(test, *args, env=None):
     return daemon.start()
 
 
+@contextlib.contextmanager
+def input_without_pause(given):
+    """Yields the arguments with which subprocess.run feeds `given` through a pipe. If the pipe can
+    hold all of it, it is complete before the program starts. `varve import` writes what it has
+    whenever its pipe pauses, so the outcome of a bad input would otherwise depend on timing."""
+    reading, writing = os.pipe()
+    with open(reading, "rb") as stdin:
+        os.set_blocking(writing, False)
+        is_complete = os.write(writing, given) == len(given)
+        os.close(writing)
+        yield {"stdin": stdin} if is_complete else {"input": given}
+
+
 class RunsVarve:
     """Lets a test run `varve` on `self.url`, or on `url`. `given` is its standard input. The test
     fails unless the exit status is `code`."""
@@ -108,15 +121,16 @@ class FolderCase(RunsVarve, unittest.TestCase):
 
     def run_program(self, name, *args, env=None, given=b""):
         """Returns the CompletedProcess, whatever its exit status is."""
-        return subprocess.run(
-            [program_path(name), *args],
-            cwd=self.dir,
-            input=given,
-            check=False,
-            env=harness.clean_env(env),
-            capture_output=True,
-            timeout=TIMEOUT_S,
-        )
+        with input_without_pause(given) as input_arguments:
+            return subprocess.run(
+                [program_path(name), *args],
+                cwd=self.dir,
+                check=False,
+                env=harness.clean_env(env),
+                capture_output=True,
+                timeout=TIMEOUT_S,
+                **input_arguments,
+            )
 
     def run_varve(self, url, *args, **more):
         return self.run_program("varve", "--url", url, *args, **more)

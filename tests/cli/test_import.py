@@ -1,10 +1,13 @@
 """`varve import` of CSV and JSON files, and the checks that precede the writes of any import."""
 
+import bz2
 import csv
 import io
 import json
+import lzma
 import pathlib
 import subprocess
+import zipfile
 
 import pytest
 
@@ -12,6 +15,7 @@ import harness
 import tokens
 from cli_case import (
     HANG_UP,
+    UNREACHABLE_URL,
     FolderCase,
     json_lines,
     run_on_scripted_server,
@@ -20,7 +24,7 @@ from cli_case import (
 )
 from constants import KEY_BYTES_MAX, KIB, MIB
 from exit_status import VarveExit
-from programs import varve_path
+from programs import TIMEOUT_S, varve_path
 
 BATCH_KEYS = 5000  # as in loader.c
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
@@ -59,12 +63,25 @@ class Formats(ImportCase):
             text = line_end.join(rows).replace("|", delimiter)
             header, *cells = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter)
 
-            values = self.imported(BYTE_ORDER_MARK + text.encode(), "--key", "id", *options)
+            values = self.imported(
+                BYTE_ORDER_MARK + text.encode(), "--key", "id", "--allow-short-rows", *options
+            )
 
             self.assertEqual(
                 {key: json.loads(value) for key, value in values.items()},
                 {row[0]: dict(zip(header, row)) for row in cells if row},
             )
+
+    def test_a_lone_cr_stays_in_its_cell_unless_the_header_ends_with_one(self):
+        for name, text, expected in (
+            ("inside a cell", b"v,id\na\rb,1\n", {"1": b"a\rb"}),
+            ("at the start of a row", b"v,id\r\n\r\n\ra,1\r\n", {"1": b"\ra"}),
+            ("before CR LF", b"id,v\r\n1,a\r\r\n", {"1": b"a\r"}),
+            ("CR LF cut in half", b"id,v\r\n1,a\r", {"1": b"a"}),
+            ("the header ends with one", b"id,v\r1,a\r2,b\r", {"1": b"a", "2": b"b"}),
+        ):
+            with self.subTest(name):
+                self.assertEqual(self.imported(text, "--key", "id", "--value", "v"), expected)
 
     def test_a_stray_quote_in_tsv_never_swallows_rows_unasked(self):
         text, options = b'id\tv\n1\t"Al\n2\tb\n3\t12"\n', ("--key", "id", "--value", "v")
@@ -78,16 +95,57 @@ class Formats(ImportCase):
             self.imported(text, *options, "--quoting", "csv"), {"1": b"Al\n2\tb\n3\t12"}
         )
 
-    def test_json_records_keep_their_bytes_and_numbers_keep_their_spelling_in_keys(self):
-        records = {
-            "1.50": b'{"tags":[{"id":0}], "id":1.50}',  # begins like a wrapped array
-            "123456789012345678901": b'{\n "id": 123456789012345678901\n}',
-            "é]": b'{"i\\u0064":"\\u00e9]"}',
-        }
-        array = b"[%s]" % b" ,\n".join(records.values())
+    def test_json_records_lose_only_the_white_space_between_their_tokens(self):
+        records = [
+            b'{"tags":[{"id":0}], "id":1.50}',  # begins like a wrapped array
+            b'{\r\n\t"id" : 123456789012345678901\n}',
+            b'{"i\\u0064":"\\u00e9]", "a b": [ " \\" ", "\\\\" , 1E+2 ]}',
+        ]
+        array = b"[%s]" % b" ,\n".join(records)
 
-        for text in b"\r\n".join(records.values()), array, b'{"all": %s}\n' % array:
-            self.assertEqual(self.imported(text, "--key", "id"), records)
+        for text in b"\r\n".join(records), array, b'{"all": %s}\n' % array:
+            self.assertEqual(
+                self.imported(text, "--key", "id"),
+                {
+                    "1.50": b'{"tags":[{"id":0}],"id":1.50}',
+                    "123456789012345678901": b'{"id":123456789012345678901}',
+                    "é]": b'{"i\\u0064":"\\u00e9]","a b":[" \\" ","\\\\",1E+2]}',
+                },
+            )
+
+    def test_a_field_may_be_nested_but_its_exact_name_comes_first(self):
+        text = json_lines(
+            {"a": {"b": {"c": 1}}, "v": {"w": "nested"}},
+            {"a": {"b": {"c": 0}}, "a.b.c": 2, "v": {"w": ""}, "v.w": "exact"},
+            {"a": {"b": 0}, "a.b": {"c": 3}, "v.w": "dot in the outer name"},
+            {"a": {"b.c": 4}, "v.w": "dot in the inner name"},
+        )
+
+        self.assertEqual(
+            self.imported(text, "--key", "a.b.c", "--value", "v.w"),
+            {
+                "1": b"nested",
+                "2": b"exact",
+                "3": b"dot in the outer name",
+                "4": b"dot in the inner name",
+            },
+        )
+
+    def test_records_names_the_array_among_other_members(self):
+        wanted, other = [{"id": 1}], [{"id": 0}]
+
+        for field, document in (
+            ("all", {"n": 1, "before": other, "all": wanted, "x": {"all": other}, "end": None}),
+            ("a.b.c", {"a": {"n": 1, "b": {"c": wanted, "d": other}, "c": other}, "b": other}),
+            ("a.b", {"a": {"c": other}, "a.b": wanted}),
+            ("a.b", {"a.b": wanted, "a": {"b": other}}),
+        ):
+            with self.subTest(document):
+                text = json.dumps(document, indent=1).encode()
+
+                values = self.imported(text, "--records", field, "--key", "id")
+
+                self.assertEqual(values, {"1": b'{"id":1}'})
 
     def test_a_template_joins_fields_and_value_selects_one(self):
         text = json_lines({"c": "uk", "id": 1, "v": "A\n"}, {"c": "us", "id": 2, "v": [1]})
@@ -120,10 +178,14 @@ class BadInput(ImportCase):
             (b'id,a\r\n1,"x\r\ny"\r\n2,x,y', "line 4: the row has 3 columns"),
             (b"id,a,a\n", 'line 1: the header has two columns named "a"'),
             (b"id;a\n1;2\n", 'the header has "id;a" (--delimiter'),
-            (b"a,id\n1\n", 'line 2: the field "id" is missing from this short row'),
+            (b"id,a\n1\n", "line 2: the row has 1 column, but the header has 2; if that is"),
+            (b"id,a\n1,x\ry\n2\n", "line 3: the row has 1 column"),
+            (b"id,a\r1,x\r2\r", "line 3: the row has 1 column"),
+            (b'id,a\n1,"x"\r2,y\n', "line 2: column 2 continues after its closing quote"),
+            (b"404: Not Found", 'line 1: the field "id" is missing; the header has "404: Not'),
             (b"a,b\n1\n", 'the field "id" is missing; the header has "a", "b"'),
             (b"a,id\n1,\n", 'line 2: the key field "id" is empty'),
-            (b"id\n\xe9\n", "line 2: this is not UTF-8"),
+            (b"id\n\xe9\n", "line 2: this is not UTF-8 text; convert the file, as with iconv"),
             (b'id\n"1\n2\n', "line 2: a quote is not closed"),
             (b'id\n"1"2\n', "line 2: column 1 continues after its closing quote"),
             (b"id\n" + b"k" * (KEY_BYTES_MAX + 1), "line 2: the key is longer"),
@@ -141,6 +203,58 @@ class BadInput(ImportCase):
             self.assertIn(message, self.refusal_of(text, "--key", "id"))
 
         self.assertEqual(self.stored_values(), {})
+
+    def test_a_short_row_that_is_allowed_still_needs_its_key(self):
+        message = self.refusal_of(b"a,id\n1\n", "--key", "id", "--allow-short-rows")
+
+        self.assertIn('line 2: the field "id" is missing from this short row', message)
+
+    def test_all_fields_are_compared_with_the_header_even_without_rows(self):
+        for options in ["--key", "{id}/{typo}"], ["--key", "id", "--value", "typo"]:
+            self.assertIn('the field "typo" is missing', self.refusal_of(b"id,a\n", *options))
+
+    def test_errors_lead_to_nested_fields_and_to_records(self):
+        mongo = b'{"_id": {"$oid": "01"}}'
+        geo = b'{"type": "FeatureCollection", "features": [ {"properties": {"name": "Oslo"}} ]}'
+
+        for text, options, advice in (
+            (mongo, [], '"_id.$oid"'),
+            (mongo, ["--key", "_id"], 'it has the nested fields "_id.$oid"'),
+            (geo, [], "use --records FIELD"),
+            (geo, ["--key", "name"], "use --records FIELD"),
+            (geo, ["--key", "name", "--records", "features"], '"properties.name"'),
+        ):
+            self.assertIn(advice, self.refusal_of(text, *options))
+
+    def test_the_object_around_named_records_is_checked_to_its_end(self):
+        for text, message in (
+            (b'{"error":"not found"}', 'the field "a.b" of --records is missing'),
+            (b'{"a":[{"b":[]}]}', 'the field "a.b" of --records is missing'),
+            (b"404: Not Found", "expected a JSON object"),
+            (b'{"a":{"b":{}}}', "expected an array"),
+            (b'{"n":01,"a":{"b":[]}}', "invalid JSON"),
+            (b'{"a":{"b":[]},"n":1', "is not closed"),
+            (b'{"a":{"b":[]}', "the input ends too early"),
+            (b'{"a":{"b":[]},}', "expected the name of a member"),
+            (b'{"a":{"b":[],"b":[]}}', "a second field has the name"),
+            (b'{"a":{"b":[]},"a":{"b":[]}}', "a second field has the name"),
+            (b'{"a":{"b":[]},"a.b":[]}', "a second field has the name"),
+            (b'{"a":{"b":[]}}{}', "expected the end of the input"),
+        ):
+            with self.subTest(text):
+                self.assertIn(message, self.refusal_of(text, "--records", "a.b", "--key", "id"))
+
+    def test_binary_input_gets_advice_about_unpacking(self):
+        archive = io.BytesIO()
+        with zipfile.ZipFile(archive, "w") as files:
+            files.writestr(zipfile.ZipInfo("table.csv"), TABLE_OF_ONE_BATCH)
+
+        for packed in archive.getvalue(), lzma.compress(b"id\n1\n"), bz2.compress(b"id\n1\n"):
+            for options in [], ["--key", "id"], ["--csv"]:
+                message = self.refusal_of(packed, *options)
+
+                self.assertIn("unpack it first", message)
+                self.assertNotIn("iconv", message)
 
     def test_an_open_quote_does_not_make_it_buffer_the_whole_input(self):
         text = b'id\n"' + b"x" * (65 * MIB)
@@ -162,6 +276,8 @@ class BadInput(ImportCase):
             ["--delimiter", ";;"],
             ["--delimiter", '"'],
             ["--last-wins", "--if-absent"],
+            ["--allow-short-rows"],
+            ["--records", "a", "--key", "id"],
         ):
             self.assertIn(options[0], self.refusal_of(b"id,a\n1,2\n", "--csv", *options))
 
@@ -214,6 +330,50 @@ class BadInput(ImportCase):
 
         self.assertIn("varve-tool restore", self.refusal_of(b"", "bucket"))
         self.assertEqual(self.imported(b"", "releases"), {"CURRENT": b"1.0"})
+
+
+class Pipes(ImportCase):
+    def test_records_are_written_while_their_pipe_stays_open(self):
+        """The first part ends within the record b, which must wait for its rest."""
+        self.url = start_daemon(self).url
+
+        for options, first_part, rest in (
+            (["--key", "id"], b"id\na\nb", b"b\n"),
+            (["--csv"], b"a,\nb", b"b,\n"),
+            (["--key", "id"], b'{"id":"a"}\n{"id":"b', b'b"}'),
+            (["--key", "id"], b'[{"id":"a"},{"id":"b', b'b"}]'),
+            (["--key", "id", "--records", "r"], b'{"r":[{"id":"a"},{"id":"b', b'b"}]}'),
+            ([], b'{"key":"a","value":""}\n{"key":"b', b'b","value":""}\n{"count":2}'),
+        ):
+            command = [varve_path(), "--url", self.url, "import", *options]
+            with (
+                self.subTest(first_part),
+                subprocess.Popen(
+                    command, stdin=subprocess.PIPE, bufsize=0, env=harness.clean_env()
+                ) as importer,
+            ):
+                importer.stdin.write(first_part)
+                harness.until(lambda: self.varve("ls") == b"a\n")
+                importer.communicate(rest, timeout=TIMEOUT_S)
+
+                self.assertEqual(importer.returncode, VarveExit.OK)
+                self.assertEqual(self.varve("ls"), b"a\nbb\n")
+                self.varve("del", "--all", "--yes")
+
+    def test_a_failed_write_ends_the_import_although_its_pipe_stays_open(self):
+        command = [varve_path(), "--url", UNREACHABLE_URL, "import", "--csv"]
+
+        with subprocess.Popen(
+            command, stdin=subprocess.PIPE, bufsize=0, env=harness.clean_env()
+        ) as importer:
+            importer.stdin.write(b"a,1\n")
+
+            self.assertEqual(importer.wait(TIMEOUT_S), VarveExit.UNREACHABLE)
+
+    def test_in_a_script_of_the_shell_it_reads_the_lines_after_the_command(self):
+        self.varve("shell", given=b"import --csv\na,1\n")
+
+        self.assertEqual(self.stored_values(), {"a": b"1"})
 
 
 class Passes(ImportCase):

@@ -7,6 +7,7 @@
 static const char *const seeds[] = {
     "\xef\xbb\xbfid,name\r\n1,\"Ada, \"\"A.\"\"\"\r\n",
     "a,\"two\nlines\",\n\n5\" disk\r,,\"\"",
+    "a,b\r\"1\"\r\r\n2\r",
 };
 
 bool fuzz_seed(unsigned which, struct buf *out)

@@ -2,13 +2,16 @@
 
 import base64
 import csv
+import io
 import json
 import os
 import pathlib
+import re
 import subprocess
 
 import harness
-from programs import varve_path
+from exit_status import VarveExit
+from programs import run_varve, varve_path
 
 # Files below /usr/share, each with its key field and further options.
 REAL_FILES = [
@@ -16,8 +19,8 @@ REAL_FILES = [
     ("ieee-data/oui36.csv", "Assignment"),
     ("ieee-data/mam.csv", "Assignment"),
     ("ieee-data/iab.csv", "Assignment"),
-    ("distro-info/debian.csv", "series"),
-    ("distro-info/ubuntu.csv", "series"),
+    ("distro-info/debian.csv", "series", "--allow-short-rows"),
+    ("distro-info/ubuntu.csv", "series", "--allow-short-rows"),
     ("iso-codes/json/iso_15924.json", "alpha_4"),
     ("iso-codes/json/iso_3166-1.json", "alpha_2"),
     ("iso-codes/json/iso_3166-2.json", "code"),
@@ -38,6 +41,15 @@ def read_by_python(path):
             return records
         header, *rows = csv.reader(file)
         return [dict(zip(header, row)) for row in rows]
+
+
+def damaged_versions(text):
+    """Yields the CSV cut at each byte, and with each comma or line end removed or doubled."""
+    for size in range(len(text)):
+        yield text[:size]
+    for found in re.finditer(rb",|\r\n", text):
+        for times in 0, 2:
+            yield text[: found.start()] + found[0] * times + text[found.end() :]
 
 
 class Import(harness.ProcessCase):
@@ -65,6 +77,32 @@ class Import(harness.ProcessCase):
             self.assertEqual(stored, expected, name)
             self.assertRegex(summary, "^%d keys written" % len(expected))
             print(name, summary, end="")
+
+    def test_a_damaged_table_is_refused_or_has_all_cells_in_each_row(self):
+        lines = pathlib.Path("/usr/share/ieee-data/oui.csv").read_bytes().splitlines(keepends=True)
+        header_and_twenty_rows = b"".join(lines[:21])
+        accepted = refused = 0
+
+        for number, text in enumerate(damaged_versions(header_and_twenty_rows)):
+            prefix = "%d/" % number
+            done = run_varve(
+                self.daemon.url, "import", "--key", prefix + "{Assignment}", given=text
+            )
+            if done.returncode != VarveExit.OK:
+                expected = VarveExit.USAGE if text else VarveExit.OTHER_FAILURE
+                self.assertEqual(done.returncode, expected, done.stderr)
+                refused += 1
+                continue
+
+            header, *rows = filter(None, csv.reader(io.StringIO(text.decode(), newline="")))
+            exported = self.varve("export", prefix, "--encoding", "json").stdout.splitlines()[:-1]
+            self.assertCountEqual(
+                [json.loads(line)["value"] for line in exported],
+                [dict(zip(header, row, strict=True)) for row in rows],
+                text,
+            )
+            accepted += 1
+        print("%d damaged tables were refused, and %d have all their cells" % (refused, accepted))
 
     def check_large_file(self, opening, record, separator, closing):
         """`record` is a format with a place for the number in its field "id"."""

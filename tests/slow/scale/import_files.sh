@@ -1,6 +1,6 @@
 #!/bin/sh
 # The data files of Debian's packages import with one command each, and equal what Python reads.
-# Large files of CSV and JSON import in 200 MiB.
+# A damaged table is refused, or has all its cells. Large files of CSV and JSON import in 200 MiB.
 #
 #   tests/slow/scale/import_files.sh [MEGABYTES]     of each large file; default: 2000
 title="importing files"

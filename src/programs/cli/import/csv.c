@@ -26,17 +26,22 @@ static bool take_byte(struct varve_slice *rest, char byte)
     return true;
 }
 
-static bool is_line_end(uint8_t byte)
+/* Returns whether a line ends at `text`, which is the end of the unread input, and is not empty. */
+static bool is_line_end(const struct input *input, struct varve_slice text)
 {
-    return byte == '\n' || byte == '\r';
+    if (text.data[0] != '\r')
+        return text.data[0] == '\n';
+    /* A CR that is the last byte of the file is what a truncation has left of CR LF. */
+    return input->line_end != '\n' || (text.size > 1 ? text.data[1] == '\n' : input->has_ended);
 }
 
 /* Appends a cell without quotes to `out`. */
-static enum varve_status take_plain_cell(struct varve_slice *rest, char delimiter, struct buf *out)
+static enum varve_status take_plain_cell(const struct input *input, struct varve_slice *rest,
+                                         char delimiter, struct buf *out)
 {
     size_t size = 0;
     while (size < rest->size && rest->data[size] != (uint8_t)delimiter &&
-           !is_line_end(rest->data[size]))
+           (rest->data[size] > '\r' || !is_line_end(input, slice_skip(*rest, size))))
         size++;
     RETURN_UNLESS_OK(buf_append(out, rest->data, size));
     *rest = slice_skip(*rest, size);
@@ -77,12 +82,15 @@ static enum varve_status take_row(struct input *input, struct varve_slice *rest,
         if (dialect.quoting != CSV_QUOTING_NONE && take_byte(rest, '"'))
             RETURN_UNLESS_OK(take_quoted_cell(input, rest, &row->text));
         else
-            RETURN_UNLESS_OK(take_plain_cell(rest, dialect.delimiter, &row->text));
+            RETURN_UNLESS_OK(take_plain_cell(input, rest, dialect.delimiter, &row->text));
         RETURN_UNLESS_OK(buf_append(&row->ends, &row->text.size, sizeof row->text.size));
         row->count++;
     } while (take_byte(rest, dialect.delimiter));
 
-    if (rest->size > 0 && !is_line_end(rest->data[0]))
+    /* Unless any CR ends a row, the meaning of a CR depends on the byte after it. */
+    if (input->line_end != '\r' && !input->has_ended && slice_is(*rest, "\r"))
+        *rest = slice_skip(*rest, 1);
+    if (rest->size > 0 && !is_line_end(input, *rest))
         return input_fail(input,
                           "column %zu continues after its closing quote; double each quote inside "
                           "a cell, use --quoting none, or check --delimiter",
@@ -104,9 +112,23 @@ static bool is_also_plain_tsv(struct varve_slice text, size_t columns)
     return lines > 1 && tabs_in_first_line + 1 >= columns && tabs == lines * tabs_in_first_line;
 }
 
+/* Consumes line ends up to the first byte of a row. VARVE_END: there is no row. */
+static enum varve_status find_row(struct input *input)
+{
+    for (;;) {
+        RETURN_UNLESS_OK(input_find_record(input, "\n"));
+        if (is_line_end(input, input->unread))
+            input_consume(input, 1);
+        else if (slice_is(input->unread, "\r")) /* an LF may follow */
+            RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
+        else
+            return VARVE_OK;
+    }
+}
+
 enum varve_status csv_read_row(struct input *input, struct csv_dialect dialect, struct csv_row *row)
 {
-    RETURN_UNLESS_OK(input_find_record(input, "\r\n"));
+    RETURN_UNLESS_OK(find_row(input));
     struct varve_slice rest;
     for (;;) {
         rest = input->unread;
@@ -116,6 +138,12 @@ enum varve_status csv_read_row(struct input *input, struct csv_dialect dialect, 
         if (rest.size > 0 || input->has_ended)
             break;
         RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
+    }
+
+    if (input->line_end == 0) { /* this is the first row */
+        const bool has_lone_cr =
+            rest.size > 0 && rest.data[0] == '\r' && !slice_begins(rest, varve_slice_str("\r\n"));
+        input->line_end = has_lone_cr ? '\r' : '\n';
     }
 
     /* Spreadsheets quote the cells of TSV, and databases do not. */

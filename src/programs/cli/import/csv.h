@@ -1,7 +1,7 @@
 /*
  * programs/cli/import/csv.h: reads rows of CSV as in RFC 4180, with any delimiter. A row may also
- * end with LF or CR alone. A quote is an ordinary character in a cell that does not begin with one.
- * Not thread safe.
+ * end with LF alone. A lone CR is an ordinary character, unless the first row ends with one. So is
+ * a quote in a cell that does not begin with one. Not thread safe.
  */
 #ifndef PROGRAMS_CLI_IMPORT_CSV_H
 #define PROGRAMS_CLI_IMPORT_CSV_H

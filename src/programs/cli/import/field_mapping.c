@@ -46,14 +46,35 @@ enum varve_status key_template_parse(const char *text, struct buf *ret_template)
     return has_field ? buf_append_byte(ret_template, '\0') : status_raise(VARVE_INVALID);
 }
 
-/* Appends a name to a list for a message. A long list ends with dots. */
-static void list_name(char list[LIST_BYTES], struct varve_slice name)
+/* Returns how much of a name a message shows, for %.*s. */
+static int shown_size(struct varve_slice name)
+{
+    return (int)min_u64(name.size, NAME_BYTES);
+}
+
+/* Appends a name to a list for a message, as OUTER.NAME unless `outer` is empty. A long list ends
+ * with dots. */
+static void list_name(char list[LIST_BYTES], struct varve_slice outer, struct varve_slice name)
 {
     const size_t used = strlen(list), left = LIST_BYTES - used;
-    const int size = snprintf(list + used, left, "%s\"%.*s\"", used > 0 ? ", " : "",
-                              (int)min_u64(name.size, NAME_BYTES), (const char *)name.data);
+    const int size = snprintf(list + used, left, "%s\"%.*s%s%.*s\"", used > 0 ? ", " : "",
+                              shown_size(outer), (const char *)outer.data,
+                              outer.size > 0 ? "." : "", shown_size(name), (const char *)name.data);
     if ((size_t)size >= left)
         memcpy(list + LIST_BYTES - sizeof "...", "...", sizeof "...");
+}
+
+/* Lists the members of `value`, if that is an object. Returns whether one of them is an array of
+ * objects. */
+static bool list_members(char list[LIST_BYTES], struct varve_slice outer, struct varve_slice value)
+{
+    bool has_records = false;
+    struct scanner scanner = scanner_of(value);
+    for (struct varve_slice name, inner; scanner_take_member(&scanner, &name, &inner);) {
+        list_name(list, outer, scanner_string_content(name));
+        has_records |= slice_begins(inner, varve_slice_str("[{"));
+    }
+    return has_records;
 }
 
 enum varve_status record_fail_with_fields(struct records *records, struct varve_slice record,
@@ -62,16 +83,21 @@ enum varve_status record_fail_with_fields(struct records *records, struct varve_
     char list[LIST_BYTES] = "";
     if (records->format == RECORDS_CSV) {
         for (size_t i = 0; i < records->header.count; i++)
-            list_name(list, csv_cell(&records->header, i));
+            list_name(list, varve_slice_str(""), csv_cell(&records->header, i));
         return input_fail(records->input, "%s; the header has %s%s", problem, list,
                           records->header.count == 1 ? " (--delimiter can split it)" : "");
     }
 
+    /* The nested fields come last, because the list may be cut off. */
+    bool has_records = list_members(list, varve_slice_str(""), record);
     struct scanner scanner = scanner_of(record);
     for (struct varve_slice name, value; scanner_take_member(&scanner, &name, &value);)
-        list_name(list, scanner_string_content(name));
-    return input_fail(records->input, "%s; the record has %s", problem,
-                      list[0] != '\0' ? list : "no fields");
+        has_records |= list_members(list, scanner_string_content(name), value);
+    return input_fail(records->input, "%s; the record has %s%s", problem,
+                      list[0] != '\0' ? list : "no fields",
+                      has_records && records->format == RECORDS_JSON_LINES
+                          ? "; if one of them is the array of records, use --records FIELD"
+                          : "");
 }
 
 /* Returns whether the header of a CSV file names this column. False for JSON. */
@@ -84,18 +110,36 @@ static bool has_column(const struct records *records, const char *name)
     return false;
 }
 
-/* Sets `ret_json` to the JSON text of a field, which must exist. */
-static enum varve_status find_field(struct records *records, struct varve_slice record,
-                                    const char *name, struct varve_slice *ret_json)
+static enum varve_status fail_missing(struct records *records, struct varve_slice record,
+                                      const char *name)
 {
-    *ret_json = scanner_find_member(record, name);
-    if (ret_json->size > 0)
-        return VARVE_OK;
-
     char problem[2 * NAME_BYTES];
     snprintf(problem, sizeof problem, "the field \"%.*s\" is missing%s", (int)NAME_BYTES, name,
              has_column(records, name) ? " from this short row" : "");
     return record_fail_with_fields(records, record, problem);
+}
+
+enum varve_status records_check_header(struct records *records, const struct buf *template,
+                                       const char *value_field)
+{
+    if (records->format != RECORDS_CSV)
+        return VARVE_OK;
+    const char *text = (const char *)template->data, *end = text + template->size;
+    for (bool is_field = false; text < end; text += strlen(text) + 1, is_field = !is_field) {
+        if (is_field && !has_column(records, text))
+            return fail_missing(records, (struct varve_slice){0}, text);
+    }
+    if (value_field != NULL && !has_column(records, value_field))
+        return fail_missing(records, (struct varve_slice){0}, value_field);
+    return VARVE_OK;
+}
+
+/* Sets `ret_json` to the JSON text of a field, which must exist. */
+static enum varve_status find_field(struct records *records, struct varve_slice record,
+                                    const char *name, struct varve_slice *ret_json)
+{
+    *ret_json = scanner_find_path(record, name);
+    return ret_json->size > 0 ? VARVE_OK : fail_missing(records, record, name);
 }
 
 /* Appends the content of a valid JSON string, or any other value as it is. */
@@ -136,9 +180,13 @@ enum varve_status record_make_key(struct records *records, struct varve_slice re
         RETURN_UNLESS_OK(find_field(records, record, name, &json));
         if (slice_is(json, "\"\"") || slice_is(json, "null"))
             return input_fail(records->input, "the key field \"%s\" is empty", name);
-        if (json.data[0] == '{' || json.data[0] == '[')
-            return input_fail(records->input, "the key field \"%s\" must be a string or a number",
-                              name);
+        if (json.data[0] == '{' || json.data[0] == '[') {
+            char list[LIST_BYTES] = "";
+            (void)list_members(list, varve_slice_str(name), json);
+            return input_fail(records->input,
+                              "the key field \"%s\" must be a string or a number%s%s", name,
+                              list[0] != '\0' ? "; it has the nested fields " : "", list);
+        }
         RETURN_UNLESS_OK(append_unquoted(ret_key, json));
         literal = name + strlen(name) + 1;
     }

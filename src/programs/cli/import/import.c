@@ -30,6 +30,7 @@ struct import {
     FILE *file;
     uint64_t file_bytes; /* 0: unknown */
     bool is_directory;
+    bool may_pause; /* it is a pipe or a terminal */
     struct buf key_template;
     struct buf token_prefix;    /* the memory of loading.token_prefix */
     struct csv_dialect dialect; /* its delimiter is 0 unless the options say that this is CSV */
@@ -45,7 +46,8 @@ struct pass {
     struct buf key, value;
     struct loader *loader;
     struct progress progress;
-    bool is_cut_off; /* the failure is an empty input, or an export without its end */
+    bool is_cut_off;   /* the failure is an empty input, or an export without its end */
+    bool seems_binary; /* the first bytes of the input include a NUL */
 
     /* For exports. Several may follow each other, and each ends with a line that has its count. */
     uint64_t items; /* since the last such line */
@@ -259,6 +261,7 @@ static enum varve_status import_stream(struct pass *pass)
 {
     const struct cli *cli = pass->import->cli;
     RETURN_UNLESS_OK(input_begin(&pass->input));
+    pass->seems_binary = text_has_nul(pass->input.unread);
     if (GIVEN(cli, csv) && !GIVEN(cli, key))
         return import_all(pass, import_pair);
 
@@ -269,8 +272,11 @@ static enum varve_status import_stream(struct pass *pass)
     }
     RETURN_UNLESS_OK(status);
 
-    if (GIVEN(cli, key))
+    if (GIVEN(cli, key)) {
+        RETURN_UNLESS_OK(
+            records_check_header(&pass->records, &pass->import->key_template, TEXT_OF(cli, value)));
         return import_all(pass, import_record);
+    }
     if (pass->records.format == RECORDS_JSON_LINES)
         return import_all(pass, import_next_line);
     return ask_for_key(pass);
@@ -379,8 +385,16 @@ static enum cli_exit report_failure(const struct pass *pass, enum varve_status s
     const enum cli_exit result = status == VARVE_DENIED ? CLI_REFUSED : CLI_USAGE;
     if (input->record_line == 0)
         return cli_fail(result, "%s: %s", pass->name, input->problem);
-    return cli_fail(pass->is_cut_off ? CLI_OTHER : result, "%s: line %" PRIu64 ": %s", pass->name,
-                    input->record_line, input->problem);
+
+    /* A NUL is no error in itself, because a cell may contain one. It only selects the advice. */
+    const char *advice = "";
+    if (pass->seems_binary)
+        advice = "; the input seems to be binary: unpack it first, as with unzip -p, xz -dc or "
+                 "bzip2 -dc, or save it as CSV";
+    else if (input->is_not_utf8)
+        advice = "; convert the file, as with iconv -f windows-1252 -t utf-8";
+    return cli_fail(pass->is_cut_off ? CLI_OTHER : result, "%s: line %" PRIu64 ": %s%s", pass->name,
+                    input->record_line, input->problem, advice);
 }
 
 /* Reads the whole input, and checks or writes it as import->loading says. Prints the summary,
@@ -391,11 +405,18 @@ static enum cli_exit run_pass(const struct import *import)
     struct pass pass = {
         .import = import,
         .input = {.file = import->file, .read_bytes = READ_BYTES},
-        .records = {.input = &pass.input, .dialect = import->dialect},
+        .records = {.input = &pass.input,
+                    .dialect = import->dialect,
+                    .array_field = TEXT_OF(import->cli, records),
+                    .allows_short_rows = GIVEN(import->cli, allow_short_rows)},
         .loader = loader_create(&import->loading),
     };
     if (pass.loader == NULL)
         return cli_fail(CLI_OTHER, "out of memory");
+    if (import->may_pause) {
+        pass.input.on_pause = loader_flush;
+        pass.input.context = pass.loader;
+    }
     snprintf(pass.name, sizeof pass.name, "%s",
              import->path != NULL ? import->path : "standard input");
 
@@ -496,9 +517,13 @@ static enum cli_exit check_and_import(struct import *import)
     const bool is_regular = S_ISREG(info.st_mode);
     import->file_bytes = is_regular ? (uint64_t)info.st_size : 0;
     import->is_directory = import->path != NULL && S_ISDIR(info.st_mode);
+    /* A shell reads its commands through stdio, which may hold the next bytes of standard input. */
+    import->may_pause = !is_regular && !(import->cli->in_shell && import->path == NULL);
     import->loading.duplicates = choose_duplicate_rule(import);
-    if (import->is_directory && (GIVEN(import->cli, key) || import->dialect.delimiter != 0))
-        return cli_fail(CLI_USAGE, "--key, --csv and --delimiter need a file, not a directory");
+    if (import->is_directory &&
+        (GIVEN(import->cli, key) || GIVEN(import->cli, records) || import->dialect.delimiter != 0))
+        return cli_fail(CLI_USAGE,
+                        "--key, --records, --csv and --delimiter need a file, not a directory");
     if (GIVEN(import->cli, dry_run))
         return check_input(import);
 
@@ -522,6 +547,10 @@ static enum cli_exit read_options(struct cli *cli, struct import *import)
         return CLI_USAGE;
     if (GIVEN(cli, value) && !GIVEN(cli, key))
         return cli_fail(CLI_USAGE, "--value needs --key");
+    if (GIVEN(cli, allow_short_rows) && !GIVEN(cli, key))
+        return cli_fail(CLI_USAGE, "--allow-short-rows needs --key");
+    if (GIVEN(cli, records) && (GIVEN(cli, csv) || GIVEN(cli, delimiter)))
+        return cli_fail(CLI_USAGE, "--records is for JSON, but --csv and --delimiter are for CSV");
     /* Once the first record with a key is written, --if-absent would skip the last. */
     if (GIVEN(cli, last_wins) && GIVEN(cli, if_absent))
         return cli_fail(CLI_USAGE, "use --last-wins or --if-absent, but not both");
@@ -580,8 +609,9 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
 static void print_formats(void)
 {
     printf("With --key, each record of the file is stored as a JSON document. The file may be CSV\n"
-           "or TSV with a header, JSON lines, or a JSON array.\n"
-           "  varve import users.csv --key 'user/{country}/{id}'\n\n"
+           "or TSV with a header, JSON lines, or a JSON array. A field of JSON may be nested.\n"
+           "  varve import users.csv --key 'user/{country}/{id}'\n"
+           "  varve import places.geojson --records features --key properties.name\n\n"
            "An export has one line of JSON for each key, and a last line with the number of keys.\n"
            "A value without \"encoding\" is read as base64. A key may have a time to live:\n"
            "\"ttl\" in seconds, or \"ttl_ms\".\n"
@@ -595,7 +625,7 @@ const struct cli_command command_import = {
     .summary = "import CSV, JSON, an export, or the files of a directory",
     .options = WITH(key) | WITH(value) | WITH(delimiter) | WITH(quoting) | WITH(last_wins) |
                WITH(strip) | WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) |
-               WITH(no_sync),
+               WITH(no_sync) | WITH(records) | WITH(allow_short_rows),
     .operands_max = 1,
     .destroys_data = true,
     .needs = NEEDS_WRITER,

@@ -2,11 +2,16 @@
 #include "programs/cli/import/input.h"
 
 #include <errno.h>
+#include <poll.h>
 #include <stdarg.h>
+#include <unistd.h>
 
 #include "base/minmax.h"
+#include "os/mutex.h"
 
-#define SIGNATURE_BYTES_MAX 4u
+#define SIGNATURE_BYTES_MAX 3u /* no more than the shortest record, which must not have to wait */
+/* A record from a pipe is parsed at the next pause, and written at the one after that. */
+#define PAUSE_INTERVAL_MS 200u
 
 void input_deinit(struct input *input)
 {
@@ -20,6 +25,41 @@ enum varve_status input_fail(struct input *input, const char *format, ...)
     vsnprintf(input->problem, sizeof input->problem, format, args);
     va_end(args);
     return status_raise(VARVE_INVALID);
+}
+
+/* Appends `wanted` bytes of a pipe to the buffer, or fewer if the pipe ends or pauses. It does not
+ * return after each read, because a long record would then be parsed again for each of them. */
+static enum varve_status read_pipe(struct input *input, size_t wanted)
+{
+    struct buf *buffer = &input->buffer;
+    struct pollfd source = {.fd = fileno(input->file), .events = POLLIN};
+    const size_t kept = buffer->size;
+    while (buffer->size < kept + wanted && !input->has_ended) {
+        const int ready = poll(&source, 1, (int)left_of(input->pause_at_ms, monotonic_ms()));
+        if (ready == 0) {
+            RETURN_UNLESS_OK(input->on_pause(input->context));
+            input->pause_at_ms = monotonic_ms() + PAUSE_INTERVAL_MS;
+            if (buffer->size > kept)
+                return VARVE_OK;
+            continue;
+        }
+
+        const size_t left = kept + wanted - buffer->size;
+        const ssize_t size = ready > 0 ? read(source.fd, buffer->data + buffer->size, left) : -1;
+        if (size < 0)
+            return status_of_errno(errno);
+        buffer->size += (size_t)size;
+        input->has_ended = size == 0;
+    }
+    return VARVE_OK;
+}
+
+/* Appends `wanted` bytes of a file to the buffer, or fewer if the file ends. */
+static enum varve_status read_file(struct input *input, size_t wanted)
+{
+    input->buffer.size += fread(input->buffer.data + input->buffer.size, 1, wanted, input->file);
+    input->has_ended = feof(input->file) != 0;
+    return ferror(input->file) != 0 ? status_of_errno(errno) : VARVE_OK;
 }
 
 enum varve_status input_read_more(struct input *input, size_t record_bytes_max)
@@ -36,23 +76,18 @@ enum varve_status input_read_more(struct input *input, size_t record_bytes_max)
     const size_t wanted = max_u64(min_u64(kept, record_bytes_max - kept), input->read_bytes);
     RETURN_UNLESS_OK(buf_reserve(buffer, wanted));
 
-    buffer->size += fread(buffer->data + kept, 1, wanted, input->file);
+    const enum varve_status status =
+        input->on_pause != NULL ? read_pipe(input, wanted) : read_file(input, wanted);
     input->unread = buf_slice(buffer);
-    input->has_ended = feof(input->file) != 0;
-    return ferror(input->file) != 0 ? status_of_errno(errno) : VARVE_OK;
+    return status;
 }
 
 void input_consume(struct input *input, size_t size)
 {
-    /* A line ends with LF, CR LF, or CR alone. */
-    bool is_after_cr = input->is_after_cr;
-    for (size_t i = 0; i < size; i++) {
-        const uint8_t byte = input->unread.data[i];
-        if (byte == '\r' || (byte == '\n' && !is_after_cr))
-            input->consumed_lines++;
-        is_after_cr = byte == '\r';
-    }
-    input->is_after_cr = is_after_cr;
+    const char line_end = input->line_end == '\r' ? '\r' : '\n';
+    const uint8_t *at = input->unread.data, *end = at + size;
+    for (; (at = memchr(at, line_end, (size_t)(end - at))) != NULL; at++)
+        input->consumed_lines++;
     input->consumed_bytes += size;
     input->unread = slice_skip(input->unread, size);
 }
@@ -84,7 +119,7 @@ enum varve_status input_begin(struct input *input)
         const char *signature, *advice;
     } refused[] = {
         {"\x1f\x8b", "this is compressed: use gzip -dc FILE | varve import"},
-        {"\x28\xb5\x2f\xfd", "this is compressed: use zstd -dc FILE | varve import"},
+        {"\x28\xb5\x2f", "this is compressed: use zstd -dc FILE | varve import"},
         {"\xff\xfe", "this is UTF-16: use iconv -f utf-16 -t utf-8 FILE | varve import"},
         {"\xfe\xff", "this is UTF-16: use iconv -f utf-16 -t utf-8 FILE | varve import"},
     };

@@ -22,13 +22,21 @@
 struct input {
     FILE *file;        /* borrowed */
     size_t read_bytes; /* the size of the smallest read */
+
+    /* For a pipe, and otherwise NULL. It is called several times a second while a read waits for
+     * data, and its failure becomes that of the read. Nothing of `file` may be buffered by stdio. */
+    enum varve_status (*on_pause)(void *context);
+    void *context;
+    uint64_t pause_at_ms; /* from this time on, an empty pipe counts as a pause */
+
     struct buf buffer;
     struct varve_slice unread; /* the end of `buffer`; each read moves it */
     bool has_ended;            /* nothing follows `unread` */
-    bool is_after_cr;          /* the last consumed byte was a carriage return */
+    char line_end; /* CR if the first row of CSV ends with a lone CR, else LF; 0: unknown */
     uint64_t consumed_bytes, consumed_lines;
     uint64_t record_line; /* where the current record begins, from 1; 0: there is none */
     char problem[1024];
+    bool is_not_utf8; /* that is the problem */
 };
 void input_deinit(struct input *input);
 
@@ -36,8 +44,8 @@ void input_deinit(struct input *input);
 MUST_CHECK enum varve_status input_begin(struct input *input);
 
 /* Extends `unread` to at least twice its size, or to just over `record_bytes_max`, or to the end of
- * the file. Call it if the current record is incomplete. Fails if that already exceeds the limit.
- */
+ * the file. If a pipe pauses, it may add less, but at least one byte. Call it if the current record
+ * is incomplete. Fails if that already exceeds the limit. */
 MUST_CHECK enum varve_status input_read_more(struct input *input, size_t record_bytes_max);
 
 /* Removes `size` bytes from the front of `unread`. They stay valid until the next read. */

@@ -134,6 +134,14 @@ static enum varve_status submit_batch(struct loader *loader)
     return VARVE_OK;
 }
 
+enum varve_status loader_flush(void *context)
+{
+    struct loader *loader = context;
+    if (cli_interrupted || sender_wait(&loader->sender) != CLI_OK)
+        return VARVE_CANCELLED;
+    return loader->batch->count > 0 ? submit_batch(loader) : VARVE_OK;
+}
+
 enum cli_exit loader_finish(struct loader *loader, bool is_complete)
 {
     if (is_complete)

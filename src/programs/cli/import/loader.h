@@ -33,6 +33,10 @@ struct loader *loader_create(const struct loader_options *options);
 MUST_CHECK enum varve_status loader_add(struct loader *loader, struct input *input,
                                         struct varve_client_op put);
 
+/* Begins to write the puts that have been added, although their batch is not full. `context` is the
+ * loader. VARVE_CANCELLED: as for loader_add. */
+MUST_CHECK enum varve_status loader_flush(void *context);
+
 /* Waits for the batch that is being sent. If `is_complete`, also writes the remaining puts, and
  * otherwise drops them. Returns the exit status of the writes. */
 enum cli_exit loader_finish(struct loader *loader, bool is_complete);

@@ -11,7 +11,7 @@
 
 /* How much is read to recognize the format. By default, a store takes no larger record. */
 #define LOOKAHEAD_BYTES ((size_t)16 << 20)
-#define NOT_UTF8 "this is not UTF-8 text; convert the file, as with iconv -f windows-1252 -t utf-8"
+#define VALUE_FIRST_BYTES "\"{[-0123456789tfn"
 
 void records_deinit(struct records *records)
 {
@@ -22,12 +22,18 @@ void records_deinit(struct records *records)
 
 /* CSV */
 
+static enum varve_status fail_not_utf8(struct input *input)
+{
+    input->is_not_utf8 = true;
+    return input_fail(input, "this is not UTF-8 text");
+}
+
 /* Fails unless `name` can name a member, and differs from all in `seen`. Adds it to that set. */
 static enum varve_status check_column_name(struct input *input, struct varve_slice name,
                                            json_t *seen)
 {
     if (!utf8_is_text(name))
-        return input_fail(input, NOT_UTF8);
+        return fail_not_utf8(input);
 
     const size_t count_before = json_object_size(seen);
     char *text = strndup((const char *)name.data, name.size);
@@ -60,9 +66,13 @@ static enum varve_status read_row(struct records *records, struct varve_slice *r
 {
     struct csv_row *row = &records->row;
     RETURN_UNLESS_OK(csv_read_row(records->input, records->dialect, row));
-    if (row->count > records->header.count)
-        return input_fail(records->input, "the row has %zu columns, but the header has %zu",
-                          row->count, records->header.count);
+
+    /* A short row is usually damaged: it was cut off, or has lost a delimiter. */
+    const bool is_short = row->count < records->header.count;
+    if (row->count > records->header.count || (is_short && !records->allows_short_rows))
+        return input_fail(records->input, "the row has %zu column%s, but the header has %zu%s",
+                          row->count, row->count == 1 ? "" : "s", records->header.count,
+                          is_short ? "; if that is intended, use --allow-short-rows" : "");
 
     struct item_writer writer;
     buf_clear(&records->document);
@@ -70,7 +80,7 @@ static enum varve_status read_row(struct records *records, struct varve_slice *r
     writer_object_begin(&writer);
     for (size_t i = 0; i < row->count; i++) {
         if (!utf8_is_valid(csv_cell(row, i)))
-            return input_fail(records->input, NOT_UTF8);
+            return fail_not_utf8(records->input);
         writer_escaped_name(&writer, csv_cell(&records->header, i));
         writer_string(&writer, csv_cell(row, i));
     }
@@ -93,6 +103,15 @@ static enum varve_status expect(struct input *input, const char *allowed, const 
     return status;
 }
 
+/* Like expect, but consumes the character. */
+static enum varve_status skip_expected(struct input *input, const char *allowed,
+                                       const char *expected)
+{
+    RETURN_UNLESS_OK(expect(input, allowed, expected));
+    input_consume(input, 1);
+    return VARVE_OK;
+}
+
 /* Fails with jansson's description of the error in `record`, which begins the unread input. */
 static enum varve_status fail_syntax(struct input *input, struct varve_slice record)
 {
@@ -111,21 +130,114 @@ static enum varve_status fail_syntax(struct input *input, struct varve_slice rec
     return input_fail(input, "invalid JSON: %s", error.detail);
 }
 
-static enum varve_status read_object(struct input *input, struct varve_slice *ret_record)
+/* Reads and checks the value that begins the unread input. It is borrowed until the next read. */
+static enum varve_status read_value(struct input *input, struct varve_slice *ret_value)
 {
-    RETURN_UNLESS_OK(expect(input, "{", "a JSON object as the next record"));
+    /* A number, true, false or null is complete only if something follows it. */
+    const bool is_enclosed = strchr("\"{[", input->unread.data[0]) != NULL;
     struct scanner scanner = scanner_of(input->unread);
-    while (!scanner_take_value(&scanner, ret_record)) {
+    while (!scanner_take_value(&scanner, ret_value) ||
+           (!is_enclosed && scanner.at == scanner.end)) {
         if (input->has_ended)
             return input_fail(input, "a quote or bracket of this record is not closed");
+        if (input->unread.size > INPUT_RECORD_BYTES_MAX)
+            return input_fail(input,
+                              "the record exceeds %u MiB, or a quote or bracket is not closed; if "
+                              "it holds an array of records, name that with --records FIELD",
+                              INPUT_RECORD_BYTES_MAX >> 20);
         RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
         scanner = scanner_of(input->unread);
     }
 
-    if (scanner_find_error(*ret_record, /* depth */ 0) != NULL)
-        return fail_syntax(input, *ret_record);
-    input_consume(input, ret_record->size);
+    if (scanner_find_error(*ret_value, /* depth */ 0) != NULL)
+        return fail_syntax(input, *ret_value);
+    input_consume(input, ret_value->size);
     return VARVE_OK;
+}
+
+/* Reads an object, and removes the white space between its tokens. With line breaks in it, an
+ * export could not embed it as a document. */
+static enum varve_status read_object(struct records *records, struct varve_slice *ret_record)
+{
+    RETURN_UNLESS_OK(expect(records->input, "{", "a JSON object as the next record"));
+    RETURN_UNLESS_OK(read_value(records->input, ret_record));
+
+    buf_clear(&records->document);
+    for (struct scanner scanner = scanner_of(*ret_record); scanner.at < scanner.end;)
+        RETURN_UNLESS_OK(buf_append_slice(&records->document, scanner_take_unbroken(&scanner)));
+    *ret_record = buf_slice(&records->document);
+    return VARVE_OK;
+}
+
+/* Consumes the members of an open object, up to the value of the field `path`. `needs_comma` says
+ * that a member has been read already. Unless `is_exact`, a dot in `path` may lead into a nested
+ * object. VARVE_END: the field is not there, and the object's closing brace has been consumed. */
+static enum varve_status skip_to_field(struct records *records, const char *path, bool needs_comma,
+                                       bool is_exact)
+{
+    struct input *input = records->input;
+    const struct varve_slice outer = varve_slice_of(path, strcspn(path, "."));
+    for (;; needs_comma = true) {
+        RETURN_UNLESS_OK(expect(input, needs_comma ? ",}" : "\"}", "a member of the object, or }"));
+        if (input->unread.data[0] == '}') {
+            input_consume(input, 1);
+            return VARVE_END;
+        }
+        if (needs_comma)
+            input_consume(input, 1);
+
+        struct varve_slice text;
+        RETURN_UNLESS_OK(expect(input, "\"", "the name of a member"));
+        RETURN_UNLESS_OK(read_value(input, &text));
+        const bool is_field = scanner_string_is(text, varve_slice_str(path));
+        const bool is_outer = !is_exact && scanner_string_is(text, outer);
+        RETURN_UNLESS_OK(skip_expected(input, ":", "a colon"));
+        RETURN_UNLESS_OK(expect(input, VALUE_FIRST_BYTES, "a value"));
+        if (is_field)
+            return VARVE_OK;
+        if (!is_outer || input->unread.data[0] != '{') {
+            RETURN_UNLESS_OK(read_value(input, &text));
+            continue;
+        }
+
+        input_consume(input, 1);
+        const enum varve_status status = skip_to_field(
+            records, path + outer.size + 1, /* needs_comma */ false, /* is_exact */ false);
+        records->array_depth += status == VARVE_OK;
+        if (status != VARVE_END)
+            return status;
+    }
+}
+
+/* Consumes all up to the first element of the array that `array_field` names. */
+static enum varve_status begin_named_array(struct records *records)
+{
+    struct input *input = records->input;
+    records->format = RECORDS_WRAPPED_ARRAY;
+    RETURN_UNLESS_OK(input_find_record(input, JSON_BLANKS));
+    RETURN_UNLESS_OK(skip_expected(input, "{", "a JSON object, which has the field of --records"));
+    const enum varve_status status =
+        skip_to_field(records, records->array_field, /* needs_comma */ false, /* is_exact */ false);
+    if (status == VARVE_END)
+        return input_fail(input, "the field \"%s\" of --records is missing", records->array_field);
+    RETURN_UNLESS_OK(status);
+    return skip_expected(input, "[", "an array in the field of --records");
+}
+
+/* Consumes the rest of an object around the named array. `path` leads from that object to the
+ * array, through `depth` further objects, whose rest comes first. VARVE_END means success. */
+static enum varve_status finish_object(struct records *records, const char *path, size_t depth)
+{
+    enum varve_status status = VARVE_END;
+    if (depth > 0)
+        status = finish_object(records, strchr(path, '.') + 1, depth - 1);
+
+    /* An array with the exact name comes before a nested one, so that one is skipped. */
+    if (status == VARVE_END)
+        status = skip_to_field(records, path, /* needs_comma */ true, /* is_exact */ depth == 0);
+    if (status == VARVE_OK) /* its records would be lost */
+        return input_fail(records->input, "a second field has the name that --records gives");
+    return status;
 }
 
 /* Reads from the array's closing bracket to the end of the input. Returns VARVE_END or a failure.
@@ -134,10 +246,14 @@ static enum varve_status finish_array(struct records *records)
 {
     struct input *input = records->input;
     input_consume(input, 1);
-    if (records->format == RECORDS_WRAPPED_ARRAY) {
-        RETURN_UNLESS_OK(
-            expect(input, "}", "}, because the array must be the object's only member"));
-        input_consume(input, 1);
+    if (records->array_field != NULL) {
+        const enum varve_status status =
+            finish_object(records, records->array_field, records->array_depth);
+        if (status != VARVE_END)
+            return status;
+    } else if (records->format == RECORDS_WRAPPED_ARRAY) {
+        RETURN_UNLESS_OK(skip_expected(
+            input, "}", "}; if the object has other members, name the array with --records FIELD"));
     }
     RETURN_UNLESS_OK(input_find_record(input, JSON_BLANKS));
     return input_fail(input, "expected the end of the input after the array");
@@ -156,7 +272,7 @@ static enum varve_status read_element(struct records *records, struct varve_slic
     if (records->needs_comma)
         input_consume(input, 1);
     records->needs_comma = true;
-    return read_object(input, ret_record);
+    return read_object(records, ret_record);
 }
 
 /* Recognizing the format */
@@ -202,6 +318,8 @@ enum varve_status records_begin(struct records *records)
     struct input *input = records->input;
     if (records->dialect.delimiter != 0)
         return read_header(records);
+    if (records->array_field != NULL)
+        return begin_named_array(records);
 
     RETURN_UNLESS_OK(input_find_record(input, "\r\n"));
     while (!input->has_ended && input->unread.size < LOOKAHEAD_BYTES &&
@@ -234,5 +352,5 @@ enum varve_status records_next(struct records *records, struct varve_slice *ret_
     if (records->format != RECORDS_JSON_LINES)
         return read_element(records, ret_record);
     RETURN_UNLESS_OK(input_find_record(records->input, JSON_BLANKS));
-    return read_object(records->input, ret_record);
+    return read_object(records, ret_record);
 }

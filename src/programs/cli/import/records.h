@@ -13,17 +13,20 @@ enum records_format {
     RECORDS_CSV,           /* with a header */
     RECORDS_JSON_LINES,    /* objects that follow each other; each may span lines */
     RECORDS_ARRAY,         /* [{...}, {...}] */
-    RECORDS_WRAPPED_ARRAY, /* {"name": [{...}, {...}]} */
+    RECORDS_WRAPPED_ARRAY, /* {"name": [{...}, {...}]}; with `array_field`, among other members */
 };
 
-/* To initialize, zero it and set the first two members. */
+/* To initialize, zero it and set the first four members. */
 struct records {
     struct input *input;        /* borrowed; after input_begin */
     struct csv_dialect dialect; /* with a delimiter, the input is CSV; 0: recognize the format */
+    const char *array_field;    /* borrowed; where the records are in a JSON object; may be NULL */
+    bool allows_short_rows;
     enum records_format format;
-    bool needs_comma; /* an element of the array has been read */
+    size_t array_depth; /* how many objects lie between the outermost one and the array */
+    bool needs_comma;   /* an element of the array has been read */
     struct csv_row header, row;
-    struct buf document; /* `row` as JSON */
+    struct buf document; /* `row` as JSON, or a JSON record without its white space */
 };
 void records_deinit(struct records *records);
 
@@ -33,7 +36,8 @@ void records_deinit(struct records *records);
 MUST_CHECK enum varve_status records_begin(struct records *records);
 
 /* Reads the next record, which is a valid JSON object, and is borrowed until the next call. One
- * from a JSON file has its exact bytes. VARVE_END: the whole input has been read, and was valid. */
+ * from a JSON file loses the white space between its tokens, and keeps all other bytes. VARVE_END:
+ * the whole input has been read, and was valid. */
 MUST_CHECK enum varve_status records_next(struct records *records, struct varve_slice *ret_record);
 
 #endif
