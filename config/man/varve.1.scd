@@ -109,15 +109,24 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 *cp* _KEY_ _NEW_, *cp* *--prefix* _PREFIX_ _NEW_ [*--overwrite*] [*--dry-run*] [*--no-sync*]
 	Copy a key. With *--prefix*, copy all keys that begin with _PREFIX_, and replace that beginning by
 	_NEW_. Neither prefix may begin with the other. A copy expires at the same time as its original.
-	The keys are read in pages, and not from one snapshot.
+	If there is no such key, or no key has the prefix, the exit status is 1.
+
+	The source is always on the left: here *--prefix* is a switch, and may stand anywhere. The form
+	*--prefix=*_PREFIX_ _NEW_ works too.
+
+	A prefix is read from one snapshot into a temporary file, and nothing is written unless that has
+	succeeded. The file is in *TMPDIR*, or else in /var/tmp, and needs room for all keys and values. It
+	has no name, so it goes away with the command. The copies are then written in many commits.
 
 	A key is skipped if it is too large for a batch, or if its destination exists and you do not give
 	*--overwrite*. Each such key is reported, the others are still copied, and the exit status is 5.
-	*--dry-run* counts the keys and reports the collisions. It does not check the sizes of values.
+	*--dry-run* shows the first five old and new names, counts the keys, and reports the collisions. It
+	does not check the sizes of values.
 
 *mv* _KEY_ _NEW_, *mv* *--prefix* _PREFIX_ _NEW_ [*--overwrite*] [*--dry-run*] [*--no-sync*]
-	Rename keys, by the rules of *cp*. They also keep their modification times. Each key moves
-	atomically, but a prefix takes many commits. If the command is interrupted, run it again. A prefix
+	Rename keys, by the rules of *cp*. They also keep their modification times, except with
+	*--overwrite*, so that a cache notices a replaced value. Each key moves atomically, but a prefix
+	is read in pages and takes many commits. If the command is interrupted, run it again. A prefix
 	without keys is not an error.
 
 	If another client changes or creates a key during the move, that key stays, and the exit status
@@ -179,7 +188,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 *lock* _KEY_ [*--ttl* _TIME_] [*--wait* _TIME_] [*--at-least* _TIME_] *--* _COMMAND_...
 	Take the lock _KEY_, run _COMMAND_, release the lock, and exit with the command's status. Waiters
 	get the lock in the order in which they arrived. If somebody else still has it after *--wait*,
-	the command does not run, and the exit status is 5. Without *--wait* there is no limit.
+	the command does not run, and the exit status is 5. Without *--wait* there is no limit. If you
+	leave out *--*, an option after _COMMAND_ is a usage error.
 
 	The lock is renewed until the command and all its descendants, including daemons, have exited.
 	If this machine fails, the lock is free again after *--ttl*, by default 15s. If it cannot be
@@ -496,7 +506,7 @@ keys of a *batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ 
 group.
 
 *mv* stops with exit status 4 if a key would change its slot, so both names need the same tag. *cp*
-works between any slots.
+works between any slots, and reads one snapshot of each group.
 
 # EXIT STATUS
 

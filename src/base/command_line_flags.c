@@ -281,6 +281,23 @@ static enum varve_status set_flag(struct parser *parser, const struct flag *flag
     return VARVE_OK;
 }
 
+/* Turns on line->operand_switch. `text` is what follows its "=", or NULL. */
+static enum varve_status set_operand_switch(struct parser *parser, char *text)
+{
+    struct command_line *line = parser->line;
+    line->values[line->operand_switch - line->flags] = (struct flag_value){true, "true", 1};
+    if (text == NULL)
+        return VARVE_OK;
+
+    /* After another operand, nobody can tell which of the two is meant to come first. */
+    char name[FLAG_TEXT_BYTES];
+    if (line->operand_count > 0)
+        return REFUSE(parser, "%s=VALUE must stand before the other arguments",
+                      flag_spell(line->operand_switch, name));
+    line->operands[line->operand_count++] = text;
+    return VARVE_OK;
+}
+
 /* Fails for the unknown flag in the argument `word`, and suggests a flag that is similar to `name`.
  * The message leaves out a value after "=", which may be a secret. */
 static enum varve_status refuse_unknown(struct parser *parser, const char *word, const char *name)
@@ -299,9 +316,9 @@ static enum varve_status refuse_unknown(struct parser *parser, const char *word,
 
 /* Parses an argument of the form --name or --name=value, and sets that flag. In the name, - is the
  * same as _. */
-static enum varve_status parse_long_flag(struct parser *parser, const char *word)
+static enum varve_status parse_long_flag(struct parser *parser, char *word)
 {
-    const char *equals = strchr(word, '=');
+    char *equals = strchr(word, '='), *text = equals != NULL ? equals + 1 : NULL;
     char name[NAME_BYTES];
     snprintf(name, sizeof name, "%.*s", (int)strcspn(word + 2, "="), word + 2);
     for (char *at = strchr(name, '-'); at != NULL; at = strchr(at, '-'))
@@ -309,7 +326,8 @@ static enum varve_status parse_long_flag(struct parser *parser, const char *word
     for (size_t i = 0; i < parser->line->flag_count; i++) {
         const struct flag *flag = &parser->line->flags[i];
         if (strcmp(flag->name, name) == 0)
-            return set_flag(parser, flag, equals != NULL ? equals + 1 : NULL);
+            return flag == parser->line->operand_switch ? set_operand_switch(parser, text)
+                                                        : set_flag(parser, flag, text);
     }
     return refuse_unknown(parser, word, name);
 }
@@ -356,6 +374,8 @@ enum varve_status flags_parse(struct command_line *line, int count, char *const 
                 return REFUSE(&parser, "\"%.64s\" is not a flag; --help lists them", word);
             line->operands[line->operand_count++] = word;
             flags_ended |= line->stops_at_operand;
+        } else if (line->takes_command && line->operand_count > 1) {
+            return REFUSE(&parser, "write -- before the command, or its options would not reach it");
         } else if (strcmp(word, "--") == 0 && line->operands != NULL) {
             flags_ended = true;
             line->has_double_dash = true;

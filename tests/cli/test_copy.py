@@ -1,16 +1,19 @@
 """`varve cp` and `varve mv`. tests/cluster/test_groups.py has them in a sharded store."""
 
 import contextlib
+import os
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import harness
 import tokens
-from cli_case import FolderCase, start_daemon
-from constants import KEY_BYTES_MAX, MIB
+from cli_case import HANG_UP, FolderCase, http_response, json_lines, run_on_scripted_server, start_daemon
+from constants import KEY_BYTES_MAX, KIB, MIB
 from exit_status import VarveExit
 from lossy import LossyProxy
+from programs import varve_path
 
 PAGE_KEYS = 500  # as in cp_mv.c
 MOVE_ALL = ["mv", "--prefix", "a/", "b/"]
@@ -46,11 +49,63 @@ class InADirectory(CopyCase):
             ["--prefix", "", "b/"],
             ["--prefix", "a/", ""],
             ["--prefix", "a/", "b/", "c/"],
+            ["--prefix=", "b/"],
+            ["--prefix=a/"],
+            ["c/", "--prefix=a/"],  # either of them could be meant as the source
         ):
             self.varve("mv", "--overwrite", *operands, code=VarveExit.USAGE)
         self.varve("mv", "a/", "b/", code=VarveExit.NO_SUCH_KEY)
 
         self.assertEqual(self.stored_values(), {"a/b/1": b"v"})
+
+    @pytest.mark.quick
+    def test_the_source_is_on_the_left_wherever_prefix_stands(self):
+        for command, left in ("cp", {"live/1": b"new"}), ("mv", {}):
+            for operands in (
+                ["--prefix", "live/", "saved/"],
+                ["live/", "--prefix", "saved/"],
+                ["live/", "saved/", "--prefix"],
+                ["--prefix=live/", "saved/"],
+            ):
+                with self.subTest([command, *operands]):
+                    self.put_all({"live/1": b"new", "saved/1": b"old"})
+
+                    self.varve(command, *operands, "--overwrite")
+
+                    self.assertEqual(self.stored_values(), {**left, "saved/1": b"new"})
+
+    def test_the_help_shows_prefix_without_a_value(self):
+        for command in "cp", "mv":
+            self.assertRegex(self.varve_text("help", command), r"\n  --prefix  +both arguments")
+
+    def test_a_prefix_without_keys_cannot_be_copied_but_can_be_moved(self):
+        self.put_all({"users/1": b""})
+
+        for options in [], ["--dry-run"]:
+            arguments = ["--prefix", "usres/", "saved/", *options]
+
+            message = self.varve_stderr("cp", *arguments, code=VarveExit.NO_SUCH_KEY)
+
+            self.assertIn("usres/: no key has this prefix", message)
+            self.varve("mv", *arguments)
+
+    def test_a_dry_run_shows_the_first_five_old_and_new_names(self):
+        self.put_all({"a/%d" % number: b"" for number in range(6)})
+
+        message = self.varve_stderr("cp", "--prefix", "a/", "b", "--dry-run")
+
+        names = ["  a/%d -> b%d" % (number, number) for number in range(5)]
+        self.assertEqual(message.splitlines(), [*names, "6 keys would be copied"])
+
+    def test_a_copy_writes_nothing_without_its_temporary_file(self):
+        self.put_all({"a/1": b""})
+
+        message = self.varve_stderr(
+            "cp", "--prefix", "a/", "b/", env={"TMPDIR": "missing"}, code=VarveExit.OTHER_FAILURE
+        )
+
+        self.assertIn("a temporary file in missing: No such file or directory", message)
+        self.assertEqual(list(self.stored_values()), ["a/1"])
 
     def test_a_key_stays_if_its_new_name_would_be_too_long(self):
         longest = "a/".ljust(KEY_BYTES_MAX, "0")
@@ -114,6 +169,50 @@ class OnAServer(CopyCase):
             [("b/1", expiry, 5), ("c", expiry, harness.RecentMs())],
         )
 
+    def test_a_move_that_may_overwrite_gives_a_new_modification_time(self):
+        self.varve("batch", given=b'{"key":"a/1","value":"","modified_at_ms":5}')
+
+        self.varve(*MOVE_ALL, "--overwrite")
+
+        [item] = self.exported_items()
+        self.assertEqual(item["modified_at_ms"], harness.RecentMs())
+
+    def test_a_copy_has_one_snapshot_and_its_temporary_file_has_no_name(self):
+        keys = ["a/%04d" % number for number in range(PAGE_KEYS + 1)]
+        self.put_all(dict.fromkeys(keys, b"old"))
+        self.proxy.hold_requests(b"POST /kv/batch")
+        copy_all = ["cp", "--prefix", "a/", "b/"]
+
+        with ThreadPoolExecutor() as pool:
+            copy = pool.submit(self.varve, *copy_all, url=self.proxy.url, env={"TMPDIR": self.dir})
+            harness.until(lambda: self.proxy.held)
+            self.varve("put", keys[-1], "new")  # the first key of the second page
+            temporary_files = os.listdir(self.dir)
+            self.proxy.released.set()
+
+        copy.result()
+        self.assertEqual(self.varve("get", "b/%04d" % PAGE_KEYS), b"old")
+        self.assertEqual(temporary_files, [])
+
+    def test_a_copy_writes_nothing_if_its_temporary_file_cannot_grow(self):
+        """The small prefix fails only when stdio writes its buffer, after the last key."""
+        self.put_all({"small/1": b"x" * 2 * KIB})
+        self.put_all({"large/%d" % number: b"x" * 2 * KIB for number in range(100)})
+        limit_files_to_one_block = ["sh", "-c", 'trap "" XFSZ; ulimit -f 1; exec "$@"', "sh"]
+
+        for prefix in "small/", "large/":
+            command = [varve_path(), "--url", self.url, "cp", "--prefix", prefix, "b/"]
+            done = subprocess.run(
+                [*limit_files_to_one_block, *command],
+                env=harness.clean_env({"TMPDIR": self.dir}),
+                capture_output=True,
+                check=False,
+            )
+
+            self.assertEqual(done.returncode, VarveExit.OTHER_FAILURE)
+            self.assertRegex(done.stderr, b"a temporary file in .*File too large")
+            self.assertEqual(self.varve("count", "b/"), b"0\n")
+
     def test_a_dry_run_finds_collisions_and_changes_nothing(self):
         self.put_all({"a/1": b"", "a/2": b"", "b/1": b"old"})
         before = self.varve("export")
@@ -122,7 +221,7 @@ class OnAServer(CopyCase):
         message = self.varve_stderr(*MOVE_ALL, "--dry-run", "--overwrite")
 
         self.assertEqual(summary, {"written": 1, "skipped": 1, "complete": False, "dry_run": True})
-        self.assertEqual(message, "2 keys would be moved, replacing 1\n")
+        self.assertEqual(message, "  a/1 -> b/1\n  a/2 -> b/2\n2 keys would be moved, replacing 1\n")
         self.assertEqual(self.varve("export"), before)
 
     @pytest.mark.quick
@@ -179,6 +278,19 @@ class OnAServer(CopyCase):
 
         self.assertIn("0 keys moved, and perhaps more", message)
         self.assertEqual(self.stored_values(), {"b/1": b"v"})
+
+
+class OnAScriptedServer(CopyCase):
+    def test_a_copy_writes_nothing_if_its_snapshot_is_cut_off(self):
+        items = [{"key": "a/%04d" % number, "value": ""} for number in range(PAGE_KEYS + 1)]
+        without_last_line = http_response(200, json_lines(*items))
+
+        done, requests = run_on_scripted_server(
+            [without_last_line, HANG_UP], "cp", "--prefix", "a/", "b/"
+        )
+
+        self.assertEqual(done.returncode, VarveExit.UNREACHABLE, done.stderr)
+        self.assertEqual([request.split()[0] for request in requests], [b"GET"])
 
 
 class WithAToken(CopyCase):

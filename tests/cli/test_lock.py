@@ -107,6 +107,14 @@ class LockCase(RunsVarve, harness.Case):
 
 @pytest.mark.quick
 class Command(LockCase):
+    def test_without_the_double_dash_an_option_after_the_command_is_refused(self):
+        """varve knows these words too, and must not silently take them away from the command."""
+        for arguments in ["--json"], ["--timeout", "5s"], ["a", "--", "b"]:
+            done = self.varve_result("lock", self.lock, "echo", *arguments, code=VarveExit.USAGE)
+
+            self.assertIn(b"write -- before the command", done.stderr)
+        self.assertEqual(self.varve_lock("--ttl", "1h", "echo", "a"), b"a\n")
+
     def test_lock_exits_with_the_status_of_its_command_and_is_released(self):
         """As in a shell, 126 means "cannot be executed", and 127 "not found"."""
         arguments = ["", "--json", "-l"]  # varve must pass them on, and not take them as its own

@@ -174,7 +174,14 @@ enum cli_exit command_print_help(const struct cli_command *command, const char *
     }
     if (command->options != 0)
         printf("\n");
-    cli_print_options(command->options);
+
+    uint64_t options = command->options;
+    if (command->takes_prefixes) {
+        const struct flag prefix = {"prefix", FLAG_SWITCH, NULL, "both arguments are prefixes"};
+        puts(flag_describe(&prefix, (char[FLAG_TEXT_BYTES]){0}));
+        options &= ~WITH(prefix);
+    }
+    cli_print_options(options);
     return CLI_OK;
 }
 
@@ -366,9 +373,13 @@ static void report_foreign_option(const struct flag *flag, uint64_t allowed)
              others[0] != '\0' ? "this command takes " : "help COMMAND lists the options", others);
 }
 
-int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int count, char **arguments)
+int cli_parse(struct cli *cli, uint64_t allowed, const struct cli_command *command, int count, char **arguments)
 {
-    struct command_line line = {cli_flags, OPTION_COUNT, cli->options, arguments, stops_at_operand};
+    struct command_line line = {cli_flags, OPTION_COUNT, cli->options, arguments,
+                                .stops_at_operand = command == NULL,
+                                .takes_command = command != NULL && command->takes_command};
+    if (command != NULL && command->takes_prefixes)
+        line.operand_switch = &cli_flags[OPTION_prefix];
     struct varve_error error = {0};
     if (flags_parse(&line, count, arguments, &error) != VARVE_OK) {
         cli_note("%s", error.text);
@@ -392,7 +403,7 @@ enum cli_exit cli_run(struct cli *cli, const struct cli_command *command, int co
     /* Such a command parses its arguments itself, and would never see an option that stood before
      * its name. Parsing only the name, with no option allowed, refuses those. */
     if (command->takes_all) {
-        if (cli_parse(cli, 0, /* stops_at_operand */ false, 1, (char *[]){arguments[0]}) < 0)
+        if (cli_parse(cli, 0, command, 1, (char *[]){arguments[0]}) < 0)
             return CLI_USAGE;
         return command->run(cli, count, arguments);
     }
@@ -400,7 +411,7 @@ enum cli_exit cli_run(struct cli *cli, const struct cli_command *command, int co
     /* A command in the shell uses the shell's connection, so it cannot choose another. */
     const uint64_t global = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
     const uint64_t allowed = global | command->options | subcommand_all_options(command);
-    count = cli_parse(cli, allowed, /* stops_at_operand */ false, count, arguments);
+    count = cli_parse(cli, allowed, command, count, arguments);
     if (count < 0)
         return CLI_USAGE;
     if (GIVEN(cli, help))

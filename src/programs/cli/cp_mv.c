@@ -1,17 +1,22 @@
 /*
  * varve cp and varve mv. They read a page of keys, write it with conditions, and continue after it.
  * All operations for one key are in one batch, so a moved key always has exactly one of its names.
+ * A copy of a prefix takes its pages from a temporary file, into which it has saved a snapshot.
  */
+#include <errno.h>
 #include <string.h>
 
 #include "base/hash_slot.h"
+#include "base/text/log_escape.h"
 #include "programs/cli/command.h"
 #include "programs/common/key_successor.h"
+#include "programs/common/scratch_dir.h"
 
 /* A conflict makes the whole page be sent again, so pages are small. */
 #define PAGE_KEYS 500u
 #define PAGE_BYTES ((size_t)2 << 20)
 #define OPS_PER_KEY_MAX 4u
+#define SHOWN_KEYS 5u /* by a dry run */
 
 struct page {
     struct varve_client_op ops[OPS_PER_KEY_MAX * PAGE_KEYS];
@@ -66,7 +71,9 @@ static void add_ops(struct copy *copy, const struct varve_client_item *item,
     struct varve_client_op *ops = &copy->page.ops[copy->page.op_count];
     const bool is_dry = GIVEN(copy->cli, dry_run);
     struct varve_attributes attributes = item->attributes;
-    if (!copy->is_move) /* as with files, a copy gets a new modification time */
+    /* As with files, a copy gets a new modification time. So does a move that may replace a value:
+     * with an older time, If-Modified-Since would tell caches that nothing has changed. */
+    if (!copy->is_move || GIVEN(copy->cli, overwrite))
         attributes.modified_at_ms = 0;
 
     /* A copy cannot lose a write to its source, so it does not check that, and may cross slots. */
@@ -113,6 +120,12 @@ static enum varve_status add_item(void *context, const struct varve_client_item 
     struct varve_client_item saved = *item;
     saved.key.data = bytes->data;
     saved.value.data = new_key.data + new_key.size;
+    if (GIVEN(copy->cli, dry_run) && copy->read <= SHOWN_KEYS) {
+        char old_name[ESCAPE_SHORT_BYTES], new_name[ESCAPE_SHORT_BYTES];
+        progress_clear_line();
+        fprintf(stderr, "  %s -> %s\n", escape_short(item->key, old_name),
+                escape_short(new_key, new_name));
+    }
     if (new_key.size > VARVE_KEY_BYTES_MAX)
         report_skipped(copy, item->key, "skipped: its new name would be too long");
     else
@@ -146,7 +159,7 @@ static enum cli_exit copy_key(struct copy *copy)
     if (get.revision == 0)
         return cli_fail_key(
             CLI_ABSENT, copy->from,
-            "there is no such key; for the keys that begin with it, put --prefix before it");
+            "there is no such key; for the keys that begin with it, add --prefix");
 
     status = add_item(
         copy, &(struct varve_client_item){get.key, get.value, get.revision, get.attributes});
@@ -180,14 +193,94 @@ static enum cli_exit copy_pages(struct copy *copy, struct progress *progress)
     }
 }
 
+/* Appends an item to the file `context`: its struct, whose pointers are of no use there, and then
+ * its key and its value. */
+static enum varve_status save_item(void *context, const struct varve_client_item *item)
+{
+    FILE *file = context;
+    if (cli_interrupted)
+        return VARVE_CANCELLED;
+    const bool is_saved = fwrite(item, sizeof *item, 1, file) == 1 &&
+                          fwrite(item->key.data, item->key.size, 1, file) == 1 &&
+                          (item->value.size == 0 || fwrite(item->value.data, item->value.size, 1, file) == 1);
+    return is_saved ? VARVE_OK : status_of_errno(errno);
+}
+
+/* Reads the next item that save_item has written, by way of `bytes`, and adds it to the page.
+ * VARVE_END: the page is full, or the file has ended. */
+static enum varve_status add_saved_item(struct copy *copy, FILE *file, struct buf *bytes)
+{
+    struct varve_client_item item;
+    if (fread(&item, sizeof item, 1, file) != 1)
+        return ferror(file) != 0 ? status_of_errno(errno) : VARVE_END;
+    RETURN_UNLESS_OK(buf_reserve(bytes, item.key.size + item.value.size));
+    if (fread(bytes->data, item.key.size + item.value.size, 1, file) != 1)
+        return status_of_errno(ferror(file) != 0 ? errno : EIO);
+    item.key.data = bytes->data;
+    item.value.data = bytes->data + item.key.size;
+    return add_item(copy, &item);
+}
+
+static enum cli_exit fail_temporary_file(enum varve_status status)
+{
+    return cli_fail(CLI_OTHER, "a temporary file in %s: %s; TMPDIR selects another folder",
+                    scratch_folder(), status_reason(status));
+}
+
+/* Saves one snapshot of the prefix, or one of each group, in the empty `file`, and only then writes
+ * the copies. Writing in between would hold up the stream, which the server would then cut off. */
+static enum cli_exit copy_through_file(struct copy *copy, FILE *file, struct progress *progress)
+{
+    const struct varve_client_range range = {.prefix = copy->from};
+    enum varve_status status = STORE_CALL(copy->cli->store, range, &range, save_item, file, NULL);
+    if (cli_interrupted)
+        return CLI_INTERRUPTED;
+    if (ferror(file) != 0)
+        return fail_temporary_file(status);
+    if (status != VARVE_OK)
+        return cli_fail_store(copy->cli, status, NULL);
+    if (fseeko(file, 0, SEEK_SET) != 0) /* it also writes what is still buffered */
+        return fail_temporary_file(status_of_errno(errno));
+
+    struct buf bytes = {0};
+    enum cli_exit result = CLI_OK;
+    while (result == CLI_OK && feof(file) == 0) {
+        clear_page(&copy->page);
+        do
+            status = add_saved_item(copy, file, &bytes);
+        while (status == VARVE_OK);
+        result = status == VARVE_END ? write_page(copy) : fail_temporary_file(status);
+        progress_set(progress, copy->read);
+    }
+    buf_deinit(&bytes);
+    return result;
+}
+
+static enum cli_exit copy_snapshot(struct copy *copy, struct progress *progress)
+{
+    FILE *file = scratch_file_open();
+    if (file == NULL)
+        return fail_temporary_file(status_of_errno(errno));
+    const enum cli_exit result = copy_through_file(copy, file, progress);
+    (void)fclose(file); /* its content is no longer needed */
+    return result;
+}
+
 static enum cli_exit copy_prefix(struct copy *copy)
 {
     struct cli *cli = copy->cli;
     struct progress progress;
     cli_warn_of_wildcard(cli, copy->from);
     progress_begin(&progress, "keys", /* has_output */ false, /* total */ 0);
-    const enum cli_exit result = copy_pages(copy, &progress);
+    /* A move needs no snapshot, because it checks the revision of each key when it writes. */
+    const bool needs_snapshot = !copy->is_move && !GIVEN(cli, dry_run);
+    const enum cli_exit result =
+        needs_snapshot ? copy_snapshot(copy, &progress) : copy_pages(copy, &progress);
     progress_end(&progress);
+
+    /* A mistyped prefix must not pass for a copy. A move that is repeated finds no keys either. */
+    if (result == CLI_OK && copy->read == 0 && !copy->is_move)
+        return cli_fail_key(CLI_ABSENT, copy->from, "no key has this prefix");
     if (result != CLI_OK || !copy->is_move || copy->skipped > 0 || GIVEN(cli, dry_run))
         return result;
 
@@ -228,17 +321,11 @@ static enum cli_exit print_summary(const struct copy *copy, enum cli_exit result
     return result;
 }
 
-static enum cli_exit copy_or_move(struct cli *cli, int count, char **operands, bool is_move)
+static enum cli_exit copy_or_move(struct cli *cli, char **operands, bool is_move)
 {
     const bool is_prefix = GIVEN(cli, prefix);
-    if (is_prefix && TEXT_OF(cli, prefix)[0] == '\0')
-        return cli_fail(CLI_USAGE, "--prefix is empty");
-    if (count != (is_prefix ? 1 : 2))
-        return cli_fail(CLI_USAGE, "expected KEY NEW_KEY, or --prefix PREFIX NEW_PREFIX");
-
     struct varve_slice from = {0}, to = {0};
-    if (!cli_read_key(cli, is_prefix ? TEXT_OF(cli, prefix) : operands[0], &from) ||
-        !cli_read_key(cli, operands[count - 1], &to))
+    if (!cli_read_key(cli, operands[0], &from) || !cli_read_key(cli, operands[1], &to))
         return CLI_USAGE;
     if (varve_slice_compare(from, to) == 0)
         return cli_fail(CLI_USAGE, "the source and the destination are the same");
@@ -262,12 +349,12 @@ static enum cli_exit copy_or_move(struct cli *cli, int count, char **operands, b
 
 static enum cli_exit run_cp(struct cli *cli, int count, char **operands)
 {
-    return copy_or_move(cli, count, operands, /* is_move */ false);
+    return copy_or_move(cli, operands, /* is_move */ false);
 }
 
 static enum cli_exit run_mv(struct cli *cli, int count, char **operands)
 {
-    return copy_or_move(cli, count, operands, /* is_move */ true);
+    return copy_or_move(cli, operands, /* is_move */ true);
 }
 
 const struct cli_command command_cp = {
@@ -275,7 +362,9 @@ const struct cli_command command_cp = {
     .operands = "[--prefix] KEY NEW_KEY",
     .summary = "copy a key, or all keys with a prefix",
     .options = WITH(prefix) | WITH(overwrite) | WITH(dry_run) | WITH(no_sync),
+    .operands_min = 2,
     .operands_max = 2,
+    .takes_prefixes = true,
     .destroys_data = true,
     .needs = NEEDS_STORE,
     .run = run_cp,
@@ -286,7 +375,9 @@ const struct cli_command command_mv = {
     .operands = "[--prefix] KEY NEW_KEY",
     .summary = "rename a key, or all keys with a prefix",
     .options = WITH(prefix) | WITH(overwrite) | WITH(dry_run) | WITH(no_sync),
+    .operands_min = 2,
     .operands_max = 2,
+    .takes_prefixes = true,
     .destroys_data = true,
     .needs = NEEDS_STORE,
     .run = run_mv,

@@ -5,6 +5,7 @@
 #include "programs/common/scratch_dir.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
@@ -56,14 +57,29 @@ static enum varve_status create_store_dir(struct scratch *scratch, struct varve_
     return VARVE_OK;
 }
 
-enum varve_status scratch_create(struct scratch *scratch, const char *purpose,
-                                 struct varve_error *ret_error)
+const char *scratch_folder(void)
 {
     /* The default place is /var/tmp, because /tmp is often in memory. */
     const char *folder = getenv("TMPDIR");
-    if (folder == NULL || folder[0] == '\0')
-        folder = "/var/tmp";
+    return folder != NULL && folder[0] != '\0' ? folder : "/var/tmp";
+}
 
+FILE *scratch_file_open(void)
+{
+    /* Not all file systems have O_TMPFILE, and tmpfile ignores TMPDIR. */
+    char path[FILENAME_BYTES_MAX];
+    snprintf(path, sizeof path, "%s/varve-XXXXXX", scratch_folder());
+    const int fd = mkostemp(path, O_CLOEXEC);
+    FILE *file = fd >= 0 && unlink(path) == 0 ? fdopen(fd, "w+") : NULL;
+    if (file == NULL && fd >= 0)
+        close(fd);
+    return file;
+}
+
+enum varve_status scratch_create(struct scratch *scratch, const char *purpose,
+                                 struct varve_error *ret_error)
+{
+    const char *folder = scratch_folder();
     char name[FILENAME_BYTES_MAX];
     uint64_t random = 0;
     enum varve_status status = env_random(env_posix(), &random, sizeof random);

@@ -5,6 +5,8 @@
 #ifndef PROGRAMS_COMMON_SCRATCH_DIR_H
 #define PROGRAMS_COMMON_SCRATCH_DIR_H
 
+#include <stdio.h>
+
 #include "engine/backup/staged_dir.h"
 
 /* The real environment, but it hides a part of a disk's free space. A temporary store often shares
@@ -33,6 +35,13 @@ MUST_CHECK enum varve_status scratch_create(struct scratch *scratch, const char 
 
 /* Removes the directory and its store, which must be closed. VARVE_IO: something is left. */
 MUST_CHECK enum varve_status scratch_remove(struct scratch *scratch, struct varve_error *ret_error);
+
+/* Returns the folder for temporary data: TMPDIR, or else /var/tmp. */
+const char *scratch_folder(void);
+
+/* Opens a new, private file in that folder, for writing and reading. It has no name, so it goes away
+ * when it is closed or the process dies. Returns NULL and sets errno after a failure. */
+FILE *scratch_file_open(void);
 
 /* Sets the handler of the signals that ask a command to stop, so that it can remove its files
  * first. SIG_DFL undoes that. A signal that is ignored, as under nohup, stays ignored. The handler
