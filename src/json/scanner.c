@@ -133,14 +133,20 @@ struct varve_slice scanner_find_path(struct varve_slice object, const char *path
     return found;
 }
 
-struct varve_slice scanner_take_unbroken(struct scanner *scanner)
+size_t scanner_compact(struct varve_slice text, uint8_t *out)
 {
-    scanner_skip_blanks(scanner);
-    const uint8_t *from = scanner->at, *at = from, *end = scanner->end;
-    while (at<end && * at> ' ') /* outside strings, valid JSON has no other control characters */
-        at = (*at == '"' ? string_end(at + 1, end) : at) + 1;
-    scanner->at = at;
-    return varve_slice_of(from, (size_t)(at - from));
+    size_t size = 0;
+    for (const uint8_t *at = text.data, *end = at + text.size; at < end; at++) {
+        if (*at == '"') {
+            const size_t string_size = (size_t)(string_end(at + 1, end) - at) + 1;
+            memcpy(out + size, at, string_size);
+            size += string_size;
+            at += string_size - 1;
+        } else if (*at > ' ') { /* outside strings, all lower bytes of valid JSON are white space */
+            out[size++] = *at;
+        }
+    }
+    return size;
 }
 
 bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count)

@@ -83,9 +83,9 @@ struct varve_slice scanner_find_member(struct varve_slice object, const char *na
  * nested object: a.b is the member b of the member a. `object` must be valid JSON. */
 struct varve_slice scanner_find_path(struct varve_slice object, const char *path);
 
-/* Skips white space, and takes the text up to the next white space outside a string. These pieces
- * add up to the compact form of the JSON. The scanner's text must be valid JSON. */
-struct varve_slice scanner_take_unbroken(struct scanner *scanner);
+/* Copies `text`, which must be valid JSON, without the white space between its tokens. `out` needs
+ * room for all of `text`. Returns the size of the copy. */
+size_t scanner_compact(struct varve_slice text, uint8_t *out);
 
 /* Returns whether `quoted`, a JSON string with its quotes, stands for the UTF-8 `text`. */
 bool scanner_string_is(struct varve_slice quoted, struct varve_slice text);

@@ -24,7 +24,7 @@ struct input {
     size_t read_bytes; /* the size of the smallest read */
 
     /* For a pipe, and otherwise NULL. It is called several times a second while a read waits for
-     * data, and its failure becomes that of the read. Nothing of `file` may be buffered by stdio. */
+     * data, and its failure becomes that of the read. stdio must hold no bytes of `file`. */
     enum varve_status (*on_pause)(void *context);
     void *context;
     uint64_t pause_at_ms; /* from this time on, an empty pipe counts as a pause */

@@ -163,8 +163,8 @@ static enum varve_status read_object(struct records *records, struct varve_slice
     RETURN_UNLESS_OK(read_value(records->input, ret_record));
 
     buf_clear(&records->document);
-    for (struct scanner scanner = scanner_of(*ret_record); scanner.at < scanner.end;)
-        RETURN_UNLESS_OK(buf_append_slice(&records->document, scanner_take_unbroken(&scanner)));
+    RETURN_UNLESS_OK(buf_reserve(&records->document, ret_record->size));
+    records->document.size = scanner_compact(*ret_record, records->document.data);
     *ret_record = buf_slice(&records->document);
     return VARVE_OK;
 }
@@ -213,8 +213,8 @@ static enum varve_status skip_to_field(struct records *records, const char *path
 static enum varve_status begin_named_array(struct records *records)
 {
     struct input *input = records->input;
-    records->format = RECORDS_WRAPPED_ARRAY;
     RETURN_UNLESS_OK(input_find_record(input, JSON_BLANKS));
+    records->format = RECORDS_WRAPPED_ARRAY;
     RETURN_UNLESS_OK(skip_expected(input, "{", "a JSON object, which has the field of --records"));
     const enum varve_status status =
         skip_to_field(records, records->array_field, /* needs_comma */ false, /* is_exact */ false);
