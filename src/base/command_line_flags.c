@@ -375,7 +375,8 @@ enum varve_status flags_parse(struct command_line *line, int count, char *const 
             line->operands[line->operand_count++] = word;
             flags_ended |= line->stops_at_operand;
         } else if (line->takes_command && line->operand_count > 1) {
-            return REFUSE(&parser, "write -- before the command, or its options would not reach it");
+            return REFUSE(&parser,
+                          "write -- before the command, or its options would not reach it");
         } else if (strcmp(word, "--") == 0 && line->operands != NULL) {
             flags_ended = true;
             line->has_double_dash = true;

@@ -78,14 +78,14 @@ struct command_line {
     /* Receives the operands and a NULL. May be the arguments themselves. NULL: none is allowed. */
     char **operands;
     bool stops_at_operand; /* everything after the first operand is an operand, too */
-    /* NULL, or a flag that is a switch here, whatever its kind. --name=TEXT means --name TEXT, where
-     * TEXT must be the first operand. */
+    /* NULL, or a flag that is a switch here, whatever its kind. --name=TEXT means --name TEXT,
+     * where TEXT must be the first operand. */
     const struct flag *operand_switch;
     /* The second operand is a program. A flag after it is refused, because it may be meant for that
      * program; -- before the program passes it on. */
     bool takes_command;
-    int operand_count;     /* result */
-    bool has_double_dash;  /* result: -- has ended the flags */
+    int operand_count;    /* result */
+    bool has_double_dash; /* result: -- has ended the flags */
 };
 
 /* Parses `arguments[1]` to `arguments[count - 1]` into the values and operands of `line`. If

@@ -9,7 +9,14 @@ import pytest
 
 import harness
 import tokens
-from cli_case import HANG_UP, FolderCase, http_response, json_lines, run_on_scripted_server, start_daemon
+from cli_case import (
+    HANG_UP,
+    FolderCase,
+    http_response,
+    json_lines,
+    run_on_scripted_server,
+    start_daemon,
+)
 from constants import KEY_BYTES_MAX, KIB, MIB
 from exit_status import VarveExit
 from lossy import LossyProxy
@@ -221,7 +228,9 @@ class OnAServer(CopyCase):
         message = self.varve_stderr(*MOVE_ALL, "--dry-run", "--overwrite")
 
         self.assertEqual(summary, {"written": 1, "skipped": 1, "complete": False, "dry_run": True})
-        self.assertEqual(message, "  a/1 -> b/1\n  a/2 -> b/2\n2 keys would be moved, replacing 1\n")
+        self.assertEqual(
+            message, "  a/1 -> b/1\n  a/2 -> b/2\n2 keys would be moved, replacing 1\n"
+        )
         self.assertEqual(self.varve("export"), before)
 
     @pytest.mark.quick

@@ -373,9 +373,13 @@ static void report_foreign_option(const struct flag *flag, uint64_t allowed)
              others[0] != '\0' ? "this command takes " : "help COMMAND lists the options", others);
 }
 
-int cli_parse(struct cli *cli, uint64_t allowed, const struct cli_command *command, int count, char **arguments)
+int cli_parse(struct cli *cli, uint64_t allowed, const struct cli_command *command, int count,
+              char **arguments)
 {
-    struct command_line line = {cli_flags, OPTION_COUNT, cli->options, arguments,
+    struct command_line line = {cli_flags,
+                                OPTION_COUNT,
+                                cli->options,
+                                arguments,
                                 .stops_at_operand = command == NULL,
                                 .takes_command = command != NULL && command->takes_command};
     if (command != NULL && command->takes_prefixes)

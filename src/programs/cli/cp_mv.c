@@ -157,9 +157,8 @@ static enum cli_exit copy_key(struct copy *copy)
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, &copy->from);
     if (get.revision == 0)
-        return cli_fail_key(
-            CLI_ABSENT, copy->from,
-            "there is no such key; for the keys that begin with it, add --prefix");
+        return cli_fail_key(CLI_ABSENT, copy->from,
+                            "there is no such key; for the keys that begin with it, add --prefix");
 
     status = add_item(
         copy, &(struct varve_client_item){get.key, get.value, get.revision, get.attributes});
@@ -200,9 +199,10 @@ static enum varve_status save_item(void *context, const struct varve_client_item
     FILE *file = context;
     if (cli_interrupted)
         return VARVE_CANCELLED;
-    const bool is_saved = fwrite(item, sizeof *item, 1, file) == 1 &&
-                          fwrite(item->key.data, item->key.size, 1, file) == 1 &&
-                          (item->value.size == 0 || fwrite(item->value.data, item->value.size, 1, file) == 1);
+    const bool is_saved =
+        fwrite(item, sizeof *item, 1, file) == 1 &&
+        fwrite(item->key.data, item->key.size, 1, file) == 1 &&
+        (item->value.size == 0 || fwrite(item->value.data, item->value.size, 1, file) == 1);
     return is_saved ? VARVE_OK : status_of_errno(errno);
 }
 

@@ -39,8 +39,8 @@ MUST_CHECK enum varve_status scratch_remove(struct scratch *scratch, struct varv
 /* Returns the folder for temporary data: TMPDIR, or else /var/tmp. */
 const char *scratch_folder(void);
 
-/* Opens a new, private file in that folder, for writing and reading. It has no name, so it goes away
- * when it is closed or the process dies. Returns NULL and sets errno after a failure. */
+/* Opens a new, private file in that folder, for writing and reading. It has no name, so it goes
+ * away when it is closed or the process dies. Returns NULL and sets errno after a failure. */
 FILE *scratch_file_open(void);
 
 /* Sets the handler of the signals that ask a command to stop, so that it can remove its files
