@@ -484,6 +484,9 @@ The guide is _backup.md_.
 	*sh*(1). A JSON object or array needs no quotes, and is taken as it is typed, as in
 	*PUT user:1 {"name": "Alice"}*. Lines may end with CR LF. To leave, type *quit* or Ctrl-D.
 
+	*STATS*, in upper case, prints a summary of one screen. It begins with *memtable_size*, in bytes,
+	and *num_sstables*. *stats* prints all statistics.
+
 	Ctrl-C clears the line, or stops the running command. If that command is still waiting, a second
 	Ctrl-C leaves the shell.
 

@@ -475,6 +475,19 @@ class Server(SharedServerCase):
         self.assertGreaterEqual(len(statistics), 5, "STATS prints many lines")
         self.assertNotEqual(lines[-1], "v", "the get after QUIT has run")
 
+    def test_shell_has_a_summary_of_one_screen_for_upper_case_stats(self):
+        screen_lines = 24
+
+        summary = self.varve_text("shell", given=b"PUT k v\nFLUSH\nSTATS\n").splitlines()[2:]
+        everything = self.varve_text("shell", given=b"stats\n").splitlines()
+
+        numbers = {name: int(number) for name, number in map(str.split, summary)}
+        self.assertEqual(list(numbers)[:2], ["memtable_size", "num_sstables"])
+        for name in "num_sstables", "sstable_bytes", "memory_bytes", "revision", "puts", "flushes":
+            self.assertGreater(numbers[name], 0, name)
+        self.assertLess(len(summary), screen_lines)
+        self.assertGreater(len(everything), screen_lines)
+
     def test_shell_script_refuses_a_put_without_a_value(self):
         self.varve("shell", given=b"put %s\n" % self.key("empty"), code=VarveExit.USAGE)
 

@@ -84,6 +84,31 @@ static enum varve_status print_flat(const char *name, json_t *value)
     return output_format("%-40s %s\n", name, json_is_true(value) ? "true" : "false");
 }
 
+/* Prints the few statistics of the shell's STATS, under the names that small stores give them. */
+static enum varve_status print_summary(json_t *document)
+{
+    static const struct {
+        const char *name, *path;
+    } rows[] = {
+        {"memtable_size", "memtable.bytes"},
+        {"num_sstables", "disk.tables"},
+        {"sstable_bytes", "disk.table_bytes"},
+        {"wal_bytes", "disk.wal_bytes"},
+        {"memory_bytes", "memory.used_bytes"},
+        {"revision", "store.revision"},
+        {"puts", "store.puts"},
+        {"gets", "store.gets"},
+        {"deletes", "store.deletes"},
+        {"flushes", "compaction.flushes"},
+        {"compactions", "compaction.compactions"},
+        {"write_stalls", "stalls.count"},
+    };
+    for (size_t i = 0; i < ARRAY_COUNT(rows); i++)
+        RETURN_UNLESS_OK(
+            output_format("%-14s %.0f\n", rows[i].name, member_at_path(document, rows[i].path)));
+    return VARVE_OK;
+}
+
 /* Runs `varve stats`: prints each statistic on a line, or with --json the whole document. */
 static enum cli_exit stats(struct cli *cli, int count, char **operands)
 {
@@ -97,7 +122,7 @@ static enum cli_exit stats(struct cli *cli, int count, char **operands)
     json_t *document = api_parse(text);
     if (document == NULL)
         return cli_fail(CLI_OTHER, "%s", varve_status_text(VARVE_CORRUPT));
-    status = print_flat("", document);
+    status = cli->is_upper_case ? print_summary(document) : print_flat("", document);
     json_decref(document);
     if (status != VARVE_OK)
         return cli_fail(CLI_OTHER, "%s", varve_status_text(status));

@@ -51,7 +51,7 @@ static enum cli_exit run_command(struct shell *shell, const struct cli_command *
     struct cli own = {.commands = shell->cli->commands,
                       .shell = shell->cli,
                       .in_shell = true,
-                      .says_nil = is_upper_case};
+                      .is_upper_case = is_upper_case};
     own.options[OPTION_json] = shell->cli->options[OPTION_json];
     own.options[OPTION_key64] = shell->cli->options[OPTION_key64];
     enum cli_exit result = cli_run(&own, command, count, words);
