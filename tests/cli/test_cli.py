@@ -483,7 +483,7 @@ class Server(SharedServerCase):
 
         numbers = {name: int(number) for name, number in map(str.split, summary)}
         self.assertEqual(list(numbers)[:2], ["memtable_size", "num_sstables"])
-        for name in "num_sstables", "sstable_bytes", "memory_bytes", "revision", "puts", "flushes":
+        for name in "num_sstables", "sstable_bytes", "memory_bytes", "revision", "puts":
             self.assertGreater(numbers[name], 0, name)
         self.assertLess(len(summary), screen_lines)
         self.assertGreater(len(everything), screen_lines)

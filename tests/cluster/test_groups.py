@@ -179,6 +179,9 @@ class Life(unittest.TestCase):
             ["--prefix", "k/", "new/", "--dry-run"],
         ):
             self.assertIn("between slots", varve(self.a, "mv", *operands, code=VarveExit.REFUSED))
+        varve(self.a, "cp", "--prefix", "old/", "saved/")  # reads from both groups
+        self.assertEqual(varve(self.b, "count", "saved/"), "2\n")
+        varve(self.a, "del", "--prefix", "saved/", "--yes")
         varve(self.a, "mv", "--prefix", "old/", "new/")  # each key keeps its tag
 
         self.assertCountEqual(
