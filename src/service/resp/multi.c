@@ -94,13 +94,10 @@ enum varve_status multi_discard(struct call *call)
 
 enum varve_status multi_unwatch(struct call *call)
 {
-    struct session_queue *queue = &call->session->queue;
     reply_ok(call->reply);
-    if (queue->is_open)
+    if (call->session->queue.is_open)
         return VARVE_OK; /* keep the watches for a retry of EXEC, which clears them at its end */
-    queue->has_errors = false;
-    buf_clear(&queue->watched);
-    buf_clear(&queue->watched_keys);
+    session_queue_clear(call->session);
     return VARVE_OK;
 }
 

@@ -248,6 +248,14 @@ void session_restore_name(struct session *session); /* to the one that it had at
 MUST_CHECK enum varve_status session_reserve_paused(struct session *session);
 /* Gives back the memory for bodies that the input and the queue do not need. */
 void session_reduce_input(struct session *session);
+/* Reserves the memory for listing all arguments of the command that is being parsed, and fails like
+ * work_reserve. */
+MUST_CHECK enum varve_status session_reserve_arguments(struct session *session);
+/* Makes the parser begin a command at `in_at`, and frees long lists of arguments. */
+void session_reset_parser(struct session *session);
+/* Plans a wait for the memory that the input or its arguments have just been denied. The caller
+ * then hands the session over. */
+void session_plan_input_wait(struct session *session);
 /* Clears `progress`. May wait for the disk if the command has an iterator. */
 void session_end_command(struct session *session);
 

@@ -11,7 +11,7 @@ from class_daemon import DaemonPerClass
 from constants import MIB, UNAUTHENTICATED_TRIES
 from harness import ACCEPT_NDJSON, RAW, free_port
 from http_client import ProtocolError, make_request
-from probes import count_unlogged, limit_receive_buffer, metric, reset_on_close, server_stats
+from probes import count_unlogged, limit_receive_buffer, memory_mib, metric, reset_on_close, server_stats
 from resp import ReplyError, Resp, pack
 from tokens import TOKENS, AccessCase, bearer, bearer_token, token_lines, write_private
 
@@ -344,6 +344,72 @@ class Revocation(BothPortsCase):
         self.assertEqual(
             conn.pipeline([("auth", TOKENS["root"][1]), ("set", "a", "b")]), ["OK", "OK"]
         )
+
+
+class ArgumentLists(BothPortsCase):
+    """The server lists the arguments of a command, which takes far more memory than empty arguments
+    do on the wire."""
+
+    LISTED_BYTES = 32  # for each argument
+    COUNT = 500_000
+    settings = {"bodies_in_flight_bytes": "32MiB", "request_timeout": NEVER, "body_min_rate": "0"}
+    COMMAND = pack("unknown", *[b""] * (COUNT - 1))
+
+    def wait_until_charged(self):
+        self.daemon.until(
+            lambda: self.server_stat("body_bytes_in_flight") >= self.COUNT * self.LISTED_BYTES
+        )
+
+    def begin_command_that_takes_the_tokens_share(self):
+        """Its lists and its input take over half of the 32 MiB, and its last byte is missing."""
+        conn = self.resp("both")
+        conn.send(self.COMMAND[:-1])
+        self.wait_until_charged()
+        return conn
+
+    def test_the_lists_are_charged_from_before_the_commands_last_byte_until_its_reply(self):
+        conn = self.begin_command_that_takes_the_tokens_share()
+
+        conn.send(self.COMMAND[-1:])
+
+        self.assertRaisesRegex(ReplyError, "unknown command", conn.reply)
+        self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") == 0)
+
+    def test_a_command_waits_for_the_memory_of_its_lists_after_earlier_writes_are_committed(self):
+        holder, waiter = self.begin_command_that_takes_the_tokens_share(), self.resp("both")
+        keys = ["k"] * 2100  # their lists exceed the 64 KiB that need no reservation
+
+        waiter.send(pack("incr", "k") + pack("exists", *keys) + pack("incr", "k"))
+        self.assertEqual(waiter.reply(), 1)
+        waiting = 'QQQ'
+        self.daemon.until(lambda: metric(self.daemon, waiting, bearer("root")) == 1)
+        holder.close()
+
+        self.assertEqual([waiter.reply(), waiter.reply()], [len(keys), 2])
+
+    @pytest.mark.integration  # sanitizers replace the allocator, so it needs the release build
+    def test_connections_that_stay_busy_do_not_keep_their_lists(self):
+        before_mib, pool = memory_mib(self.daemon, "RssAnon"), []
+
+        for _ in range(20):
+            pool.append(self.resp("reader"))
+            pool[-1].send(self.COMMAND)
+            self.assertRaisesRegex(ReplyError, "unknown command", pool[-1].reply)
+            for conn in pool:  # the buffers of an idle connection would be freed anyway
+                conn.call("ping")
+
+        # The allocator may keep some freed memory, but not that of half the connections.
+        growth = (memory_mib(self.daemon, "RssAnon") - before_mib) * MIB
+        self.assertLess(growth, len(pool) // 2 * self.COUNT * self.LISTED_BYTES)
+
+    def test_unwatch_gives_back_the_memory_of_the_watched_keys(self):
+        conn = self.resp("reader")
+        conn.call("watch", *("%01000d" % number for number in range(100)))  # over 64 KiB
+        self.assertGreater(self.server_stat("body_bytes_in_flight"), 0)
+
+        conn.call("unwatch")
+
+        self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") == 0)
 
 
 class LastToken(BothPortsCase):
