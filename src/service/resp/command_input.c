@@ -276,8 +276,10 @@ static enum input_result read_first_line(struct command_input *input, struct var
     if (result != INPUT_COMPLETE)
         return result;
 
-    struct varve_slice line = varve_slice_of(bytes.data, end);
     input->at = end + 1;
+    if (end > 0 && bytes.data[end - 1] == '\r') /* telnet ends its lines with CR LF */
+        end--;
+    const struct varve_slice line = varve_slice_of(bytes.data, end);
     if (end == 0) /* an empty line is a command without arguments */
         return INPUT_COMPLETE;
     if (is_from_browser(line))

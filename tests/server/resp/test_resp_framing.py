@@ -42,6 +42,21 @@ class Lines(CommandCase):
             with self.subTest(piece_bytes=piece_bytes):
                 self.assertEqual(self.send_and_read_all(commands, piece_bytes), replies)
 
+    def test_a_line_may_end_with_cr_lf(self):
+        dialogue = [
+            (b"PUT typed 2\r\nx\r", b"OK\n"),  # a value keeps its CR
+            (b"\r\n", b""),
+            (b"GET typed\n", b"OK 2\nx\r"),
+            (b"GET typed\r\n", b"OK 2\nx\r"),
+            (b"DELETE typed\r\n", b"OK\n"),
+            (b"GET typed\n", b"NOTFOUND\n"),
+        ]
+        commands, replies = (b"".join(side) for side in zip(*dialogue))
+
+        for piece_bytes in (ALL_AT_ONCE, 1):
+            with self.subTest(piece_bytes=piece_bytes):
+                self.assertEqual(self.send_and_read_all(commands, piece_bytes), replies)
+
     def test_the_connection_continues_after_an_error_if_the_commands_end_is_known(self):
         long_key = b"k" * (KEY_BYTES_MAX + 1)
         # This value must be skipped. If it were taken for commands, there would be more replies.
