@@ -336,6 +336,8 @@ static void revoke_tokens(struct event_loop *loop)
             cancel_set(c->cancel, CANCEL_REVOKED);
         if (c->alarm_ms != 0) /* wake a sleeping request, so that it can respond */
             event_loop_set_alarm(loop, c, loop->now_ms);
+        if (loop->protocol->on_revoked != NULL)
+            loop->protocol->on_revoked(c);
         event_loop_forget_token(
             loop, c,
             c->phase >= CONNECTION_BODY ? REVOKED_MS : loop->settings->config.header_timeout_ms);

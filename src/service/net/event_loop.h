@@ -51,6 +51,9 @@ struct protocol {
     void (*on_tick)(struct event_loop *loop, struct connection *connection);
     /* Wakes the connection's request (event_loop_set_alarm). NULL if the protocol sets no alarm. */
     void (*on_alarm)(struct connection *connection);
+    /* Notes that the connection's token has expired, or was revoked or changed. It must not remove
+     * any connection. May be NULL. */
+    void (*on_revoked)(struct connection *connection);
 };
 
 struct event_loop {

@@ -98,6 +98,7 @@ struct session {
 
     /* authentication */
     struct access access;      /* valid unless the peer is unauthenticated */
+    bool is_revoked;           /* its token is no longer valid, so the connection is to be closed */
     struct buf name;           /* owned: set by CLIENT SETNAME */
     bool wants_other_database; /* the last SELECT was refused, and so are commands on data */
     bool is_readonly;          /* between READONLY and READWRITE: reads may be stale */

@@ -462,10 +462,10 @@ class Operation(PrefixCase):
                 self.daemon.wait_for_log_lines(mark)[0], "token=app .*outcome=insufficient_scope"
             )
 
-    def test_a_reload_that_changes_the_prefix_signs_out_the_sessions_of_the_token(self):
+    def test_a_reload_that_changes_the_prefix_closes_the_sessions_of_the_token(self):
         conn = self.session("app")
         self.addCleanup(self.reload_with_prefix, "app/", key_inside="app/1")
 
         self.reload_with_prefix(percent(b"z"), key_inside="z")
 
-        self.daemon.until(lambda: "NOAUTH" in reply_text(conn, "get", "app/1"))
+        self.assertEqual(conn.read_to_end(), b"")

@@ -335,15 +335,15 @@ class Revocation(BothPortsCase):
         self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") == 0)
         self.assertEqual(self.request("root", "GET", "/kv/late").status, 404)
 
-    def test_an_idle_session_whose_token_is_revoked_may_sign_in_with_another(self):
-        conn = self.resp("writer")
+    def test_only_the_redis_connections_of_changed_or_revoked_tokens_are_closed(self):
+        """A Redis client sends its token only when it connects."""
+        changed, revoked, kept = self.resp("both"), self.resp("writer"), self.resp("root")
 
-        self.revoke_all_but_root()
+        self.revoke_all_but_root(both=("read,write,metrics", TOKENS["both"][1]))
 
-        self.assertRaisesRegex(ReplyError, "NOAUTH", conn.call, "set", "a", "b")
-        self.assertEqual(
-            conn.pipeline([("auth", TOKENS["root"][1]), ("set", "a", "b")]), ["OK", "OK"]
-        )
+        self.assertEqual((changed.read_to_end(), revoked.read_to_end()), (b"", b""))
+        for conn in (kept, self.resp("both")):
+            self.assertEqual(conn.call("set", "a", "b"), "OK")
 
 
 class ArgumentLists(BothPortsCase):

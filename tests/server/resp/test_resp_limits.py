@@ -103,15 +103,15 @@ class Access(CommandCase):
         for command in ("flushdb", "flushall"):
             self.assert_no_permission(self.connect_as("ops"), command)
 
-    def test_an_open_connection_loses_a_token_that_a_reload_removes(self):
+    def test_a_connection_is_closed_when_a_reload_removes_its_token(self):
         conn = self.resp()
         self.assertEqual(conn.pipeline([("auth", "short-lived"), ("set", "a", "1")]), ["OK", "OK"])
 
         write_private(self.token_file, token_lines(TOKENS))
         self.daemon.signal(signal.SIGHUP)
 
-        with self.assertRaisesRegex(ReplyError, "NOAUTH"):
-            self.daemon.until(lambda: conn.call("set", "a", "1") != "OK", "the token still works")
+        self.assertEqual(conn.read_to_end(), b"")
+        self.assertRaisesRegex(ReplyError, "WRONGPASS", self.resp().call, "auth", "short-lived")
 
     def test_without_tokens_the_port_may_not_listen_on_all_addresses(self):
         done = run_varved("--check-config", "--resp-listen=0.0.0.0:6380")

@@ -213,7 +213,7 @@ class Commands(Secured):
         self.varve("token", "revoke", "app")
         self.create_token("app")
 
-        self.assertIn("NOAUTH", str(session.pipeline([("exec",)])))
+        self.assertEqual(session.read_to_end(), b"")
         stream.read_to_end()  # it would time out if the stream were still open
         self.varve("get", "k", exits=VarveExit.NO_SUCH_KEY)
 

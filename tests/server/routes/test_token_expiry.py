@@ -71,7 +71,7 @@ class Expiry(Secured):
         self.reload()  # new settings must not make the server forget the expiry
 
         self.assertIn(b"the token expired at", poll.read_until(b"}"))
-        self.assertIn("NOAUTH the token has expired", str(session.pipeline([("exec",)])))
+        self.assertEqual(session.read_to_end(), b"")
         self.assertIn(b"invalid_token", stream.read_to_end())
         upload.read_to_end()  # the server has closed it
         self.varve("get", "k", exits=VarveExit.NO_SUCH_KEY)
