@@ -1,4 +1,5 @@
-"""The commands of "Moving in" and "Other languages", with the programs that they name."""
+"""The code of "Moving in", "Other languages" and "Clear a cache", with the programs that they
+name."""
 
 import base64
 import json
@@ -27,6 +28,8 @@ from harness import (
 )
 from processes import start_process
 from programs import varve_path
+from resp import Resp
+from tokens import digest, use_token_file
 
 pytestmark = pytest.mark.integration
 
@@ -214,3 +217,38 @@ class OtherLanguages(GuideCase):
         done = self.shell(command)
 
         self.assertEqual(done.stdout.decode(), promised_output)
+
+
+FILL_AND_CLEAR_DJANGOS_CACHE = """
+from django.core.cache import cache
+cache.set("page", "<html>", timeout=3600)
+cache.set_many({"visits": 1, "other": 2}, timeout=None)
+print(cache.get("page"), sorted(cache.keys("*")))
+cache.clear()
+print(cache.get("page"), cache.keys("*"))
+"""
+
+
+@pytest.mark.gate
+class ClearACache(GuideCase):
+    def test_django_fills_and_clears_its_cache_with_a_token_for_a_prefix_and_other_keys_stay(self):
+        require_module("django_redis")
+        port = free_port()
+        self.daemon.stop()
+        self.daemon.args += ["--resp-listen", "127.0.0.1:%d" % port]
+        use_token_file(
+            self.daemon,
+            "site read,write %s prefix=site:\nshop read,write %s\n"
+            % (digest("site-token"), digest("shop-token")),
+        )
+        self.daemon.start()
+        shop = self.enterContext(Resp(port))
+        shop.pipeline([("auth", "shop-token"), ("mset", "orders/1", "", "site", "", "sites", "")])
+        (self.dir / "settings.py").write_text(self.blocks("redis.md", "Clear a cache")[0])
+        self.env["DJANGO_SETTINGS_MODULE"] = "settings"
+        self.env["CACHE_URL"] = "redis://:site-token@127.0.0.1:%d/0" % port
+
+        done = self.run_program(sys.executable, "-c", FILL_AND_CLEAR_DJANGOS_CACHE)
+
+        self.assertEqual(done.stdout, b"<html> ['other', 'page', 'visits']\nNone []\n")
+        self.assertEqual(shop.call("keys", "*"), [b"orders/1", b"site", b"sites"])

@@ -66,14 +66,15 @@ enum varve_status key_type(struct call *call)
     return VARVE_OK;
 }
 
+/* FLUSHDB and FLUSHALL: deletes the keys that the client can see. Those are the keys with its
+ * token's prefix, or all keys if it has none. */
 enum varve_status key_flushdb(struct call *call)
 {
-    const struct varve_slice unbounded = {0};
     if (call->count > 2 ||
         (call->count == 2 && !call_is(call, 1, "sync") && !call_is(call, 1, "async")))
         return call_refuse_syntax(call);
     reply_ok(call->reply);
-    return transaction_delete_range(call->transaction, unbounded, unbounded);
+    return transaction_delete_prefix(call->transaction, access_prefix(&call->session->access));
 }
 
 /* Expiry times. */

@@ -13,7 +13,7 @@ from harness import ACCEPT_NDJSON, RAW, free_port
 from http_client import ProtocolError, make_request
 from probes import count_unlogged, limit_receive_buffer, memory_mib, metric, reset_on_close, server_stats
 from resp import ReplyError, Resp, pack
-from tokens import TOKENS, AccessCase, bearer, bearer_token, token_lines, write_private
+from tokens import TOKENS, AccessCase, bearer, bearer_token, digest, token_lines, write_private
 
 pytestmark = pytest.mark.concurrent
 
@@ -344,6 +344,49 @@ class Revocation(BothPortsCase):
         self.assertEqual((changed.read_to_end(), revoked.read_to_end()), (b"", b""))
         for conn in (kept, self.resp("both")):
             self.assertEqual(conn.call("set", "a", "b"), "OK")
+
+
+class FlushOfAPrefix(BothPortsCase):
+    INSIDE = ["cache:", "cache:1", b"cache:\xff"]
+    OUTSIDE = ["a", "cache", "cache;", "z"]  # with the nearest keys on both sides
+
+    def setUp(self):
+        super().setUp()
+        lines = [
+            "%s %s %s prefix=cache:\n" % (scope + "-cache", scope, digest(scope + "-cache"))
+            for scope in ("read", "write")
+        ]
+        self.daemon.stop()
+        write_private(self.token_path, token_lines(TOKENS) + "".join(lines))
+        self.daemon.start()
+        self.root = self.resp("root")
+        self.root.pipeline([("set", key, "") for key in self.INSIDE + self.OUTSIDE])
+
+    def replies_to(self, token, *calls):
+        return self.resp().pipeline([("auth", token), *calls])[1:]
+
+    def test_flushdb_needs_only_the_scope_write_and_deletes_only_the_tokens_prefix(self):
+        self.assertEqual(self.replies_to("write-cache", ("flushdb",)), ["OK"])
+
+        self.assertEqual(self.root.call("keys", "*"), [key.encode() for key in self.OUTSIDE])
+
+    def test_the_audit_line_of_a_flushdb_in_a_transaction_shows_the_prefix(self):
+        self.replies_to("write-cache", ("multi",), ("flushdb", "async"), ("exec",))
+
+        [line] = self.daemon.wait_for_log_lines("ranges=1")
+        self.assertRegex(line, "token=write-cache .* prefix=cache: ")
+        self.assertEqual(self.root.call("dbsize"), len(self.OUTSIDE))
+
+    def test_other_tokens_and_flushall_are_refused(self):
+        for case, (token, command) in {
+            "FLUSHALL with a prefix": ("write-cache", "flushall"),
+            "a prefix without the scope write": ("read-cache", "flushdb"),
+            "neither a prefix nor the scope admin": (TOKENS["both"][1], "flushdb"),
+        }.items():
+            with self.subTest(case):
+                self.assertIn("NOPERM", str(self.replies_to(token, (command,))))
+
+                self.assertEqual(self.root.call("dbsize"), len(self.INSIDE + self.OUTSIDE))
 
 
 class ArgumentLists(BothPortsCase):
