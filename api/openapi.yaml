@@ -2495,15 +2495,15 @@ components:
         It needs 64 bits.
     Ttl:
       type: integer
-      format: int32
+      format: int64
       minimum: 1
-      maximum: 315360000
-      description: The time to live, in seconds.
+      maximum: 3155760000
+      description: The time to live, in seconds. The maximum is 36,525 days.
     TtlMs:
       type: integer
       format: int64
       minimum: 1
-      maximum: 315360000000
+      maximum: 3155760000000
       description: The time to live, in milliseconds. Cannot be combined with `ttl`.
     ModifiedAtMs:
       type: integer

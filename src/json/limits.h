@@ -10,7 +10,7 @@
 #define LIMIT_JSON_VALUES 200000u /* brackets and commas in a body; 413 if exceeded */
 #define LIMIT_TREE_VALUES 2048u   /* those that jansson gets at once; each takes up to 400 bytes */
 #define LIMIT_BATCH_OPS 10000u    /* operations in a batch; 413 if exceeded */
-#define LIMIT_TTL_S 315360000u    /* ten years */
+#define LIMIT_TTL_S 3155760000u   /* of a key: 36,525 days, which are a hundred years */
 #define LIMIT_TTL_MS (UINT64_C(1000) * LIMIT_TTL_S)
 /* The latest "expires_at": the end of the year 9999. Every JSON parser reads its milliseconds
  * exactly, and every date library can show it. */

@@ -44,7 +44,7 @@ class ExitStatuses(SharedServerCase):
             (VarveExit.USAGE, ["get", key, "--no-such"]),
             (VarveExit.USAGE, ["put", key, "--ttl", "x"]),
             (VarveExit.USAGE, ["gett", key]),
-            # The server takes a time to live of at most ten years.
+            # The server takes a time to live of at most 36,525 days.
             (VarveExit.REFUSED, ["put", key, "v", "--ttl", "9999999d"]),
             (VarveExit.CONDITION_FAILED, ["put", key, "v", "--if-absent"]),
         ):

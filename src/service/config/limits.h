@@ -16,6 +16,8 @@
 #define LIMIT_REQUEST_ID_BYTES 128u /* length of a client's X-Request-Id */
 #define LIMIT_TOKENS 128u           /* tokens in the token file */
 #define LIMIT_TOKEN_FILE_BYTES (256u << 10)
+/* The longest time to live of a token, and in a rule of the setting `cache`: 3,650 days. */
+#define LIMIT_CONFIGURED_TTL_MS UINT64_C(315360000000)
 #define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
 #define LIMIT_INLINE_JSON_BYTES (64u << 10)       /* JSON above this size is handled by a worker */
 #define LIMIT_INLINE_BATCH_BYTES (8u << 10)    /* the same for a batch, whose bytes cost far more */

@@ -16,7 +16,6 @@
 #include "shards/broadcast.h"
 #include "json/base64.h"
 #include "json/jansson_tree.h"
-#include "json/limits.h"
 
 #define CREATE_BODY_BYTES_MAX 4096u
 
@@ -351,7 +350,7 @@ static const char *read_expiry(const json_t *ttl, const json_t *ttl_ms, struct t
 
     const uint64_t unit_ms = ttl != NULL ? 1000 : 1;
     const json_int_t count = json_integer_value(ttl != NULL ? ttl : ttl_ms); /* 0 for other types */
-    if (count <= 0 || (uint64_t)count > LIMIT_TTL_MS / unit_ms)
+    if (count <= 0 || (uint64_t)count > LIMIT_CONFIGURED_TTL_MS / unit_ms)
         return "\"ttl\" (seconds) or \"ttl_ms\" must be a positive integer, and at most ten years";
     token->expires_at_ms = env_wall_ms(env_posix()) + (uint64_t)count * unit_ms;
     return NULL;

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.concurrent
 ALMOST_9000 = range(8700, 9001)  # what is left of 9,000 seconds, also on a slow machine
 NO_EXPIRY, NO_SUCH_KEY = -1, -2  # replies of TTL
 INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
-TTL_MAX_MS = 10 * 365 * 86400 * 1000  # LIMIT_TTL_MS
+TTL_MAX_MS = 36525 * 86400 * 1000  # LIMIT_TTL_MS
 
 # The reply to COMMAND has these fields for each command.
 CommandInfo = collections.namedtuple(
@@ -212,6 +212,13 @@ class Commands(CommandCase):
         self.assert_replies(
             self.resp(), ("psetex a 900500 1", "OK"), ("expire a 0", 1), ("get a", None)
         )
+
+    def test_a_key_may_expire_36525_days_from_now(self):
+        conn = self.resp()
+
+        conn.call("set", "century", 1, "px", TTL_MAX_MS)
+
+        self.assertAlmostEqual(conn.call("pttl", "century"), TTL_MAX_MS, delta=3600 * 1000)
 
     @pytest.mark.full_only
     def test_a_time_to_live_that_is_out_of_range_or_given_twice_is_refused(self):

@@ -8,7 +8,7 @@ NDJSON = [("Content-Type", "application/x-ndjson")]  # header fields of a reques
 
 ABSENT_REVISION = 0  # the revision of a key that does not exist
 TABLE_HEADER_BYTES = 32  # the first block of an SSTable begins at this offset
-TTL_MAX_S = 10 * 365 * 86400  # LIMIT_TTL_S
+TTL_MAX_S = 36525 * 86400  # LIMIT_TTL_S
 CLOCK_TOLERANCE_S = 120  # for the time that passes between two steps of a test on a slow machine
 
 

@@ -72,7 +72,7 @@ TEST(ttl_is_given_in_seconds_up_to_ten_years_and_is_zero_if_absent)
     ck_put_gives_value(L("{\"value\":\"\",\"ttl\":1}"), L(""));
     ck_assert_uint_eq(lifetime.ttl_ms, 1000);
 
-    ck_put_gives_value(L("{\"ttl\":315360000,\"value\":\"\"}"), L(""));
+    ck_put_gives_value(L("{\"ttl\":3155760000,\"value\":\"\"}"), L(""));
     ck_assert_uint_eq(lifetime.ttl_ms, LIMIT_TTL_MS);
 
     ck_put_gives_value(L("{\"value\":\"\"}"), L(""));
@@ -164,12 +164,12 @@ TEST(invalid_member_of_a_put_is_refused_with_a_pointer_to_it)
         {"{\"value\":\"\",\"key\":\"a\"}", "/key"},
         {"{\"value\":\"\",\"revision\":1}", "/revision"},
         {"{\"value\":\"\",\"op\":\"put\"}", "/op"},
-        /* A ttl is a whole number of seconds, from 1 to ten years. */
+        /* A ttl is a whole number of seconds, from 1 to 36,525 days. */
         {"{\"value\":\"\",\"expires_at\":0}", "/expires_at"},
         {"{\"value\":\"\",\"ttl\":1,\"ttl_ms\":99999999999999999999}", "/ttl_ms"},
         {"{\"value\":\"\",\"ttl\":0}", "/ttl"},
         {"{\"value\":\"\",\"ttl\":-1}", "/ttl"},
-        {"{\"value\":\"\",\"ttl\":315360001}", "/ttl"},
+        {"{\"value\":\"\",\"ttl\":3155760001}", "/ttl"},
         {"{\"value\":\"\",\"ttl\":1.0}", "/ttl"},
         {"{\"value\":\"\",\"ttl\":true}", "/ttl"},
         {"{\"value\":\"\",\"colour\":null}", "/colour"},
