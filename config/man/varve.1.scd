@@ -41,6 +41,8 @@ shell variable that you forgot to set never means "all keys", or "the default".
 	A file whose first line is the token for the server. It may be a pipe: *<(pass show varve)*, or
 	*/dev/stdin*. No option takes the token itself, because other users can see command lines; see
 	*VARVE_CLIENT_TOKEN*. *varve* warns if all users can read the file (unless it is read-only).
+	When the server refuses the token, *varve* reads a regular file again, and continues if it has a
+	new token. So *backup to*, *watch* and *lock* can outlive their first token.
 
 *--cacert* _FILE_
 	Certificates to trust, in PEM, in place of the system's.

@@ -58,8 +58,10 @@ struct varve_client_options {
      * no connection, if a read gets no response, or if the node is starting, stopping or cut off.
      * After a write whose outcome is unknown, only the next call goes to the next node. */
     const char *url;
-    const char *token_file; /* private; its first line is the token; default NULL: no token */
-    const char *ca_file;    /* the only CAs to trust, in PEM; default NULL: the system's */
+    /* A private file whose first line is the token; default NULL: no token. After a 401 the client
+     * reads this path again, and repeats the request once if it finds a new token. */
+    const char *token_file;
+    const char *ca_file; /* the only CAs to trust, in PEM; default NULL: the system's */
     /* The time limit for connecting, and for any period in which no data is transferred; default
      * 10,000. It grows by a second for each 32 KB that were sent, which a slow link may still be
      * carrying. For requests whose duration depends on the size of the store (ranges, counts,

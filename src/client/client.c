@@ -1,7 +1,6 @@
 /* Keys are sent in the query, which can contain any byte. In a path, libraries and proxies would
  * interpret dots and double slashes as directories. */
 #include <assert.h>
-#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,12 +10,10 @@
 #include "client/item_json.h"
 #include "client/shard_groups.h"
 #include "os/process_fork_safety.h"
-#include "os/secret_file.h"
 #include "json/base64.h"
 
 #define URL_DEFAULT "http://127.0.0.1:7070"
 #define TIMEOUT_DEFAULT_MS 10000u
-#define TOKEN_FILE_BYTES_MAX 4096u
 #define HEADER_BYTES 64u
 
 void varve_client_options_init(struct varve_client_options *options)
@@ -26,41 +23,6 @@ void varve_client_options_init(struct varve_client_options *options)
         .timeout_ms = TIMEOUT_DEFAULT_MS,
         .retry = true,
     };
-}
-
-/* Builds the client's Authorization header from the token in the first line of `text`. `path` names
- * the source of the text in an error, and may be NULL. */
-static enum varve_status set_token(struct varve_client *client, struct varve_slice text,
-                                   const char *path, struct varve_error *ret_error)
-{
-    /* The token is a run of printable ASCII. Only white space may follow it in its line. */
-    size_t size = 0;
-    while (size < text.size && text.data[size] > ' ' && text.data[size] < 0x7f)
-        size++;
-    size_t end = size;
-    while (end < text.size && text.data[end] != '\n' && isspace(text.data[end]))
-        end++;
-    if (size == 0 || (end < text.size && text.data[end] != '\n'))
-        return error_set_path(
-            ret_error, VARVE_INVALID, path,
-            "the token's line must contain only the token (the server's token_file "
-            "cannot be used here)");
-    if (buf_append_format(&client->authorization, "Authorization: Bearer %.*s", (int)size,
-                          (const char *)text.data) != VARVE_OK)
-        return error_no_memory(ret_error);
-    return VARVE_OK;
-}
-
-static enum varve_status read_token(struct varve_client *client, const char *path,
-                                    struct varve_error *ret_error)
-{
-    struct buf text = {0};
-    enum varve_status status =
-        secret_file_read(path, SECRET_FILE_PRIVATE, TOKEN_FILE_BYTES_MAX, &text, ret_error);
-    if (status == VARVE_OK)
-        status = set_token(client, buf_slice(&text), path, ret_error);
-    buf_deinit(&text);
-    return status;
 }
 
 /* Initializes a zeroed client from the options. After a failure the caller closes the client. */
@@ -80,10 +42,13 @@ static enum varve_status client_init(struct varve_client *client,
         return error_no_memory(ret_error);
 
     /* The token comes first, because it decides which URLs are allowed. */
-    if (options->token != NULL)
-        RETURN_UNLESS_OK(set_token(client, varve_slice_str(options->token), NULL, ret_error));
-    else if (options->token_file != NULL)
-        RETURN_UNLESS_OK(read_token(client, options->token_file, ret_error));
+    if (options->token != NULL) {
+        RETURN_UNLESS_OK(client_set_token(client, varve_slice_str(options->token), NULL, ret_error));
+    } else if (options->token_file != NULL) {
+        RETURN_UNLESS_OK(
+            client_set_token_file(client, options->token_file, SECRET_FILE_PRIVATE, ret_error));
+        RETURN_UNLESS_OK(client_read_token(client, ret_error));
+    }
     return nodes_add(&client->named, client, options->url != NULL ? options->url : URL_DEFAULT,
                      ret_error);
 }
@@ -115,14 +80,16 @@ enum varve_status client_copy(struct varve_client *client, struct varve_client *
                                                  .retry = client->retry,
                                                  .insecure = client->insecure};
 
-    /* The options carry only one URL and no token, so the other URLs and the header with the token
-     * are copied afterwards. */
+    /* The options carry only one URL and no token, so the other URLs, the header with the token
+     * and the name of its file are copied afterwards. */
     struct varve_client *copy = NULL;
     if (varve_client_open(&options, &copy, NULL) != VARVE_OK ||
         buf_assign(&copy->named.urls, buf_slice(&client->named.urls)) != VARVE_OK ||
         (client->authorization.size > 0 &&
          buf_append_format(&copy->authorization, "%s", (const char *)client->authorization.data) !=
-             VARVE_OK)) {
+             VARVE_OK) ||
+        (client->token_file != NULL &&
+         client_set_token_file(copy, client->token_file, client->token_file_rule, NULL) != VARVE_OK)) {
         varve_client_close(copy);
         return request_no_memory(client);
     }
@@ -154,6 +121,7 @@ void varve_client_close(struct varve_client *client)
     buf_deinit(&client->url);
     buf_deinit(&client->named.urls);
     free(client->ca_file);
+    free(client->token_file);
     free(client);
 }
 

@@ -7,6 +7,7 @@
 #include "client/request.h"
 
 #include <assert.h>
+#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -26,6 +27,7 @@
 
 #define CONNECTIONS_MAX 64L                  /* that stay open: there is one for each group */
 #define HEADER_BYTES_MAX ((size_t)300 << 10) /* of a response; libcurl 8.3 has the same limit */
+#define TOKEN_FILE_BYTES_MAX 4096u
 
 enum varve_status request_fail(struct varve_client *client, enum varve_status status,
                                const char *format, ...)
@@ -47,6 +49,51 @@ enum varve_status request_no_memory(struct varve_client *client)
 enum varve_status request_unexpected_response(struct varve_client *client)
 {
     return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+}
+
+enum varve_status client_set_token(struct varve_client *client, struct varve_slice text,
+                                   const char *path, struct varve_error *ret_error)
+{
+    /* The token is a run of printable ASCII. Only white space may follow it in its line. */
+    size_t size = 0;
+    while (size < text.size && text.data[size] > ' ' && text.data[size] < 0x7f)
+        size++;
+    size_t end = size;
+    while (end < text.size && text.data[end] != '\n' && isspace(text.data[end]))
+        end++;
+    if (size == 0 || (end < text.size && text.data[end] != '\n'))
+        return error_set_path(
+            ret_error, VARVE_INVALID, path,
+            "the token's line must contain only the token (the server's token_file "
+            "cannot be used here)");
+
+    struct buf line = {0};
+    if (buf_append_format(&line, "Authorization: Bearer %.*s", (int)size,
+                          (const char *)text.data) != VARVE_OK)
+        return error_no_memory(ret_error);
+    buf_deinit(&client->authorization);
+    client->authorization = line;
+    return VARVE_OK;
+}
+
+enum varve_status client_read_token(struct varve_client *client, struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    enum varve_status status = secret_file_read(client->token_file, client->token_file_rule,
+                                                TOKEN_FILE_BYTES_MAX, &text, ret_error);
+    if (status == VARVE_OK)
+        status = client_set_token(client, buf_slice(&text), client->token_file, ret_error);
+    buf_deinit(&text);
+    return status;
+}
+
+enum varve_status client_set_token_file(struct varve_client *client, const char *path,
+                                        enum secret_file_rule rule, struct varve_error *ret_error)
+{
+    assert(client->token_file == NULL);
+    client->token_file = strdup(path);
+    client->token_file_rule = rule;
+    return client->token_file != NULL ? VARVE_OK : error_no_memory(ret_error);
 }
 
 bool url_may_carry_secret(const char *url, bool insecure)
@@ -556,6 +603,39 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     return status;
 }
 
+/* Reads the token file again, after the server has refused the client's token. Returns true if it
+ * has another token. Otherwise adds to the server's reason, in client->failure, why it has none. */
+static bool renew_token(struct varve_client *client)
+{
+    struct varve_error error = {0};
+    struct buf refused = {0};
+    if (buf_assign(&refused, buf_slice(&client->authorization)) != VARVE_OK)
+        return false;
+    const enum varve_status status = client_read_token(client, &error);
+    const bool is_new =
+        varve_slice_compare(buf_slice(&refused), buf_slice(&client->authorization)) != 0;
+    buf_deinit(&refused);
+    if (is_new)
+        return true;
+
+    char *text = client->failure.text;
+    const size_t used = strlen(text);
+    snprintf(text + used, sizeof client->failure.text - used, "; the token file has no new token%s%s",
+             status != VARVE_OK ? ": " : "", error.text);
+    return false;
+}
+
+/* Sends the request to the node in use. After a 401, sends it once more if the token file has a new
+ * token. That is safe for a write too, because the server has refused it. */
+static enum varve_status try_node(struct varve_client *client, struct request *request,
+                                  uint64_t connect_ms, uint64_t *ret_wait_ms)
+{
+    const enum varve_status status = try_once(client, request, connect_ms, ret_wait_ms);
+    if (client->failure.http_status != 401 || client->token_file == NULL || !renew_token(client))
+        return status;
+    return try_once(client, request, connect_ms, ret_wait_ms);
+}
+
 /* Returns whether the failure concerns only this node, so that another may succeed. That includes
  * "history_gone": a node that has fetched its store from a peer lacks older changes. */
 static bool is_node_failure(const struct varve_client_failure *failure)
@@ -577,7 +657,7 @@ static enum varve_status try_nodes(struct varve_client *client, struct request *
     assert(count > 0);
     for (size_t i = 0; i < count; i++) {
         const enum varve_status status =
-            try_once(client, request, max_u64(left_ms / count, 1), ret_wait_ms);
+            try_node(client, request, max_u64(left_ms / count, 1), ret_wait_ms);
         if (status == VARVE_OK || request->part_status != VARVE_OK ||
             !is_node_failure(&client->failure))
             return status;

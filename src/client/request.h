@@ -16,6 +16,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
+#include "os/secret_file.h"
 
 #define REQUEST_HEADERS_MAX 4u
 #define REQUEST_BODY_BYTES_MAX ((size_t)256 << 20) /* maximum size of a response in memory */
@@ -54,6 +55,8 @@ struct varve_client {
     bool needs_forwarding; /* it cannot reach all groups, so `named` gets all requests */
     char *ca_file;
     struct buf authorization; /* the header line with the token; empty: none */
+    char *token_file;         /* owned: it is read again after a 401; NULL: the token is fixed */
+    enum secret_file_rule token_file_rule;
     uint32_t timeout_ms;
     bool retry, insecure;
     /* Applies to requests without a `stop_requested` of their own. May be NULL. */
@@ -73,6 +76,20 @@ struct varve_client {
     struct buf bytes;                 /* decoded values; results borrow from it */
     struct varve_client_failure failure;
 };
+
+/* Replaces the client's token by the one in the first line of `text`. `path` names the source of
+ * the text in an error, and may be NULL. VARVE_INVALID: that line is no token. VARVE_NO_MEMORY.
+ * After a failure the client keeps its token. */
+MUST_CHECK enum varve_status client_set_token(struct varve_client *client, struct varve_slice text,
+                                              const char *path, struct varve_error *ret_error);
+/* The same with the text of client->token_file. Also fails like secret_file_read. */
+MUST_CHECK enum varve_status client_read_token(struct varve_client *client,
+                                               struct varve_error *ret_error);
+/* Sets the file from which the client takes a new token after a 401. Does not read it.
+ * VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status client_set_token_file(struct varve_client *client, const char *path,
+                                                   enum secret_file_rule rule,
+                                                   struct varve_error *ret_error);
 
 /* Creates a client with the same options and a connection of its own, for another thread.
  * VARVE_NO_MEMORY, which is stored in `client`. */
@@ -101,9 +118,9 @@ struct request {
 };
 
 /* Sends the request for client->target to client->nodes, and receives the response. If a node fails
- * without having done anything, tries the next one. With client->retry, also obeys Retry-After
- * until client->timeout_ms is over. VARVE_OK: the HTTP status is 2xx. Failures are stored in
- * client->failure. */
+ * without having done anything, tries the next one. After a 401, tries any new token that
+ * client->token_file has. With client->retry, also obeys Retry-After until client->timeout_ms is
+ * over. VARVE_OK: the HTTP status is 2xx. Failures are stored in client->failure. */
 MUST_CHECK enum varve_status request_perform(struct varve_client *client, struct request *request);
 
 /* Like request_perform, but tries only the node in use, and then turns to the next. So calling it

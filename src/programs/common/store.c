@@ -228,7 +228,18 @@ static enum varve_status open_server(struct varve_client_options options,
     RETURN_UNLESS_OK(find_token(&options, ret_error));
     RETURN_UNLESS_OK(store_read_variable("VARVE_CACERT", &options.ca_file, ret_error));
     RETURN_UNLESS_OK(read_insecure_variable(&options, ret_error));
-    return varve_client_open(&options, ret_client, ret_error);
+    RETURN_UNLESS_OK(varve_client_open(&options, ret_client, ret_error));
+
+    /* A pipe has only one token to give, but a regular file may get a new one. As in the first
+     * reading, it is not refused for its mode. */
+    struct stat info;
+    if (options.token_file == NULL || stat(options.token_file, &info) != 0 || !S_ISREG(info.st_mode))
+        return VARVE_OK;
+    const enum varve_status status =
+        client_set_token_file(*ret_client, options.token_file, SECRET_FILE_ANY, ret_error);
+    if (status != VARVE_OK)
+        varve_client_close(*ret_client);
+    return status;
 }
 
 static bool is_store(const char *directory)
