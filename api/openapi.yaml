@@ -3231,6 +3231,10 @@ components:
           description: |
             The token can only access keys that begin with this prefix. If it is empty, it can
             access all keys.
+        expires_at_ms:
+          type: integer
+          format: int64
+          description: When the token expires, in Unix milliseconds. Absent if it never does.
       additionalProperties: false
     Tokens:
       type: object
@@ -3309,6 +3313,10 @@ components:
       required: [unconfirmed]
       properties:
         token: {type: string, description: The token that was created.}
+        expires_at_ms:
+          type: integer
+          format: int64
+          description: When the token expires, in Unix milliseconds. Absent if it never does.
         added:
           type: array
           items: {type: string}

@@ -313,7 +313,7 @@ are named on standard error.
 *token create* _NAME_ *--scopes* _SCOPES_ [*--prefix* _PREFIX_] [*--ttl* _TIME_]
 	Create a token and print it. It cannot be shown again. _SCOPES_ are any of read, write, admin,
 	backup and metrics, separated by commas. You cannot grant more than you have. With *--ttl* the
-	token expires after that time, such as *12h* or *30d*.
+	token expires after that time, such as *12h* or *30d*, and standard error says when.
 
 *token ls* [*--stale*]
 	List the names, scopes and prefixes of all tokens, and where each comes from. It marks managed

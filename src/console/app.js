@@ -73,6 +73,8 @@ function askForToken() {
   ask("Sign in", [intro, input, advice],
     el("button.primary", "Sign in"), () => enter(input.value).catch((error) => {
       if (error.status !== 401) throw error;
+      const [, time] = /expired at (\S+)/.exec(error.detail) ?? [];
+      if (time) throw new Error(`This token expired on ${new Date(time).toLocaleString()}.`);
       throw new Error("This token is unknown. It may be incomplete, or it has been revoked.");
     }));
 }

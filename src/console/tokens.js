@@ -14,7 +14,7 @@ function describeLimits({shadowed, groups}) {
 }
 
 function describeExpiry({expires_at_ms: ms, expired}) {
-  return ms ? ` ${expired ? "expired" : "expires"} ${new Date(ms).toLocaleString()}` : "";
+  return ms ? (expired ? "expired " : "") + new Date(ms).toLocaleString() : "never";
 }
 
 // Returns the milliseconds of the form's time to live, or undefined for a permanent token.
@@ -31,9 +31,10 @@ export async function showTokens(main, _view, signal) {
 
   async function load() {
     const {tokens} = await json(request("admin/tokens", {}, {signal}));
-    fill(list, table("tokens", ["Name", "Scopes", "Prefix", ""], tokens.map((token) => row(
-      el("span", el("b", token.name), el("small", describeExpiry(token) + describeLimits(token))),
-      token.scopes.join(", "), showKey(from64(token.prefix64)) || "all keys",
+    const titles = ["Name", "Scopes", "Prefix", "Expires", ""];
+    fill(list, table("tokens", titles, tokens.map((token) => row(
+      el("span", el("b", token.name), el("small", describeLimits(token))),
+      token.scopes.join(", "), showKey(from64(token.prefix64)) || "all keys", describeExpiry(token),
       token.source === "managed" ? button("Revoke", () => askToRevoke(token.name), "risky")
         : el("small", `from the ${token.source}`)))));
   }

@@ -153,6 +153,11 @@ static enum varve_status print_response(struct cli *cli, json_t *response)
     if (json_object_get(response, "token") != NULL)
         print_line(stdout, "%s", member_text(response, "token"));
 
+    char time[UTC_TEXT_BYTES];
+    const uint64_t expires_at_ms = member_uint(response, "expires_at_ms");
+    if (expires_at_ms != 0)
+        cli_note("the token expires at %s", utc_format(expires_at_ms, time));
+
     json_t *tokens = json_object_get(response, "tokens");
     if (tokens == NULL)
         return VARVE_OK;

@@ -64,8 +64,11 @@ json_t *route_describe_access(const struct access *access)
         if ((access->scopes & scope) != 0)
             tree_append(&scopes, tree_text(token_scopes_text(scope)));
     }
-    return json_pack("{s:o, s:o, s:o}", "name", tree_text(access->name), "scopes", scopes,
+    json_t *entry = json_pack("{s:o, s:o, s:o}", "name", tree_text(access->name), "scopes", scopes,
                      "prefix64", tree_base64url(access_prefix(access)));
+    if (access->expires_at_ms != 0)
+        tree_set(&entry, "expires_at_ms", tree_uint(access->expires_at_ms));
+    return entry;
 }
 
 static json_t *describe_token(const struct token *token, enum token_source source)
@@ -75,10 +78,8 @@ static json_t *describe_token(const struct token *token, enum token_source sourc
     json_t *entry = route_describe_access(&access);
     tree_set(&entry, "source", tree_text(sources[source]));
     tree_set(&entry, "fingerprint", json_sprintf("%08" PRIx32, token_fingerprint(token)));
-    if (token->expires_at_ms != 0) {
-        tree_set(&entry, "expires_at_ms", tree_uint(token->expires_at_ms));
+    if (token->expires_at_ms != 0)
         tree_set(&entry, "expired", json_boolean(token_expiry_has_passed(token->expires_at_ms)));
-    }
     return entry;
 }
 
@@ -245,6 +246,7 @@ static enum exchange_outcome handle_read(struct exchange *exchange)
 struct change_state {
     struct token_change change;
     char text[TOKEN_TEXT_BYTES]; /* of a created token */
+    uint64_t expires_at_ms;      /* of a created token; 0: never */
 };
 
 static void free_state(void *context)
@@ -287,6 +289,8 @@ static enum exchange_outcome finish_change(struct exchange *exchange, enum varve
         tree_append(&unconfirmed, tree_text((const char *)names->data + at));
     if (state->change.kind == TOKENS_CREATE)
         tree_set(&body, "token", tree_text(state->text));
+    if (state->expires_at_ms != 0)
+        tree_set(&body, "expires_at_ms", tree_uint(state->expires_at_ms));
     if (state->change.kind == TOKENS_IMPORT)
         tree_set(&body, "added", list_new_names(&state->change));
     tree_set(&body, "unconfirmed", unconfirmed);
@@ -391,6 +395,7 @@ static const char *generate_token(json_t *body, struct buf *decoded, struct chan
         mistake = read_expiry(ttl, ttl_ms, &token);
     if (mistake != NULL)
         return mistake;
+    state->expires_at_ms = token.expires_at_ms;
     return token_list_add(state->change.added, &token);
 }
 

@@ -38,6 +38,7 @@ class Tokens(ConsoleCase):
             ("writer", "write", ""),
             (editor, "read,write", ""),
             ("shop", "read,write", "prefix=shop/"),
+            ("late", "read", "expires=2020-06-01T00:00:00Z"),
         )
         write_private(
             self.daemon.dir + "/tokens",
@@ -96,8 +97,21 @@ class Tokens(ConsoleCase):
         tab.type("dialog input[aria-label='Time to live']", "30d")
         tab.click("Create", "dialog button")
 
-        tab.wait_for_text("guest expires ", "td")
+        tab.wait_for_text("guest", "td")
+        self.assertEqual(tab.texts(".tokens th")[3], "Expires")
+        expiries = dict(zip(tab.texts(".tokens td b"), tab.texts(".tokens td:nth-child(4)")))
+        self.assertRegex(expiries["guest"], r"^\d.*20\d\d")
+        self.assertRegex(expiries["late"], "^expired .*2020")
+        self.assertEqual(expiries["root"], "never")
         self.request("DELETE", "/admin/tokens/guest", None, bearer_token("root-secret"))
+
+    def test_the_sign_in_says_that_a_token_has_expired(self):
+        self.open("#keys")
+
+        tab.type("dialog input", "late-secret")
+        tab.press("Enter")
+
+        tab.wait_for_text("This token expired on ", "dialog")
 
     def assert_token_is_only_in_session_storage(self):
         self.assertEqual(tab.run("document.cookie"), "")

@@ -1,6 +1,7 @@
 """Tokens that expire, on a single server."""
 
 import json
+import re
 import time
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from exit_status import VarveExit
 from harness import until
 from http_client import make_request
+from programs import run_varve
 from resp import Resp
 from test_managed_tokens import TOKENS_MAX, Secured
 from tokens import bearer_token, digest
@@ -91,6 +93,25 @@ class Expiry(Secured):
                 'token_expiry_timestamp_seconds{token="%s"} %d\n' % (name, expires_at_s),
                 self.request_as_admin("GET", "/metrics").body.decode(),
             )
+
+    def test_the_creator_and_the_holder_of_a_token_learn_when_it_expires(self):
+        body = {"name": "guest", "scopes": ["read"], "ttl": DAY_S}
+
+        created = self.request_as_admin("POST", "/admin/tokens", body).json()
+        own = self.daemon.request("GET", "/token", None, bearer_token(created["token"])).json()
+
+        listed_ms = self.listed()["guest"]["expires_at_ms"]
+        self.assertEqual((created["expires_at_ms"], own["expires_at_ms"]), (listed_ms, listed_ms))
+        self.assertNotIn("expires_at_ms", self.request_as_admin("GET", "/token").json())
+
+    def test_token_create_prints_the_expiry_beside_its_output(self):
+        create = ("token", "create", "guest", "--scopes=read", "--ttl=1d")
+
+        done = run_varve(None, *create, env=self.daemon.env)
+
+        time_text = re.fullmatch(rb"varve: the token expires at (\S+)\n", done.stderr)[1].decode()
+        self.assertIn("[expires %s]" % time_text, self.varve("token", "ls"))
+        self.assertEqual(len(done.stdout.split()), 1)  # a script gets only the token
 
     def test_import_list_and_export_keep_the_time(self):
         self.import_lines(
