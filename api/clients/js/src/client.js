@@ -13,7 +13,7 @@ import {
   toBytes,
   toExactText,
 } from "./encoding.js";
-import { env, findToken, requireUsableCa } from "./environment.js";
+import { checkToken, env, findToken, requireUsableCa } from "./environment.js";
 import { RefusedError } from "./errors.js";
 import { Folder, Item } from "./item.js";
 import { acquire, hold } from "./lock.js";
@@ -35,7 +35,8 @@ import { watch } from "./watch.js";
 /**
  * @typedef {object} ConnectOptions
  * @property {string} [token] Outside of browsers, by default the first line of
- *   `$VARVE_CLIENT_TOKEN_FILE`, or `$VARVE_CLIENT_TOKEN`.
+ *   `$VARVE_CLIENT_TOKEN_FILE`, or `$VARVE_CLIENT_TOKEN`. That file is read again whenever the
+ *   server refuses the token.
  * @property {number} [timeoutMs] How long a call waits for a server that is down, busy or silent.
  *   The default is 15,000. For slow links it grows by 1,000 for each 32 KB that are sent.
  * @property {boolean} [insecure] Allow the token to go to another machine over http://.
@@ -101,13 +102,12 @@ export function connect(urls, options = {}) {
   urls ??= env.VARVE_URL ?? "http://127.0.0.1:7070";
   if (!urls.length) throw new TypeError("Expected a server URL, or an array of them");
 
-  const token = options.token ?? findToken();
-  if (token !== undefined && !/^[!-~]+$/.test(token)) {
-    throw new TypeError("The token is empty, or contains spaces or non-ASCII characters");
-  }
+  const isGiven = options.token !== undefined && options.token !== null;
+  const { token, rereadToken } = isGiven ? { token: options.token } : findToken();
+  if (token !== undefined) checkToken(token);
   const nodes = typeof urls === "string" ? urls.split(",") : urls;
   if (!options.fetch && nodes.some((url) => /^\s*https:/i.test(url))) requireUsableCa();
-  return new Client(new Transport(nodes, { ...options, token }), receiptPrefix);
+  return new Client(new Transport(nodes, { ...options, token }, rereadToken), receiptPrefix);
 }
 
 /**

@@ -28,16 +28,29 @@ function readOptional(variable) {
   return isPermitted({ name: "env", variable }) ? env[variable] : undefined;
 }
 
-/** @returns {string | undefined} */
+/**
+ * Returns the token that the environment names. If that is in a file which may get a new token,
+ * `rereadToken` reads it again.
+ * @returns {{ token?: string, rereadToken?: () => string }}
+ */
 export function findToken() {
   const file = readOptional("VARVE_CLIENT_TOKEN_FILE");
-  if (file === undefined) return readOptional("VARVE_CLIENT_TOKEN");
+  if (file === undefined) return { token: readOptional("VARVE_CLIENT_TOKEN") };
 
   const fs = process.getBuiltinModule?.("node:fs");
   if (!fs) {
     throw new TypeError("VARVE_CLIENT_TOKEN_FILE needs Node 20.16 or 22.3; pass the option token");
   }
-  return fs.readFileSync(file, "utf8").split("\n")[0].trim();
+  const read = () => checkToken(fs.readFileSync(file, "utf8").split("\n")[0].trim());
+
+  // A pipe has only one token to give.
+  return { token: read(), rereadToken: fs.statSync(file).isFile() ? read : undefined };
+}
+
+/** @param {string} token */
+export function checkToken(token) {
+  if (/^[!-~]+$/.test(token)) return token;
+  throw new TypeError("The token is empty, or contains spaces or non-ASCII characters");
 }
 
 /** `fetch` takes a CA only from this variable, and only if it is set when the program starts. */

@@ -1,6 +1,7 @@
 // A copy of a prefix in memory, which follows the change feed.
 
 import { checkOptions, toBinary } from "./encoding.js";
+import { RefusedError } from "./errors.js";
 import { backoff, sleep } from "./transport.js";
 import { HEARTBEAT_S, subscribe } from "./watch.js";
 
@@ -12,8 +13,8 @@ import { HEARTBEAT_S, subscribe } from "./watch.js";
 /**
  * @typedef {object} MirrorOptions
  * @property {(mirror: Mirror) => void} [onChange] Called when the keys are loaded, after each
- *   commit or expiry, and when the connection is lost. If it throws or rejects, the error goes to
- *   `console.error`, and the mirror continues.
+ *   commit or expiry, when the connection is lost, and when the server refuses a new one. If it
+ *   throws or rejects, the error goes to `console.error`, and the mirror continues.
  * @property {AbortSignal} [signal] Closes the mirror.
  */
 
@@ -136,11 +137,22 @@ export class Mirror {
           this.close();
           return onFailure(error);
         }
-        if (this.error === undefined && !signal.aborted) this.#notify();
+        if (!signal.aborted) this.#reportOutage(error);
         this.error = error;
       }
       await sleep(nextPauseMs(), signal);
     }
+  }
+
+  /**
+   * Tells the program when an outage begins, and when the server begins to refuse the mirror. A
+   * refusal, such as that of an expired token, does not pass by itself, so it is also logged.
+   * @param {unknown} error
+   */
+  #reportOutage(error) {
+    const isFirstRefusal = error instanceof RefusedError && !(this.error instanceof RefusedError);
+    if (isFirstRefusal) console.error(`A varve mirror is out of date: ${error.message}`);
+    if (isFirstRefusal || this.error === undefined) this.#notify();
   }
 
   /** @param {Commit} commit */

@@ -175,7 +175,8 @@ class Guard {
 
 export class Transport {
   #urls;
-  #headers;
+  #token;
+  #rereadToken;
   #needsTls;
   #fetch;
   /** @type {Map<string, number>} */
@@ -188,8 +189,9 @@ export class Transport {
   /**
    * @param {readonly string[]} urls
    * @param {import("./client.js").ConnectOptions} options
+   * @param {() => string} [rereadToken] Returns what the token's file has now.
    */
-  constructor(urls, options) {
+  constructor(urls, options, rereadToken) {
     const { token, timeoutMs = TIMEOUT_MS, insecure = false, fetch = defaultFetch } = options;
     const { maxConnections = MAX_CONNECTIONS } = options;
     if (!(Number.isFinite(timeoutMs) && timeoutMs > 0 && maxConnections >= 1)) {
@@ -198,7 +200,8 @@ export class Transport {
 
     this.timeoutMs = timeoutMs;
     this.#slots = new Semaphore(maxConnections);
-    this.#headers = token === undefined ? undefined : { Authorization: `Bearer ${token}` };
+    this.#token = token;
+    this.#rereadToken = rereadToken;
     this.#needsTls = token !== undefined && !insecure;
     this.#fetch = fetch.bind(globalThis);
     this.#urls = urls.map((url) => this.#checkUrl(url));
@@ -260,7 +263,7 @@ export class Transport {
     while (true) {
       shareMs = Math.min(shareMs, Math.max(ownDeadline - performance.now(), LATE_SHARE_MS));
       try {
-        return await this.#tryNodes(request, timeoutMs, shareMs);
+        return await this.#tryTokens(request, timeoutMs, shareMs);
       } catch (error) {
         const pauseMs = nextPauseMs();
         if (!(error instanceof UnavailableError)) throw error;
@@ -284,6 +287,24 @@ export class Transport {
       throw new TypeError(`${text} would get the token unencrypted; use https, or insecure: true`);
     }
     return url.href.replace(/\/+$/, "");
+  }
+
+  /**
+   * Tries the nodes. After a 401, tries them once more if the token file has a new token.
+   * @param {Request} request
+   * @param {number} timeoutMs
+   * @param {number} shareMs
+   */
+  async #tryTokens(request, timeoutMs, shareMs) {
+    // Another request may renew the token meanwhile, so the file is compared with this one.
+    const token = this.#token;
+    try {
+      return await this.#tryNodes(request, timeoutMs, shareMs);
+    } catch (error) {
+      if (!(error instanceof RefusedError && error.status === 401 && this.#rereadToken)) throw error;
+      this.#token = readNewToken(this.#rereadToken, token, error);
+    }
+    return this.#tryNodes(request, timeoutMs, shareMs);
   }
 
   /**
@@ -355,11 +376,13 @@ export class Transport {
     const query = encodeQuery(request.params);
     const signal = request.isShielded ? undefined : request.signal;
     const guard = new Guard(timeoutMs + (request.waitMs ?? 0), signal);
+    const headers = { ...request.headers };
+    if (this.#token !== undefined) headers.Authorization = `Bearer ${this.#token}`;
     let response, document;
     try {
       const init = /** @type {RequestInit} */ ({
         method: request.method,
-        ...bypassCache(request.method, { ...this.#headers, ...request.headers }),
+        ...bypassCache(request.method, headers),
         body: request.body,
         redirect: "manual",
         signal: guard.signal,
@@ -415,6 +438,24 @@ export class Transport {
       reader.cancel().catch(() => {}); // it rejects if the stream has broken
     }
   }
+}
+
+/**
+ * Returns the file's token if it is not the refused one. Otherwise throws a `RefusedError`, with
+ * the server's reason.
+ * @param {() => string} rereadToken
+ * @param {string | undefined} refusedToken
+ * @param {RefusedError} refusal
+ */
+function readNewToken(rereadToken, refusedToken, { message, status, problem }) {
+  message += "; the token file has no new token";
+  try {
+    const token = rereadToken();
+    if (token !== refusedToken) return token;
+  } catch (error) {
+    message += `: ${Object(error).message}`;
+  }
+  throw new RefusedError(message, { status, problem });
 }
 
 /**

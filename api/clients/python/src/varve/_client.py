@@ -52,6 +52,7 @@ def connect(
         urls: A server, or the nodes of a cluster, as a list or with commas between them.
             By default $VARVE_URL, or http://127.0.0.1:7070.
         token: By default the first line of $VARVE_CLIENT_TOKEN_FILE, or $VARVE_CLIENT_TOKEN.
+            That file is read again whenever the server refuses the token.
         timeout: How long a call waits for a server that is down, busy or silent.
             For slow links it grows by a second for each 32 KB that are sent.
         ssl_context: By default the CAs in $VARVE_CACERT are trusted, or else the system's.

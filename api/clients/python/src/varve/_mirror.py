@@ -8,7 +8,7 @@ from abc import abstractmethod
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from datetime import datetime, timezone
 
-from ._errors import VarveError
+from ._errors import Refused, VarveError
 from ._models import Commit, Deleted, DeletedRange, Item, Key, to_bytes, uptime
 from ._transport import Transport, backoff
 from ._watch import HEARTBEAT, Subscription
@@ -133,7 +133,10 @@ class MirrorBase(Mapping[str, Item]):
             self._subscription.close()
 
     async def _note_outage(self, error: VarveError) -> None:
-        is_new, self.error = self.error is None, error
+        # The end of a stream has no reason. It follows with the refusal of the next connection, as
+        # for an expired token, so that is reported too.
+        is_first_refusal = isinstance(error, Refused) and not isinstance(self.error, Refused)
+        is_new, self.error = self.error is None or is_first_refusal, error
         if is_new and self._is_open():
             _log.warning("the mirror of %r is out of date: %s", self._prefix, error)
             await self._notify()

@@ -24,9 +24,15 @@ class Settings:
         insecure: bool,
         max_connections: int,
     ) -> None:
-        self.token = _find_token() if token is None else token
-        if self.token is not None and not re.fullmatch("[!-~]+", self.token):
-            raise ValueError("the token is empty, or contains spaces or non-ASCII characters")
+        self.token_file: Path | None = None  # it may get a new token later
+        if token is None and "VARVE_CLIENT_TOKEN_FILE" in os.environ:
+            file = Path(os.environ["VARVE_CLIENT_TOKEN_FILE"]).absolute()
+            token = read_token(file)
+            if file.is_file():  # a pipe has only one token to give
+                self.token_file = file
+        elif token is None:
+            token = os.environ.get("VARVE_CLIENT_TOKEN")
+        self.token = None if token is None else _check_token(token)
 
         if urls is None:
             urls = os.environ.get("VARVE_URL", "http://127.0.0.1:7070")
@@ -45,10 +51,15 @@ class Settings:
             raise ValueError("timeout and max_connections must be positive numbers")
 
 
-def _find_token() -> str | None:
-    if "VARVE_CLIENT_TOKEN_FILE" in os.environ:
-        return Path(os.environ["VARVE_CLIENT_TOKEN_FILE"]).read_text().partition("\n")[0].strip()
-    return os.environ.get("VARVE_CLIENT_TOKEN")
+def read_token(file: Path) -> str:
+    """Returns the token in the first line of a file. Raises OSError or ValueError."""
+    return _check_token(file.read_text().partition("\n")[0].strip())
+
+
+def _check_token(token: str) -> str:
+    if not re.fullmatch("[!-~]+", token):
+        raise ValueError("the token is empty, or contains spaces or non-ASCII characters")
+    return token
 
 
 def _load_given_ca() -> ssl.SSLContext | None:

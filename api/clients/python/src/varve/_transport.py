@@ -1,6 +1,6 @@
 """Requests, responses, the choice of a node, and the rules for retries.
 
-A request is sent again only if it has certainly written nothing. Nothing here does I/O: that is
+A request is sent again only if it has certainly written nothing. Nothing here waits: that is
 left to a Network, of which there is a blocking one and one for asyncio.
 """
 
@@ -13,12 +13,13 @@ import time
 from collections.abc import Coroutine, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Protocol, TypeVar
 from urllib.parse import urlencode
 
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
 from ._models import Key, decode_key, encode_key
-from ._settings import Settings
+from ._settings import Settings, read_token
 from ._turns import Turns
 
 T = TypeVar("T")
@@ -147,7 +148,7 @@ class Transport:
         self.network = network
         self.timeout = settings.timeout
         self.closed = False
-        self._headers = {"Authorization": f"Bearer {settings.token}"} if settings.token else {}
+        self._token, self._token_file = settings.token, settings.token_file
         self._failed_at = dict.fromkeys(settings.urls, 0.0)
         self._served_at = 0.0
 
@@ -190,7 +191,7 @@ class Transport:
         while True:
             share = min(share, max(request.deadline - time.monotonic(), _LATE_SHARE_SECONDS))
             try:
-                return await self._try_nodes(request, timeout, share)
+                return await self._try_tokens(request, timeout, share)
             except Unavailable:
                 pause = next(pauses)
                 if time.monotonic() + pause >= min(deadline, request.deadline):
@@ -198,12 +199,27 @@ class Transport:
             await self.network.sleep(pause)
             share = max(deadline - time.monotonic(), timeout / 10) / nodes
 
-    async def _try_nodes(self, request: Request, timeout: float, share: float) -> Response:
+    async def _try_tokens(self, request: Request, timeout: float, share: float) -> Response:
+        """Tries the nodes. After a 401, tries them once more if the token file has a new token."""
+        # Another request may renew the token meanwhile, so the file is compared with this one.
+        token = self._token
+        try:
+            return await self._try_nodes(request, token, timeout, share)
+        except Refused as error:
+            if error.status != 401 or self._token_file is None:
+                raise
+            self._token = token = _read_new_token(self._token_file, token, error)
+        return await self._try_nodes(request, token, timeout, share)
+
+    async def _try_nodes(
+        self, request: Request, token: str | None, timeout: float, share: float
+    ) -> Response:
         """Tries each node once, for `share` seconds, beginning with the one that has not failed for
         longest. A write gets the whole timeout once it is sent, since it has no second try."""
         sending_time = len(request.body or b"") / _SLOW_LINK_BYTES_PER_SECOND
         read_timeout = (timeout if request.is_write else share) + request.wait + sending_time
-        headers = {**self._headers, **request.headers}
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        headers.update(request.headers)
 
         errors: list[VarveError] = []
         for url in sorted(self._failed_at, key=self._failed_at.__getitem__):
@@ -243,6 +259,19 @@ class Transport:
         if reply.status >= 300 and reply.status != 304:
             raise _error_of(request, reply, document or {})
         return Response(url, int(reply.headers.get("X-Varve-Revision", 0)), document)
+
+
+def _read_new_token(file: Path, refused_token: str | None, refusal: Refused) -> str:
+    """Returns the file's token if it is not the refused one. Otherwise raises Refused, with the
+    server's reason."""
+    message = f"{refusal}; the token file has no new token"
+    try:
+        token = read_token(file)
+        if token != refused_token:
+            return token
+    except (OSError, ValueError) as error:
+        message += f": {error}"
+    raise Refused(message, status=refusal.status, problem=refusal.problem) from None
 
 
 def _concerns_one_node(error: VarveError) -> bool:
