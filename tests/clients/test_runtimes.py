@@ -56,6 +56,26 @@ class Differences:
 
                 self.assertEqual(proxy.lost, 1)
 
+    def test_with_receipts_a_commit_whose_response_is_lost_returns_its_revision(self):
+        key, proxy = self.prefix + "k", self.enterContext(LossyProxy(self.daemon.port))
+        self.call("connect", proxy.url, timeout=WAIT_TIMEOUT_S, receipt_prefix=self.prefix + "r/")
+        proxy.lose_next(b'"value"')  # of the requests of a transaction, only the commit has this
+
+        revision = self.call("increment_by_update", key)
+
+        item = self.call("get", key)
+        self.assertEqual((proxy.lost, item["value"], item["revision"]), (1, "1", revision))
+
+    @pytest.mark.races_timer
+    def test_with_receipts_a_commit_that_is_still_on_its_way_has_an_unknown_outcome(self):
+        key, proxy = self.prefix + "k", self.enterContext(LossyProxy(self.daemon.port))
+        self.call("connect", proxy.url, timeout=2, receipt_prefix=self.prefix + "r/")
+        proxy.hold_requests(b'"value"')
+
+        self.assertRaisesRegex(Failure, "^OutcomeUnknown", self.call, "increment_by_update", key)
+
+        self.assertIn(b"GET /kv", proxy.sent[-1])  # it has looked for the receipt
+
     def assert_write_passes_over(self, first_url, timeout=WAIT_TIMEOUT_S):
         """The write must take effect exactly once, at the second URL."""
         self.call("connect", [first_url, self.url], timeout=timeout)

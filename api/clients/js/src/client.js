@@ -43,9 +43,10 @@ import { watch } from "./watch.js";
  * @property {number} [maxConnections] Further calls wait; the default is 32. Watches, mirrors,
  *   waits for a lock and renewals do not count, and never wait.
  * @property {typeof fetch} [fetch] In place of the global one.
- * @property {string} [receiptPrefix] For browsers. Each `update`, and each `transaction` that
- *   writes, also creates a key with this prefix, which expires after ten minutes. It tells a commit
- *   that the browser has sent twice from a real conflict, which can then be retried.
+ * @property {string} [receiptPrefix] Each `update`, and each `transaction` that writes, also
+ *   creates a key with this prefix, which expires after ten minutes. It shows that a commit was
+ *   applied although its response was lost. It also tells a commit that a browser has sent twice
+ *   from a real conflict, which can then be retried.
  */
 
 /**

@@ -80,10 +80,20 @@ export class Committer {
     const sentAt = Date.now(); // unlike performance.now, it continues while the machine sleeps
 
     // A conflict names the first check that has failed, so that of the receipt comes first.
-    const outcome = await this.#send(
-      [{ op: "check", key64, revision: 0 }, ...checks],
-      [...writes, { op: "put", key64, value, ttl_ms: RECEIPT_TTL_MS }],
-    );
+    let outcome;
+    try {
+      outcome = await this.#send(
+        [{ op: "check", key64, revision: 0 }, ...checks],
+        [...writes, { op: "put", key64, value, ttl_ms: RECEIPT_TTL_MS }],
+      );
+    } catch (error) {
+      if (!(error instanceof OutcomeUnknownError)) throw error;
+
+      // An absent receipt proves nothing, because the commit may still be on its way.
+      const revision = await this.#findReceipt(key64, value);
+      if (revision === undefined) throw error;
+      return revision;
+    }
     if (!(outcome instanceof ConflictError)) return outcome;
 
     const hasReceipt = encodeKey(outcome.keyBytes) === key64;
@@ -94,11 +104,22 @@ export class Committer {
     }
 
     // The receipt may be from a delayed copy of an earlier attempt, which had another result.
-    if (this.#commitCount > 1) {
-      const receipt = await this.#transport.readKey(key64, this.#limits).catch(() => null);
-      if (receipt?.value !== value) throw unknownOutcomeOf(outcome);
+    if (this.#commitCount > 1 && (await this.#findReceipt(key64, value)) === undefined) {
+      throw unknownOutcomeOf(outcome);
     }
     return outcome.revision;
+  }
+
+  /**
+   * Resolves to the revision of the commit that has written this receipt with this value. Resolves
+   * to undefined if the receipt is absent, is that of another commit, or cannot be read.
+   * @param {string} key64
+   * @param {string} value
+   * @returns {Promise<number | undefined>}
+   */
+  async #findReceipt(key64, value) {
+    const receipt = await this.#transport.readKey(key64, this.#limits).catch(() => null);
+    return receipt?.value === value ? receipt.revision : undefined;
   }
 
   /**
