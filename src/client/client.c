@@ -43,7 +43,8 @@ static enum varve_status client_init(struct varve_client *client,
 
     /* The token comes first, because it decides which URLs are allowed. */
     if (options->token != NULL) {
-        RETURN_UNLESS_OK(client_set_token(client, varve_slice_str(options->token), NULL, ret_error));
+        RETURN_UNLESS_OK(
+            client_set_token(client, varve_slice_str(options->token), NULL, ret_error));
     } else if (options->token_file != NULL) {
         RETURN_UNLESS_OK(
             client_set_token_file(client, options->token_file, SECRET_FILE_PRIVATE, ret_error));
@@ -89,7 +90,8 @@ enum varve_status client_copy(struct varve_client *client, struct varve_client *
          buf_append_format(&copy->authorization, "%s", (const char *)client->authorization.data) !=
              VARVE_OK) ||
         (client->token_file != NULL &&
-         client_set_token_file(copy, client->token_file, client->token_file_rule, NULL) != VARVE_OK)) {
+         client_set_token_file(copy, client->token_file, client->token_file_rule, NULL) !=
+             VARVE_OK)) {
         varve_client_close(copy);
         return request_no_memory(client);
     }

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from harness import RAW, TOP, clean_env, require, require_module, require_program, until
+from harness import RAW, TOP, clean_env, require_module, require_program, until
 from tokens import TOKENS, AccessCase, bearer_token, token_lines, write_private
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
@@ -111,6 +111,7 @@ class JavaScript(TokenFile, AccessCase):
     def command(self):
         node = require_program("node")
         can_read_files = subprocess.check_output([node, "-p", "!!process.getBuiltinModule"])
-        require(can_read_files == b"true\n", "Node.js is older than version 20.16")
+        if can_read_files != b"true\n":  # the client supports such a Node, but not this feature
+            self.skipTest("the client reads a token file only from Node.js 20.16 on")
         client = (TOP / "api/clients/js/src/index.js").as_uri()
         return [node, "--input-type=module", "-e", JAVASCRIPT, client]

@@ -233,7 +233,8 @@ static enum varve_status open_server(struct varve_client_options options,
     /* A pipe has only one token to give, but a regular file may get a new one. As in the first
      * reading, it is not refused for its mode. */
     struct stat info;
-    if (options.token_file == NULL || stat(options.token_file, &info) != 0 || !S_ISREG(info.st_mode))
+    if (options.token_file == NULL || stat(options.token_file, &info) != 0 ||
+        !S_ISREG(info.st_mode))
         return VARVE_OK;
     const enum varve_status status =
         client_set_token_file(*ret_client, options.token_file, SECRET_FILE_ANY, ret_error);

@@ -20,7 +20,8 @@ static bool read_size_or_ttl(struct varve_slice word, struct cache_rule *rule)
 {
     static const struct flag sizes = {"size", FLAG_SIZE, .least = SIZE_BYTES_MIN,
                                       .most = INT64_MAX};
-    static const struct flag times = {"ttl", FLAG_DURATION, .least = 1, .most = LIMIT_CONFIGURED_TTL_MS};
+    static const struct flag times = {"ttl", FLAG_DURATION, .least = 1,
+                                      .most = LIMIT_CONFIGURED_TTL_MS};
     char text[CONFIG_TEXT_BYTES], reason[FLAG_TEXT_BYTES];
     uint64_t number = 0, *member = NULL;
     snprintf(text, sizeof text, "%.*s", (int)word.size, (const char *)word.data);

@@ -65,7 +65,7 @@ json_t *route_describe_access(const struct access *access)
             tree_append(&scopes, tree_text(token_scopes_text(scope)));
     }
     json_t *entry = json_pack("{s:o, s:o, s:o}", "name", tree_text(access->name), "scopes", scopes,
-                     "prefix64", tree_base64url(access_prefix(access)));
+                              "prefix64", tree_base64url(access_prefix(access)));
     if (access->expires_at_ms != 0)
         tree_set(&entry, "expires_at_ms", tree_uint(access->expires_at_ms));
     return entry;

@@ -11,7 +11,14 @@ from class_daemon import DaemonPerClass
 from constants import MIB, UNAUTHENTICATED_TRIES
 from harness import ACCEPT_NDJSON, RAW, free_port
 from http_client import ProtocolError, make_request
-from probes import count_unlogged, limit_receive_buffer, memory_mib, metric, reset_on_close, server_stats
+from probes import (
+    count_unlogged,
+    limit_receive_buffer,
+    memory_mib,
+    metric,
+    reset_on_close,
+    server_stats,
+)
 from resp import ReplyError, Resp, pack
 from tokens import TOKENS, AccessCase, bearer, bearer_token, digest, token_lines, write_private
 
@@ -424,7 +431,7 @@ class ArgumentLists(BothPortsCase):
 
         waiter.send(pack("incr", "k") + pack("exists", *keys) + pack("incr", "k"))
         self.assertEqual(waiter.reply(), 1)
-        waiting = 'QQQ'
+        waiting = 'varve_token_requests_in_line{token="both",resource="body_bytes"}'
         self.daemon.until(lambda: metric(self.daemon, waiting, bearer("root")) == 1)
         holder.close()
 
@@ -478,7 +485,7 @@ class LastToken(BothPortsCase):
             "has no token, so every client is refused",
             self.daemon.wait_for_log_lines(" warning " + self.token_path)[0],
         )
-        self.daemon.until(lambda: isinstance(session.pipeline([("get", "a")])[0], ReplyError))
+        self.assertEqual(session.read_to_end(), b"")
         self.daemon.until(lambda: self.request("root", "GET", "/kv/a").status == 401)
         self.assert_only_health_is_served()
 

@@ -301,7 +301,8 @@ export class Transport {
     try {
       return await this.#tryNodes(request, timeoutMs, shareMs);
     } catch (error) {
-      if (!(error instanceof RefusedError && error.status === 401 && this.#rereadToken)) throw error;
+      if (!(error instanceof RefusedError && error.status === 401 && this.#rereadToken))
+        throw error;
       this.#token = readNewToken(this.#rereadToken, token, error);
     }
     return this.#tryNodes(request, timeoutMs, shareMs);
