@@ -215,6 +215,8 @@ static inline uint64_t exchange_revision(const struct exchange *exchange)
 /* Discards the transaction and the response, so that exchange_handle can begin again. The
  * request keeps its reservations. */
 void exchange_forget_attempt(struct exchange *exchange);
+/* Empties the request's transaction, and frees its buffers unless they are small. */
+void exchange_clear_transaction(struct exchange *exchange);
 
 /* Sets the response's status and type. Handlers append its body to response.body. */
 enum exchange_outcome exchange_respond(struct exchange *exchange, unsigned status,

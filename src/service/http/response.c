@@ -583,6 +583,11 @@ static enum MHD_Result queue_response(struct exchange *exchange)
         if (!exchange_streams_scan(exchange)) /* such a stream is recorded at its end */
             response_record(exchange);
     }
+
+    /* The batch and the values that it has copied are no longer charged, so a slow client must not
+     * keep them. They had to stay until now, because the log names the keys that were written. */
+    if (result == MHD_YES && !response->streams)
+        exchange_clear_transaction(exchange);
     return result;
 }
 

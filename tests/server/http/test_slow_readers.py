@@ -14,7 +14,7 @@ import pytest
 from constants import KIB, MIB
 from harness import ACCEPT_NDJSON, Daemon
 from http_client import make_request
-from probes import limit_receive_buffer, metrics_text
+from probes import limit_receive_buffer, memory_mib, metrics_text
 
 pytestmark = [pytest.mark.quick, pytest.mark.lengthy, pytest.mark.concurrent]
 
@@ -90,6 +90,25 @@ class SlowReaders(unittest.TestCase):
         lines = map(json.loads, b"".join(chunks).splitlines())
         values = [base64.b64decode(line["value"]) for line in lines if "value" in line]
         self.assertTrue(values == [VALUE, VALUE])
+
+    @pytest.mark.full_only
+    @pytest.mark.integration  # sanitizers replace the allocator, so it needs the release build
+    def test_a_stalled_response_to_a_batch_does_not_keep_the_values_that_the_batch_rewrote(self):
+        clients = 10
+        self.start("--memtable-bytes=8MiB", "--memory-budget=64MiB", limit=1024 * MIB)
+        ops = [{"op": "touch", "key": key, "ttl": 3600} for key in ("big/0", "big/1")]
+        ops.append({"op": "get", "key": "big/0"})
+        before_mib = memory_mib(self.daemon, "RssAnon")
+
+        for _ in range(clients):
+            conn = self.enterContext(self.daemon.connect())
+            limit_receive_buffer(conn, 128 * KIB)
+            conn.send(make_request("POST", "/kv/batch", {"ops": ops}))
+            self.assertIn(b" 200 ", conn.read_until(b"\r\n"))
+
+        # Each batch had four copies of a value. Half of that is left for the store's own memory.
+        growth = (memory_mib(self.daemon, "RssAnon") - before_mib) * MIB
+        self.assertLess(growth - self.response_memory(), clients * 2 * len(VALUE))
 
     def test_streams_wait_for_memory_and_continue_when_downloads_go_away(self):
         """The memory for responses has room for two of the stored values."""
