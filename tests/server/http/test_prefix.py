@@ -347,8 +347,9 @@ class Commands(PrefixCase):
             self.assertRegex(str(queued) + str(executed), "^NOPERM.*EXECABORT", call)
         self.assert_store_is_unchanged()
 
-    def test_commands_for_the_whole_store_read_only_the_prefix_and_may_not_write(self):
-        """The commands come from COMMAND. Add a new one that reads to `reads`."""
+    def test_commands_for_the_whole_store_read_only_the_prefix_and_only_flushdb_writes(self):
+        """The commands come from COMMAND. Add a new one that reads to `reads`. FLUSHDB deletes the
+        prefix, which test_access_on_both_ports.py shows."""
         inside = [key.encode() for key in INSIDE]
         reads = {
             b"scan": (("0", "count", 99), [b"0", inside]),  # the arguments, and the reply
@@ -358,7 +359,7 @@ class Commands(PrefixCase):
 
         for name, _, flags, first_key, *_ in self.session("app").call("command"):
             takes_no_key = first_key == 0
-            if takes_no_key and "write" in flags:
+            if takes_no_key and "write" in flags and name != b"flushdb":
                 self.assertRegex(reply_text(self.session("app"), name), "^NOPERM", name)
             elif takes_no_key and "readonly" in flags and name != b"randomkey":  # tested below
                 arguments, reply = reads[name]

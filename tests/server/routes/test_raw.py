@@ -487,6 +487,7 @@ class Lifetimes(unittest.TestCase):
             "neither a size nor a ttl": ["c/", "a 1d,,b 1d"],
             "no unit, or a size below 1 MiB": ["c/ 14", "c/ 0", "a 1K"],
             "two ttls or two sizes": ["a 1d,a 2d", "a 1d 2d", "a 1G 2G"],
+            "a ttl above 3,650 days": ["a 3651d"],
             "prefixes with sizes overlap": ["a 1G,ab 1G", "ab 1G,a 1G 1d"],
             "m could mean minutes or megabytes": ["a 500m", "a 1d, b  2m"],
             "too many sizes": [",".join("%02d 1G" % i for i in range(prefixes_with_size_max + 1))],
