@@ -2495,10 +2495,12 @@ components:
         It needs 64 bits.
     Ttl:
       type: integer
-      format: int64
+      format: int32
       minimum: 1
-      maximum: 3155760000
-      description: The time to live, in seconds. The maximum is 36,525 days.
+      maximum: 2147483647
+      description: |
+        The time to live, in seconds. The server accepts up to 36,525 days, but this type holds only
+        68 years. In a generated client, use `ttl_ms` for a longer time.
     TtlMs:
       type: integer
       format: int64
