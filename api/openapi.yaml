@@ -90,9 +90,9 @@ info:
     `Origin`, so GET and HEAD under `/raw/` use the origin in `Referer`. A link on any site may open
     `/ui` as a top-level page.
 
-    A request for an unknown host gets a 421 (`unknown_host`). A server without tokens knows
-    localhost, loopback addresses and the hosts in the setting `server_names`. It also accepts short
-    host names without a dot, except from browsers. A cluster node also knows the host in its
+    A server with tokens accepts any `Host`, except for anonymous reads. Without tokens, a request
+    for an unknown host gets a 421 (`unknown_host`). Such a server knows localhost, loopback
+    addresses and the hosts in the setting `server_names`. A cluster node also knows the host in its
     `peer_url`. `/health` and `/ui` also accept any IP address.
 
     **The HTTP layer.** Some requests are refused before they are routed. They get at most a short

@@ -16,22 +16,6 @@ class Peers(unittest.TestCase):
         self.site = open_site(self)
         require(self.site.has_names, "no mount namespace can be set up, so nodes have no names")
 
-    def test_a_node_accepts_its_own_name_beside_server_names(self):
-        """Other nodes reach it by its own host name, which server_names does not list. The refusal
-        of another name shows that the check of the Host field is active in the tests."""
-        node, other = self.site.group("n", **LONG_TIMEOUTS).nodes[:2]
-        node.start(wait=False).until(lambda: node.responds_ok("/health/live"))
-
-        for name, host, status in (
-            ("its own name", node.machine.host_name, 200),
-            ("a name in server_names", node.settings["server_names"], 200),
-            ("another node's name", other.machine.host_name, 421),
-        ):
-            with self.subTest(name):
-                answer = node.request("GET", "/cluster", headers=[("Host", host)])
-
-                self.assertEqual(answer.status, status, answer)
-
     def make_the_system_trust(self, certificate):
         """Replaces the system's list of CAs, for the programs of the site."""
         folder = self.site.dir + "/system"

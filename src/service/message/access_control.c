@@ -160,15 +160,11 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
  * fields.
  *
  * After DNS rebinding the browser believes that page and server have the same origin. Only Host
- * still has the page's own name. So Host is checked. With a token file the check is optional,
- * because tokens already keep such pages from reading. The server cannot tell its own names from an
- * attacker's, so they must be listed in server_names. An IP address cannot be rebound, so it is
- * accepted as Host if a token file or `insecure` is set, or if the path needs no token.
- *
- * A name without a dot (`http://varve:7070`) does not exist on the Internet, but whoever runs the
- * local network may point it anywhere. So it is accepted only from programs other than browsers.
- * Browsers always send Accept-Encoding and Accept-Language, and pages cannot remove
- * Accept-Encoding.
+ * still has the page's own name. So Host is checked, unless the request needs a token, which such a
+ * page does not have. The server cannot tell its own names from an attacker's, so they must be
+ * listed in server_names. That includes names without a dot (`http://varve:7070`), because whoever
+ * runs the local network may point them anywhere. An IP address cannot be rebound, so it is accepted
+ * as Host if `insecure` is set, or if the path needs no token.
  */
 
 #define SHOWN_BYTES 128 /* error messages quote at most this much of a field's value */
@@ -210,22 +206,12 @@ static enum varve_status find_host(const struct browser_request *request,
     return VARVE_OK;
 }
 
-/* Any Host is accepted if server_names is empty and either a token file or `insecure` is set. */
+/* Returns whether Host goes unchecked. Tokens make the check needless, and a proxy passes on a name
+ * that the server need not know. With `insecure`, the operator asks for it by listing names. */
 static bool accepts_any_host(const struct browser_request *request)
 {
-    return request->config->server_names[0] == '\0' &&
-           (request->has_tokens || request->config->insecure);
-}
-
-/* Returns whether the host is a name without a dot and the client is not a browser. */
-static bool is_short_name_from_non_browser(const struct browser_request *request,
-                                           const struct host_port *host)
-{
-    const field_set of_browsers = FIELD_BIT(FIELD_ACCEPT_ENCODING) |
-                                  FIELD_BIT(FIELD_ACCEPT_LANGUAGE) | FIELD_BIT(FIELD_ORIGIN) |
-                                  FIELD_BIT(FIELD_SEC_FETCH_SITE);
-    return (request->fields->set & of_browsers) == 0 && !host->is_address &&
-           memchr(host->host.data, '.', host->host.size) == NULL;
+    return request->has_tokens ||
+           (request->config->insecure && request->config->server_names[0] == '\0');
 }
 
 /* Returns whether the settings give the server this name. Other nodes use the one in peer_url. */
@@ -245,15 +231,12 @@ static enum varve_status check_host(const struct browser_request *request,
                                     const struct host_port *host, struct problem *ret_problem)
 {
     if (host->is_loopback || host->host.size == 0 || request->is_local_socket ||
-        accepts_any_host(request) || is_own_name(request->config, host) ||
-        is_short_name_from_non_browser(request, host))
+        accepts_any_host(request) || is_own_name(request->config, host))
         return VARVE_OK;
 
     /* An IP address cannot be rebound. It is accepted wherever requests from other machines are
-     * expected: with tokens, with `insecure`, or for a path that needs no token. */
-    const bool expects_remote_clients =
-        request->has_tokens || request->config->insecure || request->is_open;
-    if (host->is_address && expects_remote_clients)
+     * expected: with `insecure`, or for a path that needs no token. */
+    if (host->is_address && (request->config->insecure || request->is_open))
         return VARVE_OK;
     return problem_set(ret_problem, PROBLEM_UNKNOWN_HOST,
                        "\"%.*s\" is not a known name of this server; if it is one, add it to the "
@@ -334,7 +317,7 @@ enum varve_status browser_check(const struct browser_request *request, struct pr
 enum varve_status browser_check_anonymous(const struct browser_request *request,
                                           struct problem *ret_problem)
 {
-    /* Check again as if there were no token file, because with one any Host may have been accepted.
+    /* Check again as if there were no tokens, because with them any Host has been accepted.
      * `is_open` keeps IP addresses allowed. */
     struct browser_request without_tokens = *request;
     without_tokens.has_tokens = false;

@@ -47,8 +47,9 @@ MUST_CHECK enum varve_status access_require(const struct access *access, unsigne
  * The functions below protect against requests of foreign web pages. Any web page can make its
  * visitor's browser send requests to this server. With DNS rebinding, where the page's own name
  * resolves to this server's address, it could also read the responses. So a request is refused if
- * it comes from a page of another origin that the setting cors_origins does not list, or if its
- * Host is not a name of this server. The Host check also applies to clients other than browsers.
+ * it comes from a page of another origin that the setting cors_origins does not list, or if the
+ * server has no tokens and its Host is not a name of this server. The Host check also applies to
+ * clients other than browsers.
  */
 
 /* The parts of a request that tell its origin and its destination. */
@@ -56,7 +57,7 @@ struct browser_request {
     const struct fields *fields;
     struct varve_slice target; /* as sent; it may contain a host */
     const struct service_config *config;
-    bool has_tokens;      /* a token file is configured */
+    bool has_tokens;      /* clients need a token */
     bool is_open;         /* the path needs no token, such as /health */
     bool may_be_linked;   /* another site may open it as a whole page, but not in a frame */
     bool may_be_embedded; /* a page of a listed origin may use it as an image or a link */

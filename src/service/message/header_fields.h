@@ -40,8 +40,6 @@ bool header_is_token(struct varve_slice text);
     X(SEC_FETCH_SITE, "Sec-Fetch-Site", true)                                                      \
     X(SEC_FETCH_MODE, "Sec-Fetch-Mode", true)                                                      \
     X(SEC_FETCH_DEST, "Sec-Fetch-Dest", true)                                                      \
-    X(ACCEPT_ENCODING, "Accept-Encoding", false)                                                   \
-    X(ACCEPT_LANGUAGE, "Accept-Language", false)                                                   \
     X(REQUEST_METHOD, "Access-Control-Request-Method", true)                                       \
     X(REQUEST_HEADERS, "Access-Control-Request-Headers", true)                                     \
     X(REQUEST_PRIVATE_NETWORK, "Access-Control-Request-Private-Network", true)                     \

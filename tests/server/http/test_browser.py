@@ -7,6 +7,7 @@ from class_daemon import DaemonPerClass
 from harness import RAW, Case, ProcessCase
 from http_client import make_request
 from probes import server_stats
+from tokens import AccessCase
 
 pytestmark = pytest.mark.quick
 
@@ -147,12 +148,9 @@ class Rebinding(BrowserCase):
         ):
             self.assertEqual(self.browser_request("GET", "/kv/role", host=host).status, 200, host)
 
-    def test_a_host_name_without_a_dot_is_accepted_except_from_browsers(self):
+    def test_an_unlisted_host_name_without_a_dot_is_refused_for_any_client(self):
         """Whoever runs the local network can point such a name anywhere."""
-        sign_of_a_browser = ("Accept-Encoding", "gzip, deflate")  # a page cannot remove it
-
-        self.assertEqual(self.browser_request("GET", "/kv/role", host="varve").status, 200)
-        self.assert_all_routes_refuse(421, "unknown_host", sign_of_a_browser, host="varve")
+        self.assert_all_routes_refuse(421, "unknown_host", host="varve")
 
     def test_any_ip_address_is_accepted_as_the_host_of_a_health_probe_only(self):
         for host in ("10.0.0.7:7070", "[fe80::7]"):
@@ -214,6 +212,28 @@ class NamedServer(BrowserCase):
             answer = self.browser_request("GET", "/kv/role", host=host)
 
             self.assertEqual(answer.status, status, host)
+
+
+class NamedServerWithTokens(AccessCase):
+    """As behind an Ingress, which passes on a Host that server_names does not list."""
+
+    env = {"VARVE_SERVER_NAMES": "varve", "VARVE_CORS_ORIGINS": LISTED}
+
+    def test_any_host_is_accepted_but_still_no_foreign_origin(self):
+        preflight = [("Origin", LISTED), ("Access-Control-Request-Method", "PUT")]
+        for name, token, method, target, fields, status in (
+            ("with a token", "reader", "GET", "/kv/range", [], 200),
+            ("without a token", None, "GET", "/kv/range", [], 401),
+            ("the console", None, "GET", "/ui", [], 200),
+            ("a preflight", None, "OPTIONS", "/kv/a", preflight, 204),
+            ("a foreign origin", "reader", "GET", "/kv/range", [("Origin", EVIL)], 403),
+        ):
+            with self.subTest(name):
+                headers = [("Host", "kv.example"), *fields]
+
+                answer = self.request(token, method, target, headers=headers)
+
+                self.assertEqual(answer.status, status, answer)
 
 
 class Insecure(BrowserCase):

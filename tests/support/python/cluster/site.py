@@ -23,8 +23,7 @@ from .etcd import Child, SeparateEtcd
 from .isolation import Disk, Host, MountNamespace, become_router, call, prepare_disks
 from .node import Node
 
-# A server accepts localhost, addresses and names without a dot in any case, and all other names
-# unless server_names is set. So the nodes are set up as behind a load balancer.
+# The nodes are set up as behind a load balancer, whose name is in server_names.
 DOMAIN = "varve.test"
 HOST_NAME, BALANCER_NAME = "m%d." + DOMAIN, "db." + DOMAIN
 MACHINES_MAX = 50

@@ -85,24 +85,17 @@ TEST(hosts_in_server_names_are_accepted_besides_loopback)
     ck_assert_int_eq(check_host(&scene, "localhost"), ACCEPTED);
 }
 
-/* Containers reach each other by such names. Only a browser can be misled by DNS rebinding, and
- * any of these fields reveals one. */
-TEST(unlisted_host_without_a_dot_is_accepted_except_from_browsers)
+/* Whoever runs the local network can point such a name anywhere, and nothing reliably tells a
+ * browser from another client. */
+TEST(host_without_a_dot_has_to_be_listed_like_any_other)
 {
-    static const char *const of_browsers[] = {"Accept-Encoding: gzip, deflate",
-                                              "Accept-Language: de", "Origin: http://varve:7070",
-                                              "Sec-Fetch-Site: same-origin"};
     struct scene scene;
     scene_init(&scene);
 
-    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: varve:7070", "User-Agent: x", "Accept: */*"),
-                     ACCEPTED);
-    for (size_t i = 0; i < COUNT_OF(of_browsers); i++)
-        ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: varve:7070", of_browsers[i]),
-                         PROBLEM_UNKNOWN_HOST);
+    ck_assert_int_eq(check_host(&scene, "varve:7070"), PROBLEM_UNKNOWN_HOST);
 
     snprintf(scene.config.server_names, sizeof scene.config.server_names, "varve");
-    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: varve:7070", of_browsers[0]), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "varve:7070"), ACCEPTED);
 }
 
 TEST(a_node_accepts_the_name_in_its_peer_url)
@@ -116,7 +109,7 @@ TEST(a_node_accepts_the_name_in_its_peer_url)
         ck_assert_int_eq(check_host(&scene, "a.example:7070"), ACCEPTED);
 
         /* That also holds if server_names restricts the hosts and does not list it. */
-        scene.request.has_tokens = true;
+        scene.config.insecure = true;
         snprintf(scene.config.server_names, sizeof scene.config.server_names, "balancer.example");
         ck_assert_int_eq(check_host(&scene, "a.example:7070"), ACCEPTED);
         ck_assert_int_eq(check_host(&scene, "balancer.example"), ACCEPTED);
@@ -156,15 +149,35 @@ TEST_EACH(insecure_or_protected_server_accepts_any_host_but_no_foreign_origin, h
     ck_assert_int_eq(check_host(&scene, "10.0.0.7"), ACCEPTED);
     ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: db.example", "Origin: http://evil.example"),
                      PROBLEM_FOREIGN_ORIGIN);
+}
 
-    /* Over TCP, server_names restricts the names again. An unlisted IP address is still accepted,
-     * because DNS rebinding needs a host name. */
-    if (how->is_local_socket)
-        return;
+TEST(server_names_restrict_the_hosts_of_an_insecure_server)
+{
+    struct scene scene;
+    scene_init(&scene);
+    scene.config.insecure = true;
     snprintf(scene.config.server_names, sizeof scene.config.server_names, "db.example");
+
     ck_assert_int_eq(check_host(&scene, "db.example"), ACCEPTED);
-    ck_assert_int_eq(check_host(&scene, "10.0.0.7"), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "10.0.0.7"), ACCEPTED); /* DNS rebinding needs a name */
     ck_assert_int_eq(check_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
+}
+
+/* The names are there for the certificate, and a proxy passes on a Host that is not among them. */
+TEST(server_names_restrict_only_the_anonymous_reads_of_a_server_with_tokens)
+{
+    struct scene scene;
+    struct problem problem = {0};
+    scene_init(&scene);
+    scene.request.has_tokens = true;
+    snprintf(scene.config.server_names, sizeof scene.config.server_names, "varve");
+
+    ck_assert_int_eq(check_host(&scene, "kv.example"), ACCEPTED);
+
+    scene.headers[0] = (struct header){varve_slice_str("Host"), varve_slice_str("kv.example")};
+    ck_assert_int_ne(browser_check_anonymous(&scene.request, &problem), VARVE_OK);
+    ck_assert_int_eq(problem.code, PROBLEM_UNAUTHORIZED);
+    problem_deinit(&problem);
 }
 
 TEST(host_of_an_absolute_target_must_equal_the_host_field_and_be_known)
