@@ -23,7 +23,8 @@ overrides the file. There is one exception: listen in the file overrides a VARVE
 
 *SIGHUP*
 	Read the settings, the tokens and the certificate again. If any of them is invalid, nothing
-	changes.
+	changes. A changed token file or certificate also comes into use without this signal, within a
+	minute.
 
 *SIGTERM*, *SIGINT*
 	Finish the running requests, close the store, and exit.

@@ -5,14 +5,19 @@
  */
 #include "service/reload.h"
 
-#include "service/config/current_settings.h"
+#include "base/hash.h"
+#include "os/mutex.h"
 #include "service/tokens/managed_tokens.h"
 
 #define SYSTEMD_COPIES "/run/credentials/" /* where LoadCredential puts files */
+#define READINGS_APART_MS 3000u /* at least; a program that writes a file has finished by then */
 
-static void report_failure(const struct logger *logger, const struct varve_error *error)
+/* Counts and logs a reload that has failed. `what` begins the line. */
+static void report_failure(struct service *service, const char *what,
+                           const struct varve_error *error)
 {
-    logger_print(logger, VARVE_LOG_ERROR, "reload failed, and nothing was changed: %s%s%s",
+    atomic_fetch_add_explicit(&service->reloads_failed, 1, memory_order_relaxed);
+    logger_print(service->logger, VARVE_LOG_ERROR, "%s, and nothing was changed: %s%s%s", what,
                  error->path, error->path[0] != '\0' ? ": " : "", error->text);
 }
 
@@ -41,7 +46,7 @@ static void report_certificate(const struct logger *logger, const struct setting
                  has_expired ? "expired at" : "is valid until", date);
 }
 
-void reload_report_files(const struct logger *logger, const struct settings *settings)
+static void report_tokens(const struct logger *logger, const struct settings *settings)
 {
     const bool has_token_file = settings->config.token_file[0] != '\0';
     if (has_token_file && token_list_count(settings->tokens) == 0)
@@ -52,6 +57,11 @@ void reload_report_files(const struct logger *logger, const struct settings *set
         logger_print(logger, VARVE_LOG_INFO, "%zu tokens in %s%s",
                      token_list_count(settings->tokens), settings->config.token_file,
                      settings->credentials != NULL ? " and from the secret" : "");
+}
+
+void reload_report_files(const struct logger *logger, const struct settings *settings)
+{
+    report_tokens(logger, settings);
     if (settings->config.tls_cert_file[0] != '\0')
         report_certificate(logger, settings);
 }
@@ -131,6 +141,18 @@ static void warn_if_certificate_is_stale(const struct logger *logger,
                      "reload: the certificate needs a restart to get the new server_names");
 }
 
+/* Makes `settings` the current ones, and counts the reload. Takes ownership of the reference, also
+ * if it fails with VARVE_NO_MEMORY. */
+static enum varve_status publish(struct service *service, struct settings *settings,
+                                 struct varve_error *ret_error)
+{
+    RETURN_UNLESS_OK(managed_tokens_set_settings(service, settings, ret_error));
+    if (service->cluster != NULL)
+        cluster_set_settings(service->cluster, settings_to_compare(service->loaded));
+    atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
+    return VARVE_OK;
+}
+
 void reload_run(struct service *service, struct service_config *written,
                 const struct reload_sources *sources, struct logger *logger)
 {
@@ -140,22 +162,85 @@ void reload_run(struct service *service, struct service_config *written,
     enum varve_status status =
         load_new_settings(service->loaded, sources, logger, &fresh, &settings, &error);
     if (status == VARVE_OK)
-        status = managed_tokens_set_settings(service, settings, &error); /* publishes them */
+        status = publish(service, settings, &error);
     if (status != VARVE_OK) {
-        atomic_fetch_add_explicit(&service->reloads_failed, 1, memory_order_relaxed);
-        report_failure(logger, &error);
+        report_failure(service, "reload failed", &error);
         return;
     }
 
     atomic_store_explicit(&logger->level, settings->config.log_level, memory_order_relaxed);
-    if (service->cluster != NULL)
-        cluster_set_settings(service->cluster, settings_to_compare(settings));
-    atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
-
     warn_if_certificate_is_stale(logger, written, &settings->config);
     config_apply_reloadable(written, &fresh, report_change, logger);
     reload_report_overridden(logger, &fresh);
     reload_report_files(logger, settings);
     warn_if_secret_changed(logger, settings);
     logger_print(logger, VARVE_LOG_INFO, "reload: done");
+}
+
+/* Files that come into use by themselves */
+
+static uint64_t hash_of_file(const struct settings *settings, enum settings_file file)
+{
+    return file == SETTINGS_TOKEN_FILE ? token_list_file_info(settings->tokens).hash
+                                       : tls_hash(settings->tls);
+}
+
+/* Puts `fresh` into use, in which `file` has been loaded again, unless that file is unchanged.
+ * VARVE_INVALID: it may be incomplete. VARVE_NO_MEMORY. */
+static enum varve_status use_if_changed(struct service *service, struct settings *fresh,
+                                        enum settings_file file, struct varve_error *ret_error)
+{
+    if (hash_of_file(fresh, file) == hash_of_file(service->loaded, file))
+        return VARVE_OK;
+
+    /* A line that has lost its prefix or its expiry is still valid, and grants more. */
+    if (file == SETTINGS_TOKEN_FILE && token_list_file_info(fresh->tokens).may_be_cut_off)
+        return error_set_path(ret_error, VARVE_INVALID, fresh->config.token_file,
+                              "does not end with a line feed, so its last line may be cut off");
+
+    RETURN_UNLESS_OK(publish(service, settings_ref(fresh), ret_error));
+    if (file == SETTINGS_TOKEN_FILE)
+        report_tokens(service->logger, fresh);
+    else
+        report_certificate(service->logger, fresh);
+    return VARVE_OK;
+}
+
+/* Reads `file`, and acts on the result if it is the same as that of the `last` reading. What comes
+ * into use is this very reading, so a file that changes meanwhile does no harm. */
+static void check_file(struct service *service, enum settings_file file, struct file_reading *last)
+{
+    struct settings *fresh = NULL;
+    struct varve_error error = {0};
+    enum varve_status status = settings_load_file(service->loaded, file, &fresh, &error);
+    const uint64_t hash =
+        status == VARVE_OK ? hash_of_file(fresh, file) : hash_slice(varve_slice_str(error.text));
+
+    /* After one reading, the file may be half written, or a certificate may still lack its key. */
+    if (hash != last->hash) {
+        *last = (struct file_reading){.hash = hash};
+        settings_unref(fresh);
+        return;
+    }
+
+    if (status == VARVE_OK)
+        status = use_if_changed(service, fresh, file, &error);
+    settings_unref(fresh);
+    if (status != VARVE_OK && !last->is_reported) {
+        report_failure(service, "a file cannot be used", &error);
+        last->is_reported = true;
+    }
+}
+
+void reload_changed_files(struct service *service, struct file_watch *watch)
+{
+    if (monotonic_ms() < watch->due_ms)
+        return;
+
+    /* Each is loaded by itself, so that a bad certificate delays no revocation. */
+    if (service->config->token_file[0] != '\0')
+        check_file(service, SETTINGS_TOKEN_FILE, &watch->last[SETTINGS_TOKEN_FILE]);
+    if (service->config->tls_cert_file[0] != '\0')
+        check_file(service, SETTINGS_CERTIFICATE, &watch->last[SETTINGS_CERTIFICATE]);
+    watch->due_ms = monotonic_ms() + READINGS_APART_MS;
 }

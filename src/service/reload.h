@@ -1,12 +1,13 @@
 /*
  * service/reload.h: reloads the configuration while varved runs. It replaces the settings as a
  * whole (service/config/current_settings.h), and the event loops pick them up by themselves. This
- * file touches no connection.
+ * file touches no connection. The token file and the certificate are also reloaded without a signal.
  */
 #ifndef SERVICE_RELOAD_H
 #define SERVICE_RELOAD_H
 
 #include "service/config/auto_settings.h"
+#include "service/config/current_settings.h"
 #include "service/log/logger.h"
 #include "service/state/service.h"
 
@@ -25,6 +26,20 @@ struct reload_sources {
  * Only the thread that sets the service's settings may call it. */
 void reload_run(struct service *service, struct service_config *written,
                 const struct reload_sources *sources, struct logger *logger);
+
+/* What reload_changed_files remembers between its calls. Zero it before the first. */
+struct file_watch {
+    uint64_t due_ms; /* of the next reading */
+    struct file_reading {
+        uint64_t hash;    /* of the file's contents, or of the reason why it cannot be used */
+        bool is_reported; /* that reason has been logged */
+    } last[SETTINGS_FILES];
+};
+
+/* Reads the token file and the certificate, and puts each into use if it has changed and the last
+ * two readings agree. A file that cannot be used changes nothing, and is logged once. Reads neither
+ * the configuration nor the secret. Call it every few seconds, on the thread of reload_run. */
+void reload_changed_files(struct service *service, struct file_watch *watch);
 
 /* Logs the settings of the configuration file that a flag or an environment variable overrides. */
 void reload_report_overridden(const struct logger *logger, const struct service_config *config);

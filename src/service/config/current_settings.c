@@ -34,30 +34,93 @@ enum varve_status settings_derive_credentials(const struct service_config *confi
     return credentials_new(&secret, &options, ret_credentials, ret_error);
 }
 
+/* Loads the tokens of the token file and of the secret into `settings`, if clients need one. */
+static enum varve_status load_tokens(struct settings *settings, struct varve_error *ret_error)
+{
+    const struct credentials *credentials = settings->credentials;
+    const struct varve_slice derived =
+        credentials != NULL ? buf_slice(&credentials->token_lines) : (struct varve_slice){0};
+    if (!config_has_tokens(&settings->config))
+        return VARVE_OK;
+    return token_list_load(settings->config.token_file, derived, &settings->tokens, ret_error);
+}
+
+/* Loads the certificate into `settings`, if the server has one. `known` is as for tls_load. */
+static enum varve_status load_tls(struct settings *settings, struct tls *known,
+                                  struct varve_error *ret_error)
+{
+    const struct service_config *config = &settings->config;
+    const struct credentials *credentials = settings->credentials;
+
+    /* A configured certificate wins over the one that is derived from the secret. */
+    if (config->tls_cert_file[0] != '\0')
+        return tls_load(config->tls_cert_file, config->tls_key_file, known, &settings->tls,
+                        ret_error);
+    if (credentials != NULL && config_has_tls(config))
+        return tls_load(credentials->paths[CREDENTIAL_CERT], credentials->paths[CREDENTIAL_KEY],
+                        known, &settings->tls, ret_error);
+    return VARVE_OK;
+}
+
 enum varve_status settings_load(const struct service_config *config,
                                 const struct credentials *credentials,
                                 struct settings **ret_settings, struct varve_error *ret_error)
 {
-    struct settings *settings = calloc(1, sizeof *settings);
+    struct settings *settings = malloc(sizeof *settings);
     if (settings == NULL)
         return error_no_memory(ret_error);
-    atomic_init(&settings->references, 1);
-    settings->config = *config;
-    settings->credentials = credentials;
+    *settings = (struct settings){.references = 1, .config = *config, .credentials = credentials};
 
-    enum varve_status status = VARVE_OK;
-    const struct varve_slice derived =
-        credentials != NULL ? buf_slice(&credentials->token_lines) : (struct varve_slice){0};
-    if (config_has_tokens(config))
-        status = token_list_load(config->token_file, derived, &settings->tokens, ret_error);
+    enum varve_status status = load_tokens(settings, ret_error);
+    if (status == VARVE_OK)
+        status = load_tls(settings, /* known */ NULL, ret_error);
+    if (status != VARVE_OK) {
+        settings_unref(settings);
+        return status;
+    }
+    *ret_settings = settings;
+    return VARVE_OK;
+}
 
-    /* A configured certificate wins over the one that is derived from the secret. */
-    if (status == VARVE_OK && config->tls_cert_file[0] != '\0')
-        status = tls_load(config->tls_cert_file, config->tls_key_file, &settings->tls, ret_error);
-    else if (status == VARVE_OK && credentials != NULL && config_has_tls(config))
-        status = tls_load(credentials->paths[CREDENTIAL_CERT], credentials->paths[CREDENTIAL_KEY],
-                          &settings->tls, ret_error);
+/* Returns a copy of `original` with its certificate and its own list of the same tokens, or NULL if
+ * there is no memory. */
+static struct settings *copy_settings(const struct settings *original)
+{
+    struct settings *settings = malloc(sizeof *settings);
+    if (settings == NULL)
+        return NULL;
+    *settings = (struct settings){.references = 1,
+                                  .config = original->config,
+                                  .credentials = original->credentials,
+                                  .tls = tls_ref(original->tls)};
+    if (original->tokens == NULL)
+        return settings;
 
+    /* Settings without a list would let everybody in. */
+    settings->tokens = token_list_copy(original->tokens);
+    if (settings->tokens != NULL)
+        return settings;
+    settings_unref(settings);
+    return NULL;
+}
+
+enum varve_status settings_load_file(const struct settings *running, enum settings_file file,
+                                     struct settings **ret_settings, struct varve_error *ret_error)
+{
+    struct settings *settings = copy_settings(running);
+    if (settings == NULL)
+        return error_no_memory(ret_error);
+
+    enum varve_status status;
+    if (file == SETTINGS_TOKEN_FILE) {
+        token_list_free(settings->tokens);
+        settings->tokens = NULL;
+        status = load_tokens(settings, ret_error);
+    } else {
+        tls_unref(settings->tls);
+        settings->tls = NULL;
+        status = load_tls(settings, running->tls, ret_error);
+    }
     if (status != VARVE_OK) {
         settings_unref(settings);
         return status;
@@ -69,23 +132,17 @@ enum varve_status settings_load(const struct service_config *config,
 enum varve_status settings_add_managed(struct settings *base, struct varve_slice text,
                                        uint64_t generation, struct settings **ret_settings)
 {
-    struct settings *settings = malloc(sizeof *settings);
+    struct settings *settings = copy_settings(base);
     if (settings == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    *settings = (struct settings){.references = 1,
-                                  .config = base->config,
-                                  .credentials = base->credentials,
-                                  .tls = base->tls,
-                                  .base = settings_ref(base),
-                                  .managed_version = managed_list_version(text),
-                                  .token_generation = generation};
+    settings->base = settings_ref(base);
+    settings->managed_version = managed_list_version(text);
+    settings->token_generation = generation;
 
-    /* Whether clients need a token depends on `base` alone. If they do, begin with its tokens. */
+    /* Whether clients need a token depends on `base` alone. */
     const bool has_tokens = base->tokens != NULL;
-    if (has_tokens)
-        settings->tokens = token_list_copy(base->tokens);
     const enum varve_status decoded = managed_list_decode(text, &settings->managed);
-    if (decoded == VARVE_NO_MEMORY || (has_tokens && settings->tokens == NULL)) {
+    if (decoded == VARVE_NO_MEMORY) {
         settings_unref(settings);
         return status_raise(VARVE_NO_MEMORY);
     }
@@ -269,8 +326,7 @@ void settings_unref(struct settings *settings)
         return;
     token_list_free(settings->tokens);
     token_list_free(settings->managed);
-    if (settings->base == NULL) /* otherwise `tls` is borrowed from `base` */
-        tls_free(settings->tls);
+    tls_unref(settings->tls);
     settings_unref(settings->base);
     free(settings);
 }

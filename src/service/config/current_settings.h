@@ -22,9 +22,9 @@ struct settings {
     struct service_config config;
     const struct credentials *credentials; /* borrowed; NULL: there is no secret */
     struct token_list *tokens;             /* owned; NULL: clients need no token */
-    struct tls *tls;                       /* owned; NULL: plain HTTP */
+    struct tls *tls;                       /* holds a reference; NULL: plain HTTP */
 
-    /* Only settings_add_managed sets these. `tls` is then borrowed from `base`. */
+    /* Only settings_add_managed sets these. */
     struct settings *base;      /* holds a reference: the same without the managed tokens */
     struct token_list *managed; /* owned; NULL: their list is damaged */
     uint64_t managed_version;
@@ -44,6 +44,15 @@ MUST_CHECK enum varve_status settings_load(const struct service_config *config,
                                            const struct credentials *credentials,
                                            struct settings **ret_settings,
                                            struct varve_error *ret_error);
+
+enum settings_file { SETTINGS_TOKEN_FILE, SETTINGS_CERTIFICATE /* with its key */, SETTINGS_FILES };
+
+/* Copies `running`, which settings_load or this function has made, and loads one of its files
+ * again. Fails like settings_load. The caller gets the only reference. */
+MUST_CHECK enum varve_status settings_load_file(const struct settings *running,
+                                                enum settings_file file,
+                                                struct settings **ret_settings,
+                                                struct varve_error *ret_error);
 
 /* Makes settings whose `tokens` also have those of the managed list `text`, unless clients need no
  * token. A token that clashes with one of `base` is left out. VARVE_NO_MEMORY. */

@@ -6,6 +6,7 @@
 #include "service/config/tls.h"
 
 #include <arpa/inet.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -14,6 +15,7 @@
 #include <gnutls/x509.h>
 
 #include "base/buf.h"
+#include "base/hash.h"
 #include "os/env.h"
 #include "os/mutex.h"
 #include "os/secret_file.h"
@@ -23,6 +25,7 @@
 #define TICKET_KEY_S 3600
 
 struct tls {
+    _Atomic size_t references;
     gnutls_certificate_credentials_t credentials;
     struct buf certificate, key; /* contents of the files, with a NUL at the end */
     time_t expires_at;
@@ -92,11 +95,10 @@ static int make_credentials(struct tls *tls)
     return result;
 }
 
-static enum varve_status load_files(struct tls *tls, const char *certificate_path,
-                                    const char *key_path, struct varve_error *ret_error)
+/* Parses the texts that have been read from these two paths. Fails like tls_load. */
+static enum varve_status parse_files(struct tls *tls, const char *certificate_path,
+                                     const char *key_path, struct varve_error *ret_error)
 {
-    RETURN_UNLESS_OK(read_text(certificate_path, SECRET_FILE_ANY, &tls->certificate, ret_error));
-    RETURN_UNLESS_OK(read_text(key_path, SECRET_FILE_PRIVATE, &tls->key, ret_error));
     const int result = make_credentials(tls);
     if (result >= 0)
         return VARVE_OK;
@@ -106,21 +108,33 @@ static enum varve_status load_files(struct tls *tls, const char *certificate_pat
                           gnutls_strerror(result));
 }
 
-enum varve_status tls_load(const char *certificate_path, const char *key_path, struct tls **ret_tls,
-                           struct varve_error *ret_error)
+enum varve_status tls_load(const char *certificate_path, const char *key_path, struct tls *known,
+                           struct tls **ret_tls, struct varve_error *ret_error)
 {
     struct tls *tls = calloc(1, sizeof *tls);
     if (tls == NULL)
         return error_no_memory(ret_error);
+    atomic_init(&tls->references, 1);
     mutex_init(&tls->lock);
 
-    const enum varve_status status = load_files(tls, certificate_path, key_path, ret_error);
-    if (status != VARVE_OK) {
-        tls_free(tls);
-        return status;
-    }
-    *ret_tls = tls;
-    return VARVE_OK;
+    enum varve_status status =
+        read_text(certificate_path, SECRET_FILE_ANY, &tls->certificate, ret_error);
+    if (status == VARVE_OK)
+        status = read_text(key_path, SECRET_FILE_PRIVATE, &tls->key, ret_error);
+
+    /* Parsing checks the key with a signature, which is too costly to repeat every few seconds. */
+    const bool is_known = status == VARVE_OK && known != NULL && tls_hash(tls) == tls_hash(known);
+    if (status == VARVE_OK && !is_known)
+        status = parse_files(tls, certificate_path, key_path, ret_error);
+    if (status == VARVE_OK)
+        *ret_tls = tls_ref(is_known ? known : tls);
+    tls_unref(tls);
+    return status;
+}
+
+uint64_t tls_hash(const struct tls *tls)
+{
+    return hash_mix(hash_slice(buf_slice(&tls->certificate))) ^ hash_slice(buf_slice(&tls->key));
 }
 
 /* Returns the file's first certificate, or NULL. Caller frees with gnutls_x509_crt_deinit. */
@@ -174,9 +188,16 @@ bool tls_find_host(const char *certificate_path, char ret_host[TLS_HOST_BYTES])
     return ret_host[0] != '\0';
 }
 
-void tls_free(struct tls *tls)
+struct tls *tls_ref(struct tls *tls)
 {
-    if (tls == NULL)
+    if (tls != NULL)
+        atomic_fetch_add(&tls->references, 1);
+    return tls;
+}
+
+void tls_unref(struct tls *tls)
+{
+    if (tls == NULL || atomic_fetch_sub(&tls->references, 1) > 1)
         return;
     if (tls->credentials != NULL)
         gnutls_certificate_free_credentials(tls->credentials);

@@ -25,10 +25,17 @@ struct tls;
 /* Reads both files, in PEM. The certificate file may contain a chain, with the server's own
  * certificate first. Errors: VARVE_INVALID (a file is malformed, the key does not match the
  * certificate, or other users have access to the key), VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_MEMORY,
- * each with `ret_error`. Caller frees with tls_free. */
+ * each with `ret_error`. If the files still have the contents of `known`, which may be NULL, the
+ * result is `known` itself. The caller gets a reference. */
 MUST_CHECK enum varve_status tls_load(const char *certificate_path, const char *key_path,
-                                      struct tls **ret_tls, struct varve_error *ret_error);
-void tls_free(struct tls *tls); /* accepts NULL */
+                                      struct tls *known, struct tls **ret_tls,
+                                      struct varve_error *ret_error);
+/* Add and drop a reference. Both accept NULL, and tls_ref returns its argument. */
+struct tls *tls_ref(struct tls *tls);
+void tls_unref(struct tls *tls);
+
+/* Returns a hash of the contents of both files. */
+uint64_t tls_hash(const struct tls *tls);
 
 /* True if clients would refuse the certificate in this file for `host`, a name or an IP address
  * without brackets. False also if the file cannot be read, which tls_load reports. */

@@ -15,6 +15,7 @@
 
 #include "base/buf.h"
 #include "base/crc32c.h"
+#include "base/hash.h"
 #include "base/slice.h"
 #include "base/text/hex.h"
 #include "base/text/percent_encoding.h"
@@ -35,6 +36,7 @@
 #define YEAR_10000_MS UINT64_C(253402300800000)
 
 struct token_list {
+    struct token_file_info file;
     size_t count;
     struct token tokens[LIMIT_TOKENS];
 };
@@ -276,6 +278,9 @@ enum varve_status token_list_load(const char *path, struct varve_slice secret_li
     if (path[0] != '\0')
         status =
             secret_file_read(path, SECRET_FILE_PRIVATE, LIMIT_TOKEN_FILE_BYTES, &text, ret_error);
+    const struct token_file_info file = {.hash = hash_slice(buf_slice(&text)),
+                                         .may_be_cut_off =
+                                             text.size > 0 && text.data[text.size - 1] != '\n'};
     if (status == VARVE_OK && (buf_append_byte(&text, '\n') != VARVE_OK ||
                                buf_append_slice(&text, secret_lines) != VARVE_OK))
         status = error_no_memory(ret_error);
@@ -288,6 +293,7 @@ enum varve_status token_list_load(const char *path, struct varve_slice secret_li
     buf_deinit(&text);
     if (status != VARVE_OK)
         return status;
+    (*ret_list)->file = file;
 
     /* Each of the secret's lines has become one token at the end of the list. Mark those. */
     struct token *token = &(*ret_list)->tokens[(*ret_list)->count];
@@ -298,6 +304,11 @@ enum varve_status token_list_load(const char *path, struct varve_slice secret_li
         }
     }
     return VARVE_OK;
+}
+
+struct token_file_info token_list_file_info(const struct token_list *list)
+{
+    return list->file;
 }
 
 void token_list_free(struct token_list *list)

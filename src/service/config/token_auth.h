@@ -82,6 +82,14 @@ MUST_CHECK enum varve_status token_list_parse(struct varve_slice text, struct to
 MUST_CHECK enum varve_status token_list_load(const char *path, struct varve_slice secret_lines,
                                              struct token_list **ret_list,
                                              struct varve_error *ret_error);
+
+/* What token_list_load has read. */
+struct token_file_info {
+    uint64_t hash;       /* of the file's contents */
+    bool may_be_cut_off; /* its last line has no line feed */
+};
+struct token_file_info token_list_file_info(const struct token_list *list);
+
 void token_list_free(struct token_list *list); /* accepts NULL */
 
 /* Returns NULL if there is no memory. The copy of NULL is an empty list. */

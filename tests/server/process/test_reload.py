@@ -1,5 +1,5 @@
 """SIGHUP: which settings change at once, that the log names all others, and that an error
-changes nothing."""
+changes nothing. The token file and the certificate also come into use without a signal."""
 
 import concurrent.futures
 import itertools
@@ -384,8 +384,7 @@ class Tokens(ReloadCase):
                 self.assertEqual(answer.json()["config"]["max_body_bytes"], "32MiB")
 
 
-@pytest.mark.quick
-class Certificates(ReloadCase):
+class CertificateCase(ReloadCase):
     def prepare(self):
         if self.daemon.tls is None:
             self.daemon.use_tls()
@@ -403,6 +402,9 @@ class Certificates(ReloadCase):
         with Connection(self.daemon.port, context) as conn:
             return conn.socket.getpeercert(binary_form=True)
 
+
+@pytest.mark.quick
+class Certificates(CertificateCase):
     def make_expired_certificate(self, name, not_after):
         make_certificate(self.daemon.dir, name)  # for its key
         write_private(self.path("ca.conf"), CA_CONFIG)
@@ -475,6 +477,99 @@ class Certificates(ReloadCase):
         log = self.reload()
 
         self.assertRegex(log, " warning the certificate in .* expired at 2020-01-02T00:00:00Z\n")
+
+
+class WithoutSignal(CertificateCase):
+    """The server reads its files every five seconds, so each change takes up to ten."""
+
+    REFUSAL = "error a file cannot be used, and nothing was changed: "
+
+    def prepare(self):
+        super().prepare()
+        self.token_path = use_token_file(self.daemon, token_lines(TOKENS))
+
+    def replace_tokens(self, text):
+        write_private(self.path("next"), text)
+        os.replace(self.path("next"), self.token_path)
+
+    def renew_certificate(self, name):
+        """Installs a new certificate, and waits until it is served."""
+        path, _ = make_certificate(self.daemon.dir, name)
+        new = ssl.PEM_cert_to_DER_cert(pathlib.Path(path).read_text(encoding="ascii"))
+        self.daemon.tls.load_verify_locations(path)
+        self.install_certificate(name)
+        self.daemon.until(lambda: self.served_certificate() == new, "the old one is served")
+
+    def status_with(self, name):
+        headers = bearer(name) if name else []
+        return self.daemon.request("GET", "/kv/range", headers=headers).status
+
+    def test_a_renewed_certificate_comes_into_use_but_changed_settings_do_not(self):
+        self.configure(max_body_bytes="2MiB")  # the default is 32MiB
+
+        self.renew_certificate("second")
+
+        stats = self.daemon.request("GET", "/stats", headers=bearer("reader")).json()
+        self.assertEqual(stats["config"]["max_body_bytes"], "32MiB")
+
+    @pytest.mark.quick
+    @pytest.mark.lengthy
+    def test_a_token_is_revoked_although_the_certificate_is_invalid(self):
+        old = self.served_certificate()
+        write_private(self.path("server.pem"), "nonsense")
+
+        self.replace_tokens(token_lines({"both": TOKENS["both"]}))
+
+        self.daemon.until(lambda: self.status_with("reader") == 401)
+        self.assertEqual(self.status_with("both"), 200)
+        self.assertEqual(self.served_certificate(), old)
+
+    def test_an_empty_token_file_lets_nobody_in(self):
+        self.replace_tokens("")
+
+        self.daemon.until(lambda: self.status_with("reader") == 401)
+        self.assertEqual(self.status_with(None), 401)
+
+    def test_an_unusable_token_file_changes_nothing_and_is_logged_once(self):
+        cut_off = "writer read,write " + digest(TOKENS["writer"][1])  # " prefix=a/" is missing
+        for name, text, reason in (
+            ("cut-off", cut_off, "does not end with a line feed"),
+            ("malformed", "x\n", "line 1"),
+            ("missing", None, "cannot be read"),
+        ):
+            with self.subTest(name):
+                line = "%s%s: %s" % (self.REFUSAL, self.token_path, reason)
+                if text is None:
+                    os.unlink(self.token_path)
+                else:
+                    self.replace_tokens(text)
+
+                self.daemon.wait_for_log_lines(line)
+                self.renew_certificate(name)  # so both files have been read again since
+
+                self.assertEqual(self.daemon.log().count(line), 1)
+                statuses = [self.status_with(token) for token in ("reader", "writer", None)]
+                self.assertEqual(statuses, [200, 403, 401])
+
+    @pytest.mark.races_timer
+    def test_a_token_file_that_keeps_changing_is_not_used(self):
+        """No two readings agree, while the certificate shows that there have been several."""
+        stop = threading.Event()
+
+        def keep_changing():
+            for number in itertools.count():
+                self.replace_tokens("# version %d has no tokens\n" % number)
+                if stop.wait(0.1):
+                    return
+
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            pool.submit(keep_changing)
+            try:
+                self.renew_certificate("second")
+
+                self.assertEqual(self.status_with("reader"), 200)
+            finally:
+                stop.set()
 
 
 class UnderLoad(ReloadCase):
