@@ -1204,6 +1204,8 @@ paths:
         Use this for load balancers and readiness probes. It has the same body as `/health`, but
         responds with 200 as long as reads work. So a server with a full disk still gets reads, and
         the deletes that free space. A cluster node is ready only while its etcd is a voting member.
+        After its start, it also waits until the voters that it reaches reach it too, for at most a
+        minute.
       parameters: *plainParameters
       responses: *healthResponses
   /health/live:
@@ -3010,6 +3012,9 @@ components:
               release:
                 type: string
                 description: The member's version of etcd. It is empty if that is not known.
+              reached_ms_ago:
+                type: integer
+                description: When this node last reached the member. It is omitted if it never has.
             additionalProperties: false
         alarm: {enum: [NOSPACE, CORRUPT]}
         foreign_url:

@@ -1,5 +1,7 @@
 """A machine that cannot be a member of etcd says the true reason."""
 
+import time
+
 import pytest
 
 from cluster import LONG_TIMEOUTS, node_tool
@@ -14,6 +16,58 @@ TOO_LITTLE_FOR_ETCD = 100 * MIB  # it preallocates two files of 64 MiB
 
 def etcd_client_port(machine):
     return machine.node.port + 100
+
+
+class UnreachedAfterRestart(MembersCase):
+    """A closed port stands in for a name server that still gives the node's old address."""
+
+    def setUp(self):
+        super().setUp()
+        *self.others, self.restarted = self.make_group(nodes=3, isolates=True).start().machines
+
+    def hide_restarted(self):
+        """A context in which no other node reaches its etcd, while it reaches theirs."""
+        return self.group.site.close_ports([(self.restarted, etcd_client_port(self.restarted))])
+
+    def restart_and_await_reason(self):
+        """It must not be ready meanwhile, although the others remember it as a follower."""
+        node = self.restarted.node
+        node.stop()
+        self.restarted.start()
+
+        def gives_reason():
+            self.assertFalse(node.responds_ok("/health/ready"))
+            return "another one does not reach it yet" in health_reason(node)
+
+        node.until(gives_reason)
+
+    def test_a_restarted_node_is_ready_only_once_the_others_reach_it(self):
+        with self.hide_restarted():
+            self.restart_and_await_reason()
+
+            for other in self.others:
+                self.assertTrue(other.node.responds_ok("/health/ready"))
+
+        self.restarted.node.wait_ready()
+
+    def test_a_restarted_node_waits_for_at_most_a_minute(self):
+        with self.hide_restarted():
+            self.restart_and_await_reason()
+            began = time.monotonic()
+
+            self.restarted.node.wait_ready()
+
+            self.assertLess(time.monotonic() - began, 60)
+
+    def test_a_restarted_node_does_not_wait_for_one_that_is_down(self):
+        self.others[0].node.stop()
+        self.restarted.node.stop()
+
+        self.restarted.start()
+        self.restarted.node.wait_ready()
+
+        reported = "another one does not reach it yet.*[(]%s[)]" % self.others[0].name
+        self.assertNotRegex(self.restarted.node.log().rpartition(" listens on ")[2], reported)
 
 
 class ClosedPort(MembersCase):

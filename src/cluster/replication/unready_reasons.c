@@ -62,7 +62,7 @@ const char *cluster_why_not_ready(struct cluster *cluster)
     struct members *members = cluster->options.members;
     const enum cluster_state state = cluster_state(cluster);
     const bool serves = state == CLUSTER_READY;
-    if (serves && members_has_vote(members))
+    if (serves && members_allows_readiness(members))
         return NULL;
 
     /* What this machine's member of etcd waits for comes first, since all else follows from it. */

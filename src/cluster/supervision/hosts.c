@@ -178,12 +178,32 @@ bool host_error_is_distrust(const char *text)
     return strcasestr(text, "certificate") != NULL;
 }
 
-const char *host_answer_member_state(const struct host_answer *answer, uint64_t member_id)
+/* Returns the entry of a member in the answer, or NULL. Borrowed. */
+static const json_t *find_member(const struct host_answer *answer, uint64_t member_id)
 {
     const json_t *members = json_object_get(json_object_get(answer->view, "etcd"), "members");
     for (size_t i = 0; i < json_array_size(members); i++) {
         if (tree_id_at(json_array_get(members, i), "id") == member_id)
-            return tree_text_at(json_array_get(members, i), "state");
+            return json_array_get(members, i);
     }
     return NULL;
+}
+
+const char *host_answer_member_state(const struct host_answer *answer, uint64_t member_id)
+{
+    const json_t *member = find_member(answer, member_id);
+    return member != NULL ? tree_text_at(member, "state") : NULL;
+}
+
+bool host_answer_has_reached(const struct host_answer *answer, uint64_t member_id,
+                             uint64_t within_ms)
+{
+    const json_t *member = find_member(answer, member_id);
+    const json_t *age_ms = json_object_get(member, "reached_ms_ago");
+    if (age_ms != NULL)
+        return (uint64_t)json_integer_value(age_ms) < within_ms;
+
+    /* Either the node has never reached the member, or it runs 0.5.0, which has only the state. */
+    const char *state = tree_text_at(member, "state");
+    return strcmp(state, "follower") == 0 || strcmp(state, "leader") == 0;
 }

@@ -69,6 +69,10 @@ bool host_error_is_distrust(const char *text);
 /* Returns the state of a member in the answer, such as "down"; NULL: it is not listed. Borrowed. */
 const char *host_answer_member_state(const struct host_answer *answer, uint64_t member_id);
 
+/* Returns whether the node that has answered has reached this member in the last `within_ms`. */
+bool host_answer_has_reached(const struct host_answer *answer, uint64_t member_id,
+                             uint64_t within_ms);
+
 /* The member `name` of a JSON object, as a text or as an id in hexadecimal digits. "" or 0 if it
  * has none. */
 const char *tree_text_at(const json_t *object, const char *name);

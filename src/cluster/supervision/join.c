@@ -63,6 +63,9 @@ static const char waits_for_change[] =
 static const char waits_to_be_reached[] =
     "the other nodes do not reach this one's etcd yet; check its peer_url, and that the two ports "
     "100 and 200 above that one's are open";
+static const char waits_for_voters[] =
+    "this node has just started, and another one does not reach it yet, perhaps because a name "
+    "server still gives its old address; wait, for a minute at most";
 static const char waits_to_catch_up[] = "this node's etcd receives the log; wait";
 #define CLOSED_PORT_FORMAT                                                                         \
     "etcd runs at another machine, but this node cannot connect to its port %u; open that port "   \
@@ -765,6 +768,40 @@ static void note_unresponsive_etcd(struct members *members, const struct member_
                    members->nearest[0]);
 }
 
+/* Returns whether this machine reaches `voter`, but that one's node has not reached this machine's
+ * etcd since that started. An earlier contact may have been with the process before a restart, at
+ * another address. A voter that is down does not count, since it may never return. */
+static bool is_reached_one_way(struct members *members, const struct cluster_member *voter)
+{
+    struct host host;
+    struct host_answer answer;
+    const uint64_t running_ms = monotonic_ms() - members->started_ms;
+    if (!probe_runs_member(members, voter) || !host_of_member(voter, &host) ||
+        host_ask(&members->options, &host, &members->stop_requested, &answer, NULL) != VARVE_OK)
+        return false;
+    const bool is_mutual = host_answer_has_reached(&answer, members->membership.own_id, running_ms);
+    json_decref(answer.view);
+    return !is_mutual;
+}
+
+/* Returns true, and reports it, while a node that has just started has to wait for another voter to
+ * reach it. Two restarted nodes that know only each other's old addresses are no quorum, so a
+ * rolling restart must not continue yet. */
+static bool awaits_voter(struct members *members, const struct member_list *list)
+{
+    if (monotonic_ms() >= atomic_load(&members->unreached_until_ms))
+        return false;
+    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
+        if (one->id != members->membership.own_id && !one->is_learner &&
+            is_reached_one_way(members, one)) {
+            report_waiting(members, waits_for_voters, "%s", one->name);
+            return true;
+        }
+    }
+    atomic_store(&members->unreached_until_ms, 0);
+    return false;
+}
+
 /* Lets the node become ready, because this machine's etcd is a healthy voter: it has given the list
  * of members, which needs a quorum, and its data agrees with the others'. */
 static void allow_readiness(struct members *members, const struct member_list *list)
@@ -780,7 +817,7 @@ static void allow_readiness(struct members *members, const struct member_list *l
 
     members->missed_lists = 0;
     atomic_store(&members->has_vote, true);
-    if (!members->is_unsaved)
+    if (!awaits_voter(members, list) && !members->is_unsaved)
         report_not_waiting(members);
 }
 

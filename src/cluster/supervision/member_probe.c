@@ -278,6 +278,7 @@ static void probe_member(struct members *members, struct member_view *seen)
     struct members_view *view = &members->view;
     struct contact *contact = contact_open_member(members, &seen->listed);
     const struct member_status *status = &contact->status;
+    const uint64_t asked_ms = monotonic_ms();
     const bool has_status = read_status(contact);
     view->expires_at[CERTIFICATE_ETCD_SERVER] =
         earlier_expiry(view->expires_at[CERTIFICATE_ETCD_SERVER], contact->expires_at);
@@ -286,6 +287,7 @@ static void probe_member(struct members *members, struct member_view *seen)
     if (has_status && status->member_id == seen->listed.id &&
         status->cluster_id == view->cluster_id) {
         contact->failures = 0;
+        seen->reached_ms = asked_ms;
         seen->state = status->is_leader ? MEMBER_LEADER : MEMBER_FOLLOWER;
         if (status->is_leader)
             memcpy(view->leader_url, contact->url, CLUSTER_URL_BYTES);

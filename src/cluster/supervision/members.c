@@ -16,6 +16,8 @@
 #define WAITING_ROUND_MS 500u
 #define STARTING_MS 10000u /* after this, a node probably waits for a person */
 #define REQUEST_MS 10000u  /* how long another thread waits for this one */
+/* Longer than the 30 s for which the name server of Kubernetes caches an address. */
+#define UNREACHED_MS_MAX 55000u
 
 /* The thread */
 
@@ -54,7 +56,8 @@ static void run_supervising_round(struct members *members)
 static uint64_t pause_ms(const struct members *members, uint64_t began_ms)
 {
     const struct members_view *view = &members->view;
-    const bool is_up = members->options.runs_etcd ? members_has_vote(members) : view->count > 0;
+    const bool is_up =
+        members->options.runs_etcd ? members_allows_readiness(members) : view->count > 0;
     if (!is_up && monotonic_ms() < max_u64(began_ms, members->started_ms) + STARTING_MS)
         return STARTING_ROUND_MS;
     return is_up && view->voters == view->count ? ROUND_MS : WAITING_ROUND_MS;
@@ -128,6 +131,7 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
         strcmp(options->listen_host, "0.0.0.0") == 0 || strcmp(options->listen_host, "::") == 0;
     host_set_address(&members->local, is_any ? "127.0.0.1" : options->listen_host);
     host_url(&members->local, HOST_ETCD_CLIENT, members->nearest[members->nearest_count++]);
+    atomic_store(&members->unreached_until_ms, monotonic_ms() + UNREACHED_MS_MAX);
 
     struct membership *membership = &members->membership;
     enum varve_status status = etcd_find_program(members->program, ret_error);
@@ -283,6 +287,11 @@ void members_set_fit(struct members *members, bool is_fit)
 bool members_has_vote(const struct members *members)
 {
     return !members->options.runs_etcd || atomic_load(&members->has_vote);
+}
+
+bool members_allows_readiness(const struct members *members)
+{
+    return members_has_vote(members) && monotonic_ms() >= atomic_load(&members->unreached_until_ms);
 }
 
 bool members_is_catching_up(const struct members *members)

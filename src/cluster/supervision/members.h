@@ -59,6 +59,9 @@ void members_set_fit(struct members *members, bool is_fit);
 /* False while the own member is a learner, does not run or does not serve. True if etcd is the
  * operator's. */
 bool members_has_vote(const struct members *members);
+/* True if the own member has its vote, and the node no longer waits for the voters that it reaches
+ * to reach it too. It does that only once, for less than a minute after its start. */
+bool members_allows_readiness(const struct members *members);
 /* True while the own member is a voter that does not serve yet, but makes progress in catching up.
  * False if etcd is the operator's. */
 bool members_is_catching_up(const struct members *members);

@@ -97,6 +97,8 @@ struct members {
     atomic_bool is_catching_up; /* see members_is_catching_up */
     atomic_bool is_node_fit;    /* see members_set_fit */
     _Atomic int admission;      /* enum admission */
+    /* Until when the node waits for the other voters to reach it; 0: they have. */
+    _Atomic uint64_t unreached_until_ms;
 
     struct membership membership;
     struct contact contacts[ROUND_CONTACTS];

@@ -42,6 +42,7 @@ struct members_view {
         struct cluster_member listed;
         enum member_state state;
         char release[CLUSTER_RELEASE_BYTES]; /* of etcd; "": not known */
+        uint64_t reached_ms; /* monotonic_ms before the last probe that it answered; 0: none */
     } at[CLUSTER_MEMBERS_MAX];
 
     char leader_url[CLUSTER_URL_BYTES]; /* of the last member that was seen as the leader */

@@ -142,6 +142,8 @@ static void add_members(json_t **object, const struct members_view *view)
         tree_set(&entry, "state", tree_text(member_state_name(member->state)));
         tree_set(&entry, "votes", json_boolean(!member->listed.is_learner));
         tree_set(&entry, "release", tree_text(member->release));
+        if (member->reached_ms != 0)
+            tree_set(&entry, "reached_ms_ago", tree_uint(monotonic_ms() - member->reached_ms));
         tree_append(&list, entry);
     }
     tree_set(object, "members", list);
@@ -179,8 +181,8 @@ static void add_state(json_t **object, struct service *service)
     const char *reason = has_failed ? service->failure : cluster_why_not_ready(service->cluster);
     enum cluster_state state = cluster_state(service->cluster);
 
-    /* A node has not finished joining until its member of etcd votes. */
-    if (state == CLUSTER_READY && !members_has_vote(service->members))
+    /* A node has not finished joining until its member of etcd votes, and the others reach it. */
+    if (state == CLUSTER_READY && !members_allows_readiness(service->members))
         state = CLUSTER_JOINING;
 
     tree_set(object, "state", tree_text(has_failed ? "failed" : cluster_state_name(state)));
