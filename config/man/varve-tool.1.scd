@@ -107,7 +107,8 @@ error is retried for five minutes.
 *--replace*
 	Only for *restore*. If _STORE_ exists, restore into a new folder next to it, rename _STORE_ to
 	_STORE.old-N_, and rename the new folder to _STORE_. The server therefore keeps its settings and
-	its tokens. Stop *varved* first.
+	its tokens. Stop *varved* first. If _STORE_ does not exist, root creates it as the owner of its
+	parent folder.
 
 	New revisions continue far above those of the replaced store. If that store is too damaged to
 	read its revision, the restore prints a warning and continues. It refuses to replace a backup, a

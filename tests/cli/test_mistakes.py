@@ -773,6 +773,43 @@ class Root(FolderCase):
             }
             self.assertEqual(owners, {(USER, USER)}, store)
 
+    def make_backup_of_root_and_volume_of_user(self):
+        self.make_store("original", owner=ROOT)
+        self.output_of("varve-tool", "backup", "original", "backup")
+        os.mkdir(self.dir + "/volume")
+        self.chown_tree("volume", USER)
+
+    def test_with_replace_and_no_earlier_store_root_restores_as_the_parent_folders_owner(self):
+        self.make_backup_of_root_and_volume_of_user()
+
+        for store in ("volume/plain", "volume/with-slash/", self.dir + "/volume/absolute"):
+            self.output_of("varve-tool", "restore", "backup", store, "--replace")
+
+            self.assertEqual(self.varve("get", "k", url=store), b"v")
+        owners = {
+            (path.stat().st_uid, path.stat().st_gid)
+            for path in pathlib.Path(self.dir, "volume").rglob("*")
+        }
+        self.assertEqual(owners, {(USER, USER)})
+
+    def test_a_failed_restore_by_root_leaves_no_empty_store_behind(self):
+        self.make_backup_of_root_and_volume_of_user()
+
+        done = self.run_program("varve-tool", "restore", "absent", "volume/store", "--replace")
+
+        self.assertNotEqual(done.returncode, 0)
+        self.assertEqual(os.listdir(self.dir + "/volume"), [])
+
+    def test_root_creates_no_store_behind_a_users_link_to_a_folder_of_root(self):
+        self.make_backup_of_root_and_volume_of_user()
+        os.mkdir(self.dir + "/of-root")
+        os.symlink("../of-root", self.dir + "/volume/link")
+
+        done = self.run_program("varve-tool", "restore", "backup", "volume/link/store", "--replace")
+
+        self.assertIn(b"symbolic link", done.stderr)
+        self.assertEqual(os.listdir(self.dir + "/of-root"), [])
+
 
 class Package(FolderCase):
     def harmless_postrm(self):

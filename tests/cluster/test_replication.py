@@ -505,6 +505,10 @@ class CutOff(ClusterCase):
         varve(node, "backup", "create", "saved", "--stale")
         self.assertEqual(node.request("DELETE", "/admin/backups/saved").status, 204)
 
+        # Behind a load balancer, the client cannot tell whose folder it has asked for.
+        detail = node.request("GET", "/admin/backups/saved").json()["detail"]
+        self.assertEqual(detail, "there is no such backup on the node " + node.machine.name)
+
     def follow(self, node, *targets):
         """Returns a connection for each target, or None if the node's short timeout strikes."""
 

@@ -195,10 +195,15 @@ static enum exchange_outcome fail_folder_request(struct exchange *exchange,
     struct problem *problem = &exchange->problem;
     const bool is_backup = slice_begins(exchange->target.path, varve_slice_str(BACKUP_PATH));
     const bool is_download = exchange->state != NULL; /* only route_send_file has a state */
+
+    /* Each node has its own backups, and behind a load balancer the client cannot tell which one it
+     * has asked. */
+    const struct service_config *config = exchange->loop->service->config;
+    const bool is_node = config_is_node(config);
     if (status == VARVE_NOT_FOUND)
-        (void)problem_set(problem, PROBLEM_NOT_FOUND, "there is no such %s%s",
-                          is_backup ? "backup" : "checkpoint",
-                          is_download ? ", or no such file" : "");
+        (void)problem_set(problem, PROBLEM_NOT_FOUND, "there is no such %s%s%s%s",
+                          is_backup ? "backup" : "checkpoint", is_node ? " on the node " : "",
+                          is_node ? config->node_name : "", is_download ? ", or no such file" : "");
     else if (status == VARVE_LOCKED || status == VARVE_EXISTS)
         (void)problem_set(
             problem, PROBLEM_CONFLICT,
