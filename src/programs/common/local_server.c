@@ -133,12 +133,10 @@ static void choose_url(struct local *local)
 {
     const struct service_config *config = &local->config;
 
-    /* A server that listens on all networks is reached over loopback. */
+    /* A server that listens on all networks is reached over loopback. A container may lack ::1. */
     const char *address = config->listen_host;
-    if (strcmp(address, "0.0.0.0") == 0)
+    if (strcmp(address, "0.0.0.0") == 0 || strcmp(address, "::") == 0)
         address = "127.0.0.1";
-    else if (strcmp(address, "::") == 0)
-        address = "::1";
     struct host listener;
     host_set_address(&listener, address);
 

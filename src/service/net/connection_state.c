@@ -179,6 +179,9 @@ void connection_describe(const union connection_address *address,
     if (getnameinfo(&address->any, sizeof *address, host, sizeof host, port, sizeof port,
                     NI_NUMERICHOST | NI_NUMERICSERV) != 0)
         snprintf(ret_text, CONNECTION_ADDRESS_BYTES, "local");
+    else if (address->any.sa_family == AF_INET6 && IN6_IS_ADDR_V4MAPPED(&address->v6.sin6_addr))
+        /* A socket on [::] shows a client with IPv4 as ::ffff:10.0.0.7. */
+        snprintf(ret_text, CONNECTION_ADDRESS_BYTES, "%s:%s", strrchr(host, ':') + 1, port);
     else
         snprintf(ret_text, CONNECTION_ADDRESS_BYTES,
                  address->any.sa_family == AF_INET6 ? "[%s]:%s" : "%s:%s", host, port);

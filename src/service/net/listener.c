@@ -63,15 +63,30 @@ static enum varve_status resolve(const char *setting, const char *host, uint16_t
     return VARVE_OK;
 }
 
+void listener_fit_host_to_kernel(char host[CONFIG_TEXT_BYTES])
+{
+    if (strcmp(host, "::") != 0)
+        return;
+    const int fd = socket(AF_INET6, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd >= 0)
+        close(fd);
+    else if (errno == EAFNOSUPPORT)
+        snprintf(host, CONFIG_TEXT_BYTES, "0.0.0.0");
+}
+
 /* Binds a socket, with SO_REUSEPORT if `shared`. Sets the port of `address` if it was 0. */
 static enum varve_status bind_socket(struct address *address, bool shared, int *ret_fd,
                                      struct varve_error *ret_error)
 {
-    int on = 1;
+    const int on = 1, off = 0;
     int fd = socket(address->storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0)
         return socket_error(ret_error, address->text);
+
+    /* [::] includes the IPv4 addresses, whatever the system's default is. */
+    const bool is_ipv6 = address->storage.ss_family == AF_INET6;
     if (setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0 ||
+        (is_ipv6 && setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off) != 0) ||
         (shared && setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof on) != 0) ||
         bind(fd, (struct sockaddr *)&address->storage, address->size) != 0 ||
         getsockname(fd, (struct sockaddr *)&address->storage, &address->size) != 0) {

@@ -21,6 +21,10 @@
 bool listener_is_exposed(int fd);
 bool listener_is_local(int fd); /* true for a Unix socket */
 
+/* Replaces the host "::" by "0.0.0.0" if the kernel has no IPv6. Both mean all addresses, so one
+ * setting, such as that of the container image, then serves on any machine. */
+void listener_fit_host_to_kernel(char host[CONFIG_TEXT_BYTES]);
+
 /* Opens `count` non-blocking sockets that share the address in the setting `resp_listen`. Fails
  * with VARVE_IO, VARVE_INVALID (no such address) or VARVE_LOCKED (the address is in use). */
 MUST_CHECK enum varve_status listener_open_resp(const struct service_config *config, size_t count,

@@ -13,7 +13,17 @@ import unittest
 import pytest
 
 from exit_status import VarvedExit
-from harness import TOP, Daemon, clean_env, free_port, require, run_varved, succeeds, varved_path
+from harness import (
+    TOP,
+    Daemon,
+    clean_env,
+    free_port,
+    require,
+    require_ipv6,
+    run_varved,
+    succeeds,
+    varved_path,
+)
 
 pytestmark = pytest.mark.quick
 
@@ -285,6 +295,21 @@ class Flags(unittest.TestCase):
             "%s belongs to user 0, but varved runs as user %d" % (data, NOBODY), result.stderr
         )
 
+    def test_the_error_for_a_folder_in_which_no_store_can_be_created_names_the_user(self):
+        """Such as a volume of root in a container. It may not even be readable."""
+        volume = self.dir + "/volume"
+        os.mkdir(volume)
+
+        for mode in (0o755, 0o700):
+            os.chmod(volume, mode)
+
+            result = self.run_as_nobody(
+                "--data-dir", volume + "/store", "--listen", "127.0.0.1:%d" % free_port()
+            )
+
+            self.assertEqual(result.returncode, VarvedExit.FAILURE, result)
+            self.assertIn("user %d, who cannot write to %s\n" % (NOBODY, volume), result.stderr)
+
     def test_no_chown_is_advised_for_a_path_that_is_no_store(self):
         """Following such advice for /etc would break the machine."""
         for path, text in (
@@ -295,6 +320,20 @@ class Flags(unittest.TestCase):
 
             self.assertIn(text, result.stderr)
             self.assertNotIn("chown", result.stderr)
+
+    def test_the_address_of_all_networks_serves_both_families_and_logs_ipv4_as_such(self):
+        require_ipv6()
+        daemon = Daemon(["--insecure", "--log-level=debug"])
+        self.addCleanup(daemon.remove)
+        daemon.args.append("--listen=[::]:%d" % daemon.port)
+        daemon.start()
+
+        for address, logged in (("127.0.0.1", "=127.0.0.1:%d"), ("::1", "=[::1]:%d")):
+            with socket.create_connection((address, daemon.port)) as conn:
+                conn.sendall(b"GET /kv/range HTTP/1.0\r\n\r\n")
+
+                self.assertIn(b" 200 ", conn.makefile("rb").readline())
+                daemon.wait_for_log_lines(logged % conn.getsockname()[1])
 
     def test_a_taken_port_and_a_missing_parent_directory_each_fail_with_advice(self):
         taken_port = self.enterContext(socket.create_server(("127.0.0.1", 0))).getsockname()[1]

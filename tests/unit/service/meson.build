@@ -8,7 +8,7 @@ service_tests = {
   'log': ['log_writer', 'logger'],
   'quota': ['resource_quota'],
   'scheduler': ['scheduler'],
-  'net': ['connection_state', 'event_loop', 'transport'],
+  'net': ['connection_state', 'event_loop', 'listener', 'transport'],
   'message': ['browser', 'entity_tag', 'header_fields', 'header_values', 'problem', 'query',
     'request_target'],
   'body': ['batch_body', 'request_body_json', 'response_body_json'],
