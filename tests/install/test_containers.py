@@ -9,21 +9,17 @@ import shlex
 import shutil
 import subprocess
 import tempfile
+import threading
 import unittest
 
 import pytest
 
+from buckets import FolderAsS3, backup_variables
 from cluster.isolation import become_router
+from documents import container_commands
 from harness import TOP, require, require_module
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
-
-
-def commands_of(heading):
-    """The commands in this section of the guide, without their prompts."""
-    page = (TOP / "config/guides/containers.md").read_text()
-    section = page.split("# %s\n" % heading)[1].split("\n#")[0]
-    return re.findall(r"^ *\$ (.*)", section, re.M)
 
 
 class Containers(unittest.TestCase):
@@ -48,13 +44,18 @@ class Containers(unittest.TestCase):
         self.engine = containers.Engine(work, undo)
         self.bare = containers.Spec({}, [], None)
         kind = containers.Kubernetes if example == "kubernetes" else containers.Compose
-        self.system, self.keys = kind(self.engine, self.dir), []
+        self.system, self.keys, self.variables = kind(self.engine, self.dir), [], {}
         self.follow_guide("Make the secret")
 
     def run_line(self, line):
         """Runs a command line. Returns its errors if it fails, and otherwise None."""
+        if assignment := re.fullmatch(r"(\w+)=\$\((.*)\)", line):
+            done = self.system.perform(shlex.split(assignment[2]))
+            self.variables[assignment[1]] = done.stdout.rstrip("\n")
+            return done.stderr if done.returncode != 0 else None
         if not line.startswith(("docker", "kubectl")):
-            subprocess.run(line, shell=True, cwd=self.dir, check=True)
+            env = os.environ | self.variables
+            subprocess.run(line, shell=True, cwd=self.dir, env=env, check=True)
             return None
 
         line, _, output = line.partition(" > ")
@@ -69,7 +70,7 @@ class Containers(unittest.TestCase):
 
     def follow_guide(self, heading):
         """Runs the commands of this section, each of which must succeed."""
-        for line in commands_of(heading):
+        for line in container_commands(heading):
             if loop := re.fullmatch("until (.*); do sleep 1; done", line):
                 self.engine.until(lambda loop=loop: self.run_line(loop[1]) is None)
             else:
@@ -88,24 +89,47 @@ class Containers(unittest.TestCase):
         for name in self.engine.running:
             self.assertEqual(self.varve(name, "ls", "model/").split(), self.keys)
 
-    def test_one_server_with_compose_serves_keeps_its_tokens_and_guards_its_secret(self):
-        """The guide's section starts the server, puts the key `greeting`, saves the CA as ca.pem,
-        makes the backup `monday`, and restores that. The steps share the container."""
+    def start_bucket(self):
+        """Serves the guide's bucket on the router, and writes secrets/backup.env for it."""
+        (self.dir / "bucket").mkdir()
+        server = self.enterContext(FolderAsS3(self.dir / "bucket", "0.0.0.0", bucket="my-bucket"))
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.shutdown)
+        router = "10.0.1.1"  # on the link to the first container
+        (self.dir / "secrets/backup.env").write_text(backup_variables(server, router))
+
+    def test_one_server_with_compose_is_restored_from_its_bucket_and_keeps_its_tokens(self):
+        """The guide puts the key `greeting`, and creates the token `backup`."""
         self.set_up_example("single")
-        server, command_not_found = "varve", 127  # the service's name, and an exit status
-
         self.follow_guide("Run one server with Compose")
+        self.start_bucket()
 
-        self.assertIn("BEGIN CERTIFICATE", (self.dir / "ca.pem").read_text())
-        self.assertEqual(self.varve(server, "get", "greeting").strip(), "hello")
-        # Like the image, the container has no shell that the commands could have relied on.
-        self.assertEqual(self.engine.execute(server, ["sh"]).returncode, command_not_found)
+        self.follow_guide("Back up the server, and restore it")
 
-        # A token survives the guide's restore.
-        self.varve(server, "token", "create", "shop", "--scopes=read")
-        self.varve(server, "backup", "rm", "monday")  # so that the guide can make it again
+        self.assertTrue((self.engine.dir / "volumes/data/store.old-1").is_dir())
+        self.assertEqual(self.varve("varve", "get", "greeting").strip(), "hello")
+        self.assertIn("backup", self.varve("varve", "token", "ls"))
+
+    def test_a_backup_that_belongs_to_root_can_be_restored_into_a_new_volume(self):
+        """That is how `docker compose cp` leaves a backup."""
+        self.set_up_example("single")
         self.follow_guide("Run one server with Compose")
-        self.assertIn("shop", self.varve(server, "token", "ls"))
+        self.varve("varve", "backup", "create", "monday")
+        self.run_line("docker compose stop varve")
+        shutil.rmtree(self.engine.dir / "volumes/data")
+        subprocess.run(
+            ["chown", "-R", "0:0", self.engine.dir / "volumes/backups/monday"], check=True
+        )
+
+        restore = "docker compose run --rm --user 0 tool restore /backups/monday /data/store"
+        self.assertIsNone(self.run_line(restore + " --replace"))
+        self.run_line("docker compose up -d --wait")
+
+        self.assertEqual(self.varve("varve", "get", "greeting").strip(), "hello")
+
+    def test_one_server_with_compose_guards_its_secret(self):
+        self.set_up_example("single")
+        self.follow_guide("Run one server with Compose")
 
         # Under /run/secrets anybody may read the secret, but one that anybody can write is refused.
         (self.dir / "secrets/varve").chmod(0o666)
@@ -131,8 +155,10 @@ class Containers(unittest.TestCase):
         self.follow_guide("Continue after the loss of two volumes")
         self.write_at_each_node_and_assert_all_keys()
 
-        # b becomes a single server. The guide's text says to remove these variables.
-        self.follow_guide("Use a node's store alone")
+        # b becomes a single server. The guide's text names the action and these variables.
+        self.run_line("docker compose stop")
+        leave = "docker compose run --rm --entrypoint varve-tool b cluster leave"
+        self.assertIsNone(self.run_line(leave))
         for name in ("CLUSTER", "CLUSTER_JOIN", "NODE_NAME", "PEER_URL"):
             del self.system.services["b"]["environment"]["VARVE_" + name]
         self.run_line("docker compose up -d --wait b")
@@ -144,13 +170,10 @@ class Containers(unittest.TestCase):
         for heading in (
             "Run three nodes in Kubernetes",
             "Restart or upgrade the pods",
-            "Recover in Kubernetes",
+            "Recover one pod",
         ):
             self.follow_guide(heading)
             self.write_at_each_node_and_assert_all_keys()
-
-        # The recovery has replaced the store of the pod varve-2, and has put the old one aside.
-        self.assertTrue((self.engine.dir / "volumes/data-varve-2/store.old-1").is_dir())
 
 
 class KubernetesObjects(unittest.TestCase):

@@ -21,6 +21,8 @@ spec:
       args: [ACTION]
       envFrom:
         - configMapRef: {name: varve}
+        # The bucket's access keys, for a restore.
+        - secretRef: {name: varve-backup, optional: true}
       env:
         - name: VARVE_NODE_NAME
           value: POD

@@ -8,7 +8,7 @@ data:
   VARVE_SECRET_FILE: /run/secrets/varve/secret
   VARVE_CLUSTER: varve
   VARVE_CLUSTER_JOIN: varve-0.varve-nodes,varve-1.varve-nodes,varve-2.varve-nodes
-  # For clients in other namespaces, add varve.NAMESPACE.svc after a comma.
+  # The names in the certificate. For other namespaces, add varve.NAMESPACE.svc after a comma.
   VARVE_SERVER_NAMES: varve
 ---
 # For clients. It leads to the nodes that are ready.
@@ -35,7 +35,8 @@ spec:
     - {name: etcd-client, port: 7170}
     - {name: etcd-peer, port: 7270}
 ---
-# A node is ready only while it votes, so an eviction never costs the quorum.
+# A node is ready only while it votes, and once the others reach it at its new address. So an
+# eviction never costs the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

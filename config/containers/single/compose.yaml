@@ -18,9 +18,33 @@ services:
       interval: 10s
       start_period: 1m
 
+  # Copies the store to a bucket, continuously. It starts only if you name it.
+  backup:
+    image: varve
+    profiles: [backup]
+    restart: unless-stopped
+    entrypoint: [sh, -c, 'exec varve backup to "$$BACKUP_TO" --keep 14d']
+    env_file: [secrets/backup.env]
+    environment:
+      VARVE_URL: https://varve:7070
+      VARVE_CACERT: /run/secrets/ca
+    secrets: [ca]
+    # The image's check is that of a server.
+    healthcheck: {disable: true}
+
+  # For `docker compose run`: varve-tool, with the server's volumes and the bucket's access keys.
+  tool:
+    image: varve
+    profiles: [tool]
+    entrypoint: [varve-tool]
+    env_file: [{path: secrets/backup.env, required: false}]
+    volumes: ["data:/data", "backups:/backups"]
+
 secrets:
   varve:
     file: ./secrets/varve
+  ca:
+    file: ./ca.pem
 
 volumes:
   data:

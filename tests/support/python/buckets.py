@@ -451,15 +451,15 @@ class ServerCase(BucketCase):
 
 
 class FolderAsS3(http.server.ThreadingHTTPServer):
-    """Serves `root` as the bucket "bucket", in pages of `page_size` objects. It checks the digest
+    """Serves `root` as the bucket `bucket`, in pages of `page_size` objects. It checks the digest
     of a body and, if botocore is installed, the signature. `hook(method, key)` may return a status
     to respond with, or a status and a body."""
 
     request_queue_size = 64  # a restore opens many connections at once
 
-    def __init__(self, root):
-        super().__init__(("127.0.0.1", 0), S3Handler)
-        self.root, self.page_size = root, 3
+    def __init__(self, root, address="127.0.0.1", bucket="bucket"):
+        super().__init__((address, 0), S3Handler)
+        self.root, self.bucket, self.page_size = root, bucket, 3
         self.hook = lambda method, key: None
         self.change_page = lambda text: text  # may falsify the XML of a listing
         self.knows_start_after = True  # some servers ignore that parameter
@@ -491,6 +491,15 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
         # XML may write any character as an entity, in names and in tokens.
         text = text.replace("-", "&#45;")
         return self.change_page(text + "</ListBucketResult>").encode()
+
+
+def backup_variables(server, address):
+    """The text of a backup.env for the folder "shop" of a FolderAsS3, which has this address."""
+    variables = AWS_KEYS | {
+        "BACKUP_TO": "s3://%s/shop" % server.bucket,
+        "AWS_ENDPOINT_URL": "http://%s:%d" % (address, server.server_port),
+    }
+    return "".join("%s=%s\n" % pair for pair in variables.items())
 
 
 NO_SUCH_KEY = b"<Error><Code>NoSuchKey</Code></Error>"
@@ -545,7 +554,7 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         target = urllib.parse.urlsplit(self.path)
-        key = target.path.removeprefix("/bucket").lstrip("/")
+        key = target.path.removeprefix("/" + self.server.bucket).lstrip("/")
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         status = self.server.hook(self.command, key)
         if self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest():

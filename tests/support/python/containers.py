@@ -1,7 +1,7 @@
 """Stands in for Docker Compose and Kubernetes, as far as config/guides/containers.md uses them.
 
 A container is a network, a mount and a process namespace, with a root that has only the programs of
-the build and their libraries. User, variables and entry point come from the Containerfile, and all
+the build, a shell, and their libraries. User, variables and entry point come from the Containerfile, and all
 else from the YAML files. Each start gets a new address. It needs root.
 """
 
@@ -27,8 +27,9 @@ from programs import varve_path
 
 HOST_USER = 1000  # owns the secret's file, as the user who runs Compose does
 
-# `mounts` has (path on the host, path in the container, "ro" or "rw").
-Spec = collections.namedtuple("Spec", "env mounts command")
+# `mounts` has (path on the host, path in the container, "ro" or "rw"). Without `user`, which is a
+# user id and a group id, that of the image applies.
+Spec = collections.namedtuple("Spec", "env mounts command user", defaults=[None])
 Running = collections.namedtuple("Running", "spec host process")
 
 
@@ -47,13 +48,15 @@ class Engine:
         self.entrypoint = json.loads(instruction("ENTRYPOINT"))
         self.user = [int(number) for number in instruction("USER").split(":")]
 
-        for name in ("usr/bin", "proc", "dev", "etc"):
+        for name in ("usr/bin", "proc", "dev", "etc", "var/tmp"):
             (self.root / name).mkdir(parents=True)
+        (self.root / "var/tmp").chmod(0o1777)
         programs = {
             "varved": varved_path(),
             "varve": varve_path(),
             "varve-tool": tool_path(),
             "etcd": require_program("etcd"),
+            "sh": require_program("sh"),
         }
         for name, path in programs.items():
             shutil.copy(path, self.root / "usr/bin" / name)
@@ -94,7 +97,8 @@ class Engine:
             point.touch()
             steps.append(["mount", "-o", "bind," + mode, str(source), str(point)])
 
-        variables = [*instruction("ENV").split(), *map("=".join, spec.env.items())]
+        variables = ["PATH=/usr/bin", *instruction("ENV").split(), *map("=".join, spec.env.items())]
+        user, group = spec.user or self.user
         steps.append(
             [
                 "exec",
@@ -103,8 +107,8 @@ class Engine:
                 *variables,
                 shutil.which("unshare"),
                 "--root=%s" % self.root,
-                "--setuid=%d" % self.user[0],
-                "--setgid=%d" % self.user[1],
+                "--setuid=%d" % user,
+                "--setgid=%d" % group,
                 *spec.command,
             ]
         )
@@ -186,19 +190,34 @@ class Compose:
 
     def spec(self, name, command=None):
         service, mounts = self.services[name], []
-        for volume, target in (text.split(":") for text in service["volumes"]):
+        for volume, target in (text.split(":") for text in service.get("volumes", [])):
             # A new volume gets the owner of the image's folder.
             assert volume in self.file["volumes"] and target in instruction("VOLUME").split()
-            mounts.append((self.engine.volume(volume, self.engine.user, 0o755), target, "rw"))
-        for secret in service["secrets"]:
+            mounts.append((self.engine.volume(volume, self.engine.user, 0o1777), target, "rw"))
+        for secret in service.get("secrets", []):
             path = self.dir / self.file["secrets"][secret]["file"]
             os.chown(path, HOST_USER, HOST_USER)
             mounts.append((path, "/run/secrets/" + secret, "ro"))
+
+        entrypoint = [word.replace("$$", "$") for word in service.get("entrypoint", [])]
         return Spec(
-            service["environment"],
+            self.read_env_files(service) | service.get("environment", {}),
             mounts,
-            command or self.engine.entrypoint + service.get("command", []),
+            command or entrypoint or self.engine.entrypoint,
         )
+
+    def read_env_files(self, service):
+        env = {}
+        for entry in service.get("env_file", []):
+            options = {"path": entry} if isinstance(entry, str) else entry
+            path = self.dir / options["path"]
+            if path.exists() or options.get("required", True):
+                env |= dict(line.split("=", 1) for line in path.read_text().splitlines())
+        return env
+
+    def run_service(self, name, arguments, user=None):
+        spec = self.spec(name)
+        return self.engine.run(spec._replace(command=spec.command + arguments, user=user))
 
     def is_healthy(self, name):
         form, *command = self.services[name]["healthcheck"]["test"]
@@ -207,7 +226,8 @@ class Compose:
 
     def perform(self, words):
         """Returns the CompletedProcess if the command runs a program, and otherwise None."""
-        names = [word for word in words if word in self.services] or list(self.services)
+        by_default = [name for name, one in self.services.items() if "profiles" not in one]
+        names = [word for word in words if word in self.services] or by_default
         match words:
             case ["docker", "compose", "up", "-d", *rest]:
                 for name in names:
@@ -216,7 +236,8 @@ class Compose:
                     self.engine.until(lambda: all(map(self.is_healthy, names)))
             case ["docker", "compose", "stop", *_]:
                 for name in reversed(names):
-                    self.engine.stop(name, int(self.services[name]["stop_grace_period"][:-1]))
+                    grace = self.services[name].get("stop_grace_period", "10s")
+                    self.engine.stop(name, int(grace.removesuffix("s")))
             case ["docker", "compose", "exec", "-T", name, *command] | [
                 "docker",
                 "compose",
@@ -227,17 +248,23 @@ class Compose:
                 return self.engine.execute(name, command)
             case ["docker", "compose", "run", "--rm", "--entrypoint", program, name, *arguments]:
                 return self.engine.run(self.spec(name, [program, *arguments]))
+            case ["docker", "compose", "run", "--rm", "--user", "0", name, *arguments]:
+                return self.run_service(name, arguments, user=(0, 0))
+            case ["docker", "compose", "run", "--rm", name, *arguments]:
+                return self.run_service(name, arguments)
             case _:
                 raise AssertionError("unknown command: %s" % words)
         return None
 
 
 class Kubernetes:
+    """Only for the StatefulSet. slow/system/kubernetes.sh also runs the backup and the restore."""
+
     def __init__(self, engine, folder):
         self.engine, self.dir = engine, folder
         self.objects = {}  # by (kind, name)
-        self.pods = {}  # those of a StatefulSet; name: (host name, the pod's spec)
-        self.finished = {}  # other pods; name: CompletedProcess
+        self.pods = {}  # name: (host name, the pod's spec)
+        self.deleted_claims = []  # their volumes go with the pod that uses them
 
     def create_secret(self, name, key, path):
         """The kubelet links each key into a hidden folder. Files are root's, with the mode 0644."""
@@ -260,14 +287,10 @@ class Kubernetes:
             )
         return env
 
-    def spec(self, name, pod, claims=()):
+    def spec(self, name, pod, claims):
         sources = {claim: "%s-%s" % (claim, name) for claim in claims}
         for one in pod["volumes"]:
-            sources[one["name"]] = (
-                "secret-" + one["secret"]["secretName"]
-                if "secret" in one
-                else one["persistentVolumeClaim"]["claimName"]
-            )
+            sources[one["name"]] = "secret-" + one["secret"]["secretName"]
 
         # A new volume belongs to root, and only fsGroup lets the pod write to it.
         (container,) = pod["containers"]
@@ -320,9 +343,12 @@ class Kubernetes:
         self.engine.until(lambda: all(self.passes(name, probe) for name in self.pods))
 
     def delete_pod(self, name):
-        if self.finished.pop(name, None) is None:
-            host_name, pod = self.pods.pop(name)
-            self.engine.stop(host_name, pod["terminationGracePeriodSeconds"])
+        """Deletes it, and lets the StatefulSet replace it."""
+        host_name, pod = self.pods.pop(name)
+        self.engine.stop(host_name, pod["terminationGracePeriodSeconds"])
+        while self.deleted_claims:
+            shutil.rmtree(self.engine.dir / "volumes" / self.deleted_claims.pop())
+        self.start_pods(name.rpartition("-")[0])
 
     def apply(self, path):
         for one in yaml.safe_load_all(path.read_text()):
@@ -330,9 +356,6 @@ class Kubernetes:
             self.objects[one["kind"], name] = one
             if one["kind"] == "StatefulSet":
                 self.start_pods(name)
-            elif one["kind"] == "Pod":
-                self.finished[name] = self.engine.run(self.spec(name, one["spec"]))
-                assert self.finished[name].returncode == 0, self.finished[name].stderr
 
     def perform(self, words):
         """Like Compose.perform."""
@@ -344,17 +367,14 @@ class Kubernetes:
                 self.apply(self.dir / path)
             case ["exec", name, "--", *command]:
                 return self.engine.execute(self.pods[name][0], command)
-            case ["logs", "-f", name]:
-                return self.finished[name]
-            case ["rollout", "status", _]:
+            case ["rollout", "status", _] | ["wait", "--for=condition=Ready", *_]:
                 self.await_probes("readinessProbe")
-            case ["rollout", "restart", target]:
+            case ["rollout", "restart", _]:
                 for name in sorted(self.pods, reverse=True):
                     self.delete_pod(name)
-                    self.start_pods(target.removeprefix("statefulset/"))
                     self.await_probes("readinessProbe")
-            case ["delete", "statefulset", name, "--cascade=orphan"]:
-                del self.objects["StatefulSet", name]
+            case ["delete", "pvc", name, "--wait=false"]:
+                self.deleted_claims.append(name)
             case ["delete", "pod", name]:
                 self.delete_pod(name)
             case _:

@@ -22,6 +22,13 @@ def path_of(*parts):
     return os.path.join(ROOT, *parts)
 
 
+def container_commands(heading):
+    """The commands in this section of containers.md, without their prompts."""
+    page = read_text("config/guides/containers.md")
+    section = page.split("# %s\n" % heading)[1].split("\n#")[0]
+    return re.findall(r"^ *\$ (.*)", section, re.M)
+
+
 def read_text(*parts):
     with open(path_of(*parts), encoding="utf-8") as file:
         return file.read()
