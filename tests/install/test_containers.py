@@ -164,6 +164,25 @@ class Containers(unittest.TestCase):
         self.run_line("docker compose up -d --wait b")
         self.write_at_each_node_and_assert_all_keys()
 
+    def test_a_cluster_that_has_lost_all_data_volumes_is_restored_by_root_or_by_its_user(self):
+        self.set_up_example("cluster")
+        self.follow_guide("Run three nodes with Compose")
+        self.write_at_each_node_and_assert_all_keys()
+        self.varve("a", "backup", "create", "monday")
+        restore = ["varve-tool", "cluster", "init", "--again", "--from", "/backups/monday"]
+
+        for name, user in (("the image's user", None), ("root", (0, 0))):
+            with self.subTest(name):
+                self.run_line("docker compose stop")
+                for node in "abc":
+                    shutil.rmtree(self.engine.dir / "volumes" / (node + "-data"))
+
+                done = self.engine.run(self.system.spec("a", restore)._replace(user=user))
+
+                self.assertEqual(done.returncode, 0, done.stderr)
+                self.run_line("docker compose up -d --wait")
+                self.assertEqual(self.varve("c", "ls", "model/").split(), self.keys)
+
     def test_three_nodes_in_kubernetes_keep_all_keys_through_a_restart_and_a_recovery(self):
         self.set_up_example("kubernetes")
 

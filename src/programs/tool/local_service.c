@@ -342,6 +342,10 @@ enum varve_status local_service_stop(const struct local_service *service,
     if (service->has_unit)
         return RUN(ret_error, "systemctl", "stop", UNIT);
 
+    /* In a user's new volume, etcd_dir_open would create a folder that only root can use. */
+    if (geteuid() == 0)
+        RETURN_UNLESS_OK(local_service_ensure_folder(service->folder.path, ret_error));
+
     /* Try the lock of etcd's folder, which a running node holds even if it has no store. */
     struct etcd_dir folder = service->folder;
     const enum varve_status status = etcd_dir_open(&folder, ret_error);
@@ -531,6 +535,36 @@ enum varve_status local_service_request_cluster(const struct local_service *serv
 {
     assert(!service->has_unit); /* under systemd, the running varved is asked instead */
     return etcd_dir_write(&service->folder, &(struct membership){.must_create = true}, ret_error);
+}
+
+/* Creates the folder `path` as the owner of its parent folder, if root calls this. */
+static enum varve_status make_dir_as_parent_owner(const char *path)
+{
+    char for_parent[PATH_MAX], for_name[PATH_MAX], child[2 * PATH_MAX];
+    if (snprintf(for_parent, PATH_MAX, "%s", path) >= PATH_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    snprintf(for_name, PATH_MAX, "%s", path);
+
+    /* A held folder applies only to the paths that begin with its own, so spell that out. */
+    const char *parent = dirname(for_parent);
+    snprintf(child, sizeof child, "%s/%s", parent, basename(for_name));
+    struct env *env = NULL;
+    RETURN_UNLESS_OK(env_hold_dir(env_posix(), parent, /* flags */ 0, &env));
+    enum varve_status status = env_make_dir(env, child);
+    if (status == VARVE_OK)
+        status = env_sync_dir(env, parent);
+    env_release_dir(env);
+    return status;
+}
+
+enum varve_status local_service_ensure_folder(const char *path, struct varve_error *ret_error)
+{
+    const enum varve_status status =
+        access(path, F_OK) == 0 ? VARVE_OK : make_dir_as_parent_owner(path);
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, path, "cannot create it: %s",
+                              status_reason(status));
+    return VARVE_OK;
 }
 
 /* Finds the real path of the store, because systemd makes `data_dir` a symbolic link. The path

@@ -95,6 +95,11 @@ MUST_CHECK enum varve_status local_service_clear_etcd(const char *data_dir,
 MUST_CHECK enum varve_status local_service_request_cluster(const struct local_service *service,
                                                            struct varve_error *ret_error);
 
+/* Creates the folder `path`, unless it exists. Root creates it as the owner of its parent folder,
+ * by the rules of os/env_posix_as_root.c. Fails like env_make_dir. */
+MUST_CHECK enum varve_status local_service_ensure_folder(const char *path,
+                                                         struct varve_error *ret_error);
+
 /* Creates an empty folder beside the store, with the same owner. VARVE_INVALID: the store is a
  * mount point, so local_service_replace_store would fail. The message then ends with `advice`. */
 MUST_CHECK enum varve_status local_service_make_store(const char *data_dir, const char *advice,

@@ -268,37 +268,14 @@ static int replace_store(struct restoration *job)
     return result;
 }
 
-/* Creates the folder `path` as the owner of its parent folder, if root calls this. */
-static enum varve_status make_dir_as_parent_owner(const char *path)
-{
-    char for_parent[PATH_MAX], for_name[PATH_MAX], child[2 * PATH_MAX];
-    if (snprintf(for_parent, PATH_MAX, "%s", path) >= PATH_MAX)
-        return status_raise(VARVE_TOO_LARGE);
-    snprintf(for_name, PATH_MAX, "%s", path);
-
-    /* A held folder applies only to the paths that begin with its own, so spell that out. */
-    const char *parent = dirname(for_parent);
-    snprintf(child, sizeof child, "%s/%s", parent, basename(for_name));
-    struct env *env = NULL;
-    RETURN_UNLESS_OK(env_hold_dir(env_posix(), parent, /* flags */ 0, &env));
-    enum varve_status status = env_make_dir(env, child);
-    if (status == VARVE_OK)
-        status = env_sync_dir(env, parent);
-    env_release_dir(env);
-    return status;
-}
-
 /* For --replace as root, if there is no store whose owner the new one could get: restores as the
  * owner of the parent folder, such as a container's volume. Root writes into the folder of another
  * user as that user, so no file changes its owner afterwards. Returns the exit code. */
 static int restore_as_parent_owner(struct restoration *job)
 {
     struct varve_error error = {0};
-    const enum varve_status status = make_dir_as_parent_owner(job->store);
-    if (status != VARVE_OK) {
-        (void)error_set_path(&error, status, job->store, "%s", status_reason(status));
-        return tool_fail("cannot create the store", status, &error);
-    }
+    if (local_service_ensure_folder(job->store, &error) != VARVE_OK)
+        return tool_fail("the restore failed", error.status, &error);
     const int result = restore(job);
     if (result != TOOL_OK)
         (void)rmdir(job->store); /* a restore that fails leaves it empty */

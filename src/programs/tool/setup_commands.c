@@ -118,6 +118,11 @@ static bool ask_operator(const char *question)
  * varved, replace the store with that folder, and put etcd's data aside. */
 static enum varve_status restore_store(struct setup_job *job)
 {
+    /* After the loss of all volumes there is no store, and a node creates none while it waits for
+     * its cluster. Under systemd, the unit creates the folder. */
+    if (!job->service.has_unit)
+        RETURN_UNLESS_OK(local_service_ensure_folder(job->service.config.data_dir, &job->error));
+
     char path[PATH_MAX];
     RETURN_UNLESS_OK(
         local_service_make_store(job->service.config.data_dir, MOUNT_ADVICE, path, &job->error));
