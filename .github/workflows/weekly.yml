@@ -57,3 +57,23 @@ jobs:
         with:
           name: logs-${{ strategy.job-index }}
           path: build-log
+
+  # Not in a container, because kind needs the runner's Docker. The runner has kind and kubectl.
+  kubernetes:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    env:
+      SHOW_KUBECONFIG: ${{ github.workspace }}/../kubeconfig
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: docker build -t varve -f config/packaging/Containerfile .
+      - run: kind create cluster --kubeconfig "$SHOW_KUBECONFIG" --wait 5m
+      - run: kind load docker-image varve
+      - run: sh tests/slow/run.sh system/kubernetes
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-kubernetes
+          path: build-log
