@@ -3014,6 +3014,7 @@ components:
                 description: The member's version of etcd. It is empty if that is not known.
               reached_ms_ago:
                 type: integer
+                format: int64
                 description: When this node last reached the member. It is omitted if it never has.
             additionalProperties: false
         alarm: {enum: [NOSPACE, CORRUPT]}

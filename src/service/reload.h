@@ -1,7 +1,7 @@
 /*
  * service/reload.h: reloads the configuration while varved runs. It replaces the settings as a
  * whole (service/config/current_settings.h), and the event loops pick them up by themselves. This
- * file touches no connection. The token file and the certificate are also reloaded without a signal.
+ * file touches no connection. The token file and the certificate also reload without a signal.
  */
 #ifndef SERVICE_RELOAD_H
 #define SERVICE_RELOAD_H

@@ -163,8 +163,8 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
  * still has the page's own name. So Host is checked, unless the request needs a token, which such a
  * page does not have. The server cannot tell its own names from an attacker's, so they must be
  * listed in server_names. That includes names without a dot (`http://varve:7070`), because whoever
- * runs the local network may point them anywhere. An IP address cannot be rebound, so it is accepted
- * as Host if `insecure` is set, or if the path needs no token.
+ * runs the local network may point them anywhere. An IP address cannot be rebound, so it is
+ * accepted as Host if `insecure` is set, or if the path needs no token.
  */
 
 #define SHOWN_BYTES 128 /* error messages quote at most this much of a field's value */

@@ -1,8 +1,8 @@
 #!/bin/sh
 # The image of config/packaging/Containerfile has the usual tools and no setuid program, serves as
-# user 7070, passes its health command, ends cleanly within ten seconds of SIGTERM, and finds its data
-# in the volume again. It makes a backup, which its varve-tool can restore, also as root. It becomes
-# a cluster with its own etcd, and works under any other user.
+# user 7070, passes its health command, ends cleanly within ten seconds of SIGTERM, and finds its
+# data in the volume again. It makes a backup, which its varve-tool can restore, also as root. It
+# becomes a cluster with its own etcd, and works under any other user.
 #
 #   tests/slow/system/container.sh
 #
@@ -32,7 +32,7 @@ setting() {
 # inside COMMAND...: runs it in the container, with the variables in $variables, and as $user if
 # that is set. varved listens as in the image, except for the port.
 user=
-listen=$(sed -n 's/^ENV \(VARVE_LISTEN=[^ ]*:\)7070.*/\1/p' "$root/config/packaging/Containerfile")$port
+listen=$(grep -o 'VARVE_LISTEN=[^ ]*:' "$root/config/packaging/Containerfile")$port
 variables="$listen VARVE_INSECURE=true"
 inside() {
     # shellcheck disable=SC2046,SC2086 # lists
