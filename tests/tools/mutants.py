@@ -730,7 +730,7 @@ MUTANTS = [
     ("joiner-claims-the-name-of-its-successor", "cluster/replication/proposer.c",
      "!await_membership(proposer) || ", "", "cluster/test_joining.py::Successors"),
     ("etcd-without-a-vote-is-ready", "cluster/replication/unready_reasons.c",
-     "serves && members_has_vote(members)",
+     "serves && members_allows_readiness(members)",
      "serves",
      "cluster/test_supervision.py::Damage::"
      "test_data_stays_if_it_is_intact_or_the_others_have_no_quorum"),

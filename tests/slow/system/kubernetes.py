@@ -22,8 +22,8 @@ from tokens import token_lines
 
 PODS = ("varve-0", "varve-1", "varve-2")
 STEP_TIMEOUT_S = 600
-# An election takes up to a second. The rest is for a writer that has sent a request to a pod that is
-# gone, and for its next process. A lost quorum lasts until cached names expire, which takes up to 30.
+# An election takes up to a second. The rest is for a writer that has sent a request to a pod that
+# is gone. A lost quorum lasts until the cached names expire, which takes up to 30 s.
 PAUSE_MAX_S = 5
 WRITERS = 2
 # Prints each key whose write has been acknowledged. Each write has a new connection to the Service.

@@ -1,8 +1,8 @@
 """Stands in for Docker Compose and Kubernetes, as far as config/guides/containers.md uses them.
 
 A container is a network, a mount and a process namespace, with a root that has only the programs of
-the build, a shell, and their libraries. User, variables and entry point come from the Containerfile, and all
-else from the YAML files. Each start gets a new address. It needs root.
+the build, a shell, and their libraries. User, variables and entry point come from the
+Containerfile, and all else from the YAML files. Each start gets a new address. It needs root.
 """
 
 import collections
