@@ -930,7 +930,7 @@ MUTANTS = [
     ("foreign-page-writes", "service/message/access_control.c",
      "!is_own_origin(request, origin, host)", "false", "server/http/test_browser.py::ForeignPages"),
     ("rebound-name-is-served", "service/message/access_control.c",
-     "(request->has_tokens || request->config->insecure);", "true;",
+     "(request->config->insecure && request->config->server_names[0] == '\\0');", "true;",
      "server/http/test_browser.py::Rebinding"),
     ("redis-port-takes-http", "service/resp/command_input.c",
      'begins_any_case(line, "POST ") || begins_any_case(line, "Host:")', "false",
