@@ -111,6 +111,7 @@ bool flag_read(const struct flag *flag, const char *text, uint64_t *ret_number,
     switch (flag->kind) {
     case FLAG_TEXT:
     case FLAG_ANY_TEXT:
+    case FLAG_TEXTS:
         snprintf(ret_reason, FLAG_TEXT_BYTES, "it is empty");
         return text[0] != '\0' || flag->kind == FLAG_ANY_TEXT;
     case FLAG_SWITCH:
@@ -273,9 +274,17 @@ static enum varve_status set_flag(struct parser *parser, const struct flag *flag
         text = *parser->next++;
     }
 
+    const uint64_t earlier_count = value->number;
     value->text = text;
     if (!flag_read(flag, text, &value->number, reason))
         return REFUSE(parser, "%s: %s", flag_spell(flag, name), reason);
+    if (flag->kind == FLAG_TEXTS) {
+        if (earlier_count == FLAG_TEXTS_MAX)
+            return REFUSE(parser, "%s: at most %u times", flag_spell(flag, name), FLAG_TEXTS_MAX);
+        value->texts[earlier_count] = text;
+        value->number = earlier_count + 1;
+    }
+
     /* --switch=false counts as not given. */
     value->given = flag->kind != FLAG_SWITCH || value->number != 0;
     return VARVE_OK;

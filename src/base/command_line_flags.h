@@ -19,12 +19,14 @@
 
 #include "base/status.h"
 
+#define FLAG_TEXTS_MAX 32u   /* repetitions of one flag */
 #define FLAG_TEXT_BYTES 256u /* for a reason, a formatted number or a line of help */
 
 enum flag_kind {
     FLAG_SWITCH,   /* true or false: 1 or 0 */
     FLAG_TEXT,     /* not empty */
     FLAG_ANY_TEXT, /* the caller checks it */
+    FLAG_TEXTS,    /* like FLAG_TEXT, but it may be repeated */
     FLAG_COUNT,    /* digits */
     FLAG_SIZE,     /* bytes: digits, and optionally K, KiB, M, MiB, G or GiB */
     /* Milliseconds: digits and ms, s, m, h, d or w, or several of these with falling units: 1h30m.
@@ -47,6 +49,7 @@ struct flag_value {
     bool given;       /* false also for --switch=false */
     const char *text; /* borrowed from the arguments; NULL if the flag is absent */
     uint64_t number;
+    const char *texts[FLAG_TEXTS_MAX]; /* all values of FLAG_TEXTS; `number` counts them */
 };
 
 /* Parses the value of a flag. If it is invalid, returns false and writes the reason. */

@@ -64,8 +64,7 @@ static enum cli_exit get(struct cli *cli, int count, char **operands)
         return get_json(cli, key);
 
     enum varve_status status = STORE_CALL(cli->store, get, key, &value, NULL);
-    if (status == VARVE_NOT_FOUND &&
-        cli->is_upper_case) /* for the shell's GET, that is no failure */
+    if (status == VARVE_NOT_FOUND && cli->is_upper_case) /* for the shell's GET, no failure */
         return output_exit_status(output_text("(nil)\n"));
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, &key);

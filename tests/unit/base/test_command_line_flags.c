@@ -18,6 +18,7 @@ static const struct flag flags[] = {
     {"idle_timeout", FLAG_DURATION},
     {"style", FLAG_CHOICE, "tiered|leveled"},
     {"data_dir", FLAG_TEXT},
+    {"history", FLAG_TEXTS},
 };
 
 enum flag_places { FLAGS_ANYWHERE, FLAGS_BEFORE_OPERANDS };
@@ -63,6 +64,7 @@ static const struct valid_line {
     {"a switch that is turned off again", "--yes --yes=false", ""},
     {"several letters in one word", "-yln5", "yes:1 long:1 times:5 "},
     {"the last value counts", "-n 5 --times 100 x", "times:100 [x]"},
+    {"a flag that counts its repetitions", "--history a --history=b", "history:2 "},
     {"only operands follow --", "-- --yes -5", "[--yes][-5]"},
     {"texts that begin with a dash", "--data-dir -x --data_dir=--y", "data_dir:0 "},
     {"a size in bytes, and the index of a choice", "--size=2K --style leveled",
