@@ -21,6 +21,7 @@
 #define REFUSE(...) error_set(ret_error, VARVE_INVALID, __VA_ARGS__)
 
 static const char *const phase_names[] = {"none", "copying", "importing", "frozen", "given"};
+static const char *const handover_names[] = {"first_map", "other_groups", "gave", "took"};
 
 const char *slot_phase_name(enum slot_phase phase)
 {
@@ -60,6 +61,59 @@ void slot_map_give(struct slot_map *map)
     memset(map->owners + move->first, (int)move->to, move->last - move->first + 1);
 }
 
+/* Returns the index of the other group of a handover. If that has been removed since, it is added
+ * again. In a map without room for it, any group but `self` will do, since it is only a hint. */
+static unsigned find_or_add_other_group(struct slot_map *map, const struct slot_handover *handover,
+                                        unsigned self)
+{
+    const int found = slot_map_find(map, varve_slice_str(handover->other_group));
+    if (found >= 0)
+        return (unsigned)found;
+    if (map->group_count == SLOT_GROUPS_MAX)
+        return (self + 1) % SLOT_GROUPS_MAX;
+
+    struct slot_group *group = &map->groups[map->group_count];
+    *group = (struct slot_group){.node_count = 1};
+    memcpy(group->name, handover->other_group, sizeof group->name);
+    memcpy(group->nodes[0].url, handover->other_url, sizeof group->nodes[0].url);
+    return map->group_count++;
+}
+
+void slot_handovers_complete(struct slot_handovers *handovers, uint64_t revision)
+{
+    if (handovers->count > 0 && handovers->at[handovers->count - 1].revision == 0)
+        handovers->at[handovers->count - 1].revision = revision;
+}
+
+void slot_map_undo_handover(struct slot_map *map, unsigned self)
+{
+    assert(map->handovers.count > 0 && map->move.phase == SLOT_NO_MOVE);
+    const struct slot_handover *handover = &map->handovers.at[--map->handovers.count];
+    if (!slot_handover_moves_slots(handover))
+        return;
+    const unsigned owner =
+        handover->kind == SLOT_GAVE ? self : find_or_add_other_group(map, handover, self);
+    memset(map->owners + handover->first, (int)owner, handover->last - handover->first + 1);
+}
+
+bool slot_name_is_valid(struct varve_slice name)
+{
+    for (size_t i = 0; i < name.size; i++) {
+        if (memchr(NAME_CHARACTERS, name.data[i], strlen(NAME_CHARACTERS)) == NULL)
+            return false;
+    }
+    return name.size > 0 && name.size < SLOT_NAME_BYTES;
+}
+
+bool slot_group_serves_redis(const struct slot_group *group)
+{
+    for (unsigned i = 0; i < group->node_count; i++) {
+        if (group->nodes[i].resp[0] != '\0')
+            return true;
+    }
+    return false;
+}
+
 /* Copies a text that is not empty, fits into `size` bytes, and has only these characters. */
 static bool copy_text(char *to, size_t size, const char *text, const char *characters)
 {
@@ -79,6 +133,28 @@ static bool has_port(const char *address)
     return port > 0 && port <= UINT16_MAX;
 }
 
+static bool copy_url(char to[SLOT_ADDRESS_BYTES], const char *url)
+{
+    return (strncmp(url, "http://", 7) == 0 || strncmp(url, "https://", 8) == 0) &&
+           copy_text(to, SLOT_ADDRESS_BYTES, url, HOST_CHARACTERS "/~");
+}
+
+static bool copy_resp(char to[SLOT_ADDRESS_BYTES], const char *address)
+{
+    return has_port(address) && copy_text(to, SLOT_ADDRESS_BYTES, address, HOST_CHARACTERS);
+}
+
+bool slot_group_is_valid(const struct slot_group *group)
+{
+    char copy[SLOT_ADDRESS_BYTES];
+    for (const struct slot_node *node = group->nodes; node < group->nodes + group->node_count;
+         node++) {
+        if (!copy_url(copy, node->url) || (node->resp[0] != '\0' && !copy_resp(copy, node->resp)))
+            return false;
+    }
+    return true;
+}
+
 /* Reads a node's "url", and "resp", the optional address of its Redis port. Returns false if either
  * is malformed. */
 static bool read_node(json_t *object, struct slot_node *ret_node)
@@ -87,12 +163,10 @@ static bool read_node(json_t *object, struct slot_node *ret_node)
     json_t *resp = json_null();
     tree_drop_null(object, "resp");
     if (json_unpack(object, "{s:s, s?o !}", "url", &url, "resp", &resp) != 0 ||
-        (strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0) ||
-        !copy_text(ret_node->url, sizeof ret_node->url, url, HOST_CHARACTERS "/~"))
+        !copy_url(ret_node->url, url))
         return false;
-    return json_is_null(resp) || (json_is_string(resp) && has_port(json_string_value(resp)) &&
-                                  copy_text(ret_node->resp, sizeof ret_node->resp,
-                                            json_string_value(resp), HOST_CHARACTERS));
+    return json_is_null(resp) ||
+           (json_is_string(resp) && copy_resp(ret_node->resp, json_string_value(resp)));
 }
 
 /* Reads the member "groups" into the map: each group's name and the addresses of its nodes. */
@@ -174,15 +248,18 @@ static bool read_progress(json_t *object, struct slot_move *move)
     const char *driver, *problem = "";
     json_int_t keys, bytes;
     json_t *resume = NULL;
+    int waits_for_backup = 0;
     tree_drop_null(object, "problem");
     tree_drop_null(object, "resume");
-    if (json_unpack(object, "{s:s, s:I, s:I, s?s, s?o !}", "driver", &driver, "keys", &keys,
-                    "bytes", &bytes, "problem", &problem, "resume", &resume) != 0 ||
+    if (json_unpack(object, "{s:s, s:I, s:I, s?s, s?o, s?b !}", "driver", &driver, "keys", &keys,
+                    "bytes", &bytes, "problem", &problem, "resume", &resume, "waits_for_backup",
+                    &waits_for_backup) != 0 ||
         keys < 0 || bytes < 0)
         return false;
 
     move->keys = (uint64_t)keys;
     move->bytes = (uint64_t)bytes;
+    move->waits_for_backup = waits_for_backup != 0;
     snprintf(move->problem, sizeof move->problem, "%s", problem);
     return copy_text(move->driver, sizeof move->driver, driver, HOST_CHARACTERS) &&
            (resume == NULL || read_resume(resume, &move->resume));
@@ -240,17 +317,60 @@ static enum varve_status read_move(json_t *object, struct slot_map *map,
     return VARVE_OK;
 }
 
+/* Reads an element of the list of handovers. Returns false if it is malformed. */
+static bool read_handover(json_t *object, struct slot_handover *ret_handover)
+{
+    const char *kind, *group = "", *url = "";
+    json_int_t revision, time_ms, first = 0, last = 0;
+    if (json_unpack(object, "{s:s, s:I, s:I, s?[I, I !], s?s, s?s !}", "kind", &kind, "revision",
+                    &revision, "time_ms", &time_ms, "slots", &first, &last, "group", &group, "url",
+                    &url) != 0 ||
+        revision < 0 || time_ms <= 0 || !is_range(first, last))
+        return false;
+
+    *ret_handover = (struct slot_handover){.revision = (uint64_t)revision,
+                                           .time_ms = (uint64_t)time_ms,
+                                           .first = (unsigned)first,
+                                           .last = (unsigned)last};
+    while (ret_handover->kind <= SLOT_TOOK && strcmp(kind, handover_names[ret_handover->kind]) != 0)
+        ret_handover->kind++;
+    if (!slot_handover_moves_slots(ret_handover))
+        return ret_handover->kind <= SLOT_TOOK;
+    return copy_url(ret_handover->other_url, url) &&
+           copy_text(ret_handover->other_group, SLOT_NAME_BYTES, group, NAME_CHARACTERS);
+}
+
+/* Reads the member "handovers". Returns false if it is malformed. */
+static bool read_handovers(json_t *object, struct slot_handovers *handovers)
+{
+    json_int_t after;
+    json_t *list;
+    if (json_unpack(object, "{s:I, s:o !}", "after", &after, "list", &list) != 0 || after < 0 ||
+        json_array_size(list) == 0 || json_array_size(list) > SLOT_HANDOVERS_MAX)
+        return false;
+
+    handovers->after = (uint64_t)after;
+    for (; handovers->count < json_array_size(list); handovers->count++) {
+        if (!read_handover(json_array_get(list, handovers->count),
+                           &handovers->at[handovers->count]))
+            return false;
+    }
+    return true;
+}
+
 /* Reads the members of a map's JSON object into `map`. */
 static enum varve_status read_map(json_t *root, struct slot_map *map, struct varve_error *ret_error)
 {
     map->group_count = 0;
     map->move = (struct slot_move){0};
-    json_t *groups, *ranges, *move = json_null();
+    map->handovers.after = map->handovers.count = 0;
+    json_t *groups, *ranges, *move = json_null(), *handovers = json_null();
     const char *unconfirmed = "", *history = "";
     tree_drop_null(root, "unconfirmed");
     tree_drop_null(root, "history");
-    if (json_unpack(root, "{s:o, s:o, s?o, s?s, s?s !}", "groups", &groups, "slots", &ranges,
-                    "move", &move, "unconfirmed", &unconfirmed, "history", &history) != 0)
+    if (json_unpack(root, "{s:o, s:o, s?o, s?s, s?s, s?o !}", "groups", &groups, "slots", &ranges,
+                    "move", &move, "unconfirmed", &unconfirmed, "history", &history, "handovers",
+                    &handovers) != 0)
         return REFUSE("a map must have \"groups\" and \"slots\", and may have \"move\" and "
                       "\"unconfirmed\"");
 
@@ -259,6 +379,8 @@ static enum varve_status read_map(json_t *root, struct slot_map *map, struct var
     if (!slot_set_parse(varve_slice_str(unconfirmed), &map->unconfirmed))
         return REFUSE("\"unconfirmed\" must be a text such as 0-99,200-299");
     RETURN_UNLESS_OK(read_slots(ranges, map, ret_error));
+    if (!json_is_null(handovers) && !read_handovers(handovers, &map->handovers))
+        return REFUSE("\"handovers\" is not as the nodes write it");
     if (json_is_null(move))
         return VARVE_OK;
     return read_move(move, map, ret_error);
@@ -307,6 +429,8 @@ static void add_progress(json_t **object, const struct slot_move *move, bool is_
     tree_set(&progress, "bytes", tree_uint(move->bytes));
     if (move->problem[0] != '\0')
         tree_set(&progress, "problem", tree_text(move->problem));
+    if (!is_public && move->waits_for_backup)
+        tree_set(&progress, "waits_for_backup", json_true());
 
     /* A public map omits `resume`, because that contains a key. It omits the position too: if the
      * map is written back with only that, the copy would skip keys instead of beginning anew. */
@@ -349,7 +473,28 @@ static void add_confirmation(json_t **root, const struct slot_map *map, bool is_
     buf_deinit(&slots);
 }
 
-/* Appends the map as JSON. A public map omits its history, and where its move resumes. */
+/* Adds the member "handovers" to a map's JSON object. */
+static void add_handovers(json_t **root, const struct slot_handovers *handovers)
+{
+    json_t *list = json_array();
+    for (unsigned i = 0; i < handovers->count; i++) {
+        const struct slot_handover *handover = &handovers->at[i];
+        json_t *object = json_pack("{s:s}", "kind", handover_names[handover->kind]);
+        tree_set(&object, "revision", tree_uint(handover->revision));
+        tree_set(&object, "time_ms", tree_uint(handover->time_ms));
+        if (slot_handover_moves_slots(handover)) {
+            tree_set(&object, "slots",
+                     json_pack("[i, i]", (int)handover->first, (int)handover->last));
+            tree_set(&object, "group", tree_text(handover->other_group));
+            tree_set(&object, "url", tree_text(handover->other_url));
+        }
+        tree_append(&list, object);
+    }
+    tree_set(root, "handovers",
+             json_pack("{s:o, s:o}", "after", tree_uint(handovers->after), "list", list));
+}
+
+/* Appends the map as JSON: for clients if `is_public`, and otherwise with all members. */
 static enum varve_status write_map(const struct slot_map *map, bool is_public, struct buf *out)
 {
     json_t *groups = json_object();
@@ -367,6 +512,10 @@ static enum varve_status write_map(const struct slot_map *map, bool is_public, s
     if (map->move.phase != SLOT_NO_MOVE)
         add_move(&root, map, is_public);
     add_confirmation(&root, map, is_public);
+
+    /* Until the first handover, nodes of version 0.5.0 can still read the map. */
+    if (!is_public && map->handovers.count > 0)
+        add_handovers(&root, &map->handovers);
     return tree_write(root, out);
 }
 

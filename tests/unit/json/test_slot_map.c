@@ -92,18 +92,22 @@ TEST(a_malformed_set_of_slots_is_refused)
  * NULL gets a valid default. */
 struct map_parts {
     const char *nodes_of_a;
-    const char *slots; /* by default, a has the slots 0 to 8, and b the rest */
-    const char *move;  /* by default, there is none */
+    const char *slots;     /* by default, a has the slots 0 to 8, and b the rest */
+    const char *move;      /* by default, there is none */
+    const char *handovers; /* the elements of their list; by default, there is none */
 };
 
 /* Parses a map into `map`. */
 static enum varve_status parse_map(struct map_parts parts, struct varve_error *ret_error)
 {
-    char json[512];
-    snprintf(json, sizeof json, "{'groups':{'a':[%s],'b':[{'url':'http://b'}]},'slots':[%s]%s%s}",
+    char json[1024];
+    snprintf(json, sizeof json,
+             "{'groups':{'a':[%s],'b':[{'url':'http://b'}]},'slots':[%s]%s%s%s%s%s}",
              parts.nodes_of_a != NULL ? parts.nodes_of_a : "{'url':'https://a:1','resp':'[::1]:2'}",
              parts.slots != NULL ? parts.slots : "[9,16383,'b'],[0,3,'a'],[4,8,'a']",
-             parts.move != NULL ? ",'move':" : "", parts.move != NULL ? parts.move : "");
+             parts.move != NULL ? ",'move':" : "", parts.move != NULL ? parts.move : "",
+             parts.handovers != NULL ? ",'handovers':{'after':3,'list':[" : "",
+             parts.handovers != NULL ? parts.handovers : "", parts.handovers != NULL ? "]}" : "");
     for (char *quote; (quote = strchr(json, '\'')) != NULL;)
         *quote = '"';
     return slot_map_parse(varve_slice_str(json), &map, ret_error);
@@ -131,6 +135,58 @@ TEST(a_map_is_written_with_sorted_and_merged_ranges_and_a_fixed_order_of_members
                      "\"move\":{\"id\":\"7c\",\"slots\":[1,2],\"from\":\"a\",\"to\":\"b\","
                      "\"phase\":\"importing\",\"above\":5}}");
     buf_deinit(&json);
+}
+
+/* A handover of the slots "first,last" between a and another group. */
+#define HANDOVER(kind, slots, other)                                                               \
+    "{'kind':'" kind "','revision':7,'time_ms':1,'slots':[" slots "],'group':'" other              \
+    "','url':'http://" other "'}"
+
+static bool contains(const struct buf *json, const char *text)
+{
+    return memmem(json->data, json->size, text, strlen(text)) != NULL;
+}
+
+/* Version 0.5.0 rejects a map with a member that it does not know. */
+TEST(handovers_are_written_only_for_nodes_and_only_if_there_are_any)
+{
+    struct buf without = {0}, for_clients = {0}, for_nodes = {0};
+    ck_ok(parse_map((struct map_parts){0}, NULL));
+    ck_ok(slot_map_write(&map, &without));
+    ck_ok(parse_map((struct map_parts){.handovers = HANDOVER("gave", "9,20", "b")}, NULL));
+
+    ck_ok(slot_map_write_public(&map, &for_clients));
+    ck_ok(slot_map_write(&map, &for_nodes));
+
+    ck_assert(!contains(&without, "handovers") && !contains(&for_clients, "handovers"));
+    ck_ok(slot_map_parse(buf_slice(&for_nodes), &map, NULL));
+    ck_assert(map.handovers.after == 3 && map.handovers.count == 1);
+    ck_assert(map.handovers.at[0].revision == 7 && map.handovers.at[0].last == 20);
+    buf_deinit(&without);
+    buf_deinit(&for_clients);
+    buf_deinit(&for_nodes);
+}
+
+static const char *owner_of(unsigned slot)
+{
+    return map.groups[map.owners[slot]].name;
+}
+
+TEST(undoing_handovers_leads_back_to_earlier_owners_even_if_they_were_removed)
+{
+    const char *handovers = HANDOVER("took", "0,20", "c") "," HANDOVER("gave", "9,20", "b");
+    ck_ok(parse_map((struct map_parts){.handovers = handovers}, NULL));
+    const unsigned a = (unsigned)slot_map_find(&map, varve_slice_str("a"));
+
+    slot_map_undo_handover(&map, a);
+    ck_assert_str_eq(owner_of(20), "a");
+    ck_assert_str_eq(owner_of(21), "b");
+
+    slot_map_undo_handover(&map, a);
+    ck_assert_str_eq(owner_of(0), "c");
+    ck_assert_str_eq(owner_of(20), "c");
+    ck_assert_str_eq(map.groups[map.owners[0]].nodes[0].url, "http://c");
+    ck_assert_uint_eq(map.handovers.count, 0);
 }
 
 /* Serializers of typed languages write null for a member that is not set. */
@@ -161,6 +217,10 @@ static const struct wrong_map {
     {"slot after the last", {.slots = "[0,16384,'a']"}, "from 0 to 16383"},
     {"negative slot", {.slots = "[-1,16383,'a']"}, "from 0 to 16383"},
     {"unknown owner", {.slots = "[0,16383,'c']"}, "not in \"groups\""},
+    {"empty list of handovers", {.handovers = ""}, "handovers"},
+    {"handover of an unknown kind", {.handovers = HANDOVER("lent", "1,2", "b")}, "handovers"},
+    {"handover beyond the last slot", {.handovers = HANDOVER("gave", "1,16384", "b")}, "handovers"},
+    {"handover without a group", {.handovers = HANDOVER("gave", "1,2", "")}, "handovers"},
     {"move of a reversed range", {.move = MOVE("2,1", "'phase':'copying'")}, "[first, last]"},
     {"move without a real phase", {.move = MOVE("1,2", "'phase':'none'")}, "\"phase\" must be"},
     {"move with an unknown member",
