@@ -335,6 +335,11 @@ uint64_t varve_replica_headroom_bytes(struct varve_db *db)
     return disk_admission_room_bytes(&db->space);
 }
 
+uint64_t varve_replica_kept_bytes_max(struct varve_db *db)
+{
+    return replica_check(db) == VARVE_OK ? wal_kept_bytes_max(&db->wal) : 0;
+}
+
 enum varve_status varve_replica_reclaim(struct varve_db *db)
 {
     RETURN_UNLESS_OK(replica_check(db));
@@ -392,6 +397,23 @@ struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db)
     return (struct varve_time_estimates){
         .by_uptime_ms = replica_clock_ms(clock),
         .by_wall_clock_ms = replica_clock_estimate_ms(clock, core_store_time_ms(&db->core))};
+}
+
+enum varve_status varve_metadata_restore(struct varve_db *db, struct varve_slice bytes)
+{
+    if (core_is_replica(&db->core) || bytes.size == 0 || bytes.size > VARVE_METADATA_BYTES_MAX)
+        return status_raise(VARVE_INVALID);
+
+    /* The edit has to name the store's last revision, so the WAL must have nothing to replay. */
+    RETURN_UNLESS_OK(varve_flush(db, /* wait */ true));
+    const uint64_t revision = atomic_load(&db->versions.read_state.visible);
+    const struct varve_metadata metadata = {.revision = revision, .bytes = bytes};
+    struct manifest_edit edit = {.has_last_sequence = true, .last_sequence = revision};
+    enum varve_status status = manifest_metadata_new(&metadata, &edit.metadata);
+    if (status == VARVE_OK)
+        status = version_set_install(&db->versions, &edit, NULL);
+    manifest_edit_deinit(&edit);
+    return status;
 }
 
 uint64_t varve_metadata_revision(struct varve_db *db)

@@ -104,7 +104,7 @@ static uint64_t store_revision(const struct varve_changes *changes)
     return atomic_load(&changes->iterators->versions->read_state.visible);
 }
 
-/* Returns the revision at which this shard last got or lost keys; 0 if it never has. The epoch is
+/* Returns the revision at which the present epoch of the replica metadata began, or 0. The epoch is
  * set before that revision is visible, so read it after anything that may have shown a later
  * revision. */
 static uint64_t store_epoch(const struct varve_changes *changes)

@@ -49,6 +49,9 @@ MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
  * excludes what it needs to flush its memtables and to keep deletes possible. 0 while it refuses
  * puts. May wait for the disk. */
 uint64_t varve_replica_headroom_bytes(struct varve_db *db);
+/* How much of the flushed WAL the store may keep for subscribers at present: changes_keep_bytes, or
+ * less on a disk with little room. May wait for the disk. */
+uint64_t varve_replica_kept_bytes_max(struct varve_db *db);
 /* Starts to remove garbage as on a full disk. Call it every second or so while there is too little
  * room. Fails like varve_flush. */
 MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_db *db);
@@ -91,6 +94,11 @@ uint64_t varve_metadata_revision(struct varve_db *db);
  * frees it with varve_metadata_release, which accepts NULL. */
 const struct varve_metadata *varve_metadata_acquire(struct varve_db *db);
 void varve_metadata_release(const struct varve_metadata *metadata);
+
+/* Durably replaces the replica metadata of a plain store that is being restored. Nobody may write
+ * meanwhile, and the new one is read only after the store is opened again. Fails like varve_flush,
+ * and with VARVE_INVALID for a replica or a size that varve_batch_set_metadata refuses. */
+MUST_CHECK enum varve_status varve_metadata_restore(struct varve_db *db, struct varve_slice bytes);
 
 /* Names the replica metadata for which the batch is made. An empty batch is for a store without
  * one. */

@@ -274,6 +274,21 @@ TEST(option_revisions_above_raises_the_revisions_of_a_copy_but_not_of_the_origin
     fixture_close_and_deinit(&f);
 }
 
+/* A restore copies the groups of a sharded store into a new one. */
+TEST(option_revisions_above_raises_the_revisions_of_a_new_store)
+{
+    struct fixture f;
+    fixture_prepare(&f);
+    f.options.revisions_above = REVISION_BUMP_LIMIT / 4;
+    fixture_open(&f);
+    fixture_close(&f);
+
+    fixture_open(&f);
+
+    ck_assert_uint_ge(put_doc(f.db, "first"), f.options.revisions_above + CRASH_SKIP_MIN);
+    fixture_close_and_deinit(&f);
+}
+
 /* Readers may have seen the commits that a power cut loses. The skip is random, because two
  * snapshots of the file system of one open store also open as after a crash. */
 TEST(store_skips_a_random_number_of_revisions_past_commits_lost_in_a_power_cut)

@@ -133,6 +133,27 @@ TEST(batch_that_was_made_for_other_metadata_is_refused)
     ck_assert_uint_eq(applied_entries(), entries_before + 2 * COUNT_OF(others) + 1);
 }
 
+/* A restore from a bucket applies changes to a plain store, and then gives that the last map. */
+TEST(restored_metadata_is_durable_together_with_the_writes_before_it)
+{
+    ck_ok(apply_metadata((struct change){"of the base", .begins_epoch = true}));
+    ck_status(varve_metadata_restore(f.db, varve_slice_str("x")), VARVE_INVALID); /* a replica */
+    ck_ok(varve_checkpoint(f.db, "/copy", NULL));
+    struct varve_db *copy = NULL;
+    uint64_t revision = 0;
+    ck_ok(db_open("/copy", NULL, f.env, /* stepped */ false, &copy, NULL));
+    ck_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str("v")));
+    ck_ok(varve_write(copy, batch, VARVE_SYNC_OFF, &revision));
+
+    ck_ok(varve_metadata_restore(copy, varve_slice_str("last")));
+
+    ck_ok(varve_close(copy));
+    ck_ok(db_open("/copy", NULL, f.env, /* stepped */ false, &copy, NULL));
+    expect_metadata(copy, (struct metadata){"last", .revision = revision});
+    rig_expect_value(copy, "a", "v");
+    ck_ok(varve_close(copy));
+}
+
 TEST(metadata_that_is_empty_or_skips_too_many_revisions_is_invalid)
 {
     const uint64_t too_high = (uint64_t)1 << 52; /* METADATA_ABOVE_LIMIT in replica.c */
