@@ -1002,6 +1002,7 @@ paths:
         | `delete` | A key was deleted. It is also sent if the key did not exist. |
         | `delete_range` | A range was deleted. The bounds are clipped to the watched range, and an open bound is omitted. If you watch one key, you get a `delete` instead. |
         | `synced` | With `initial`: all existing keys have been sent, as of this revision. |
+        | `handover` | Only with `physical`: the `group` has given or taken slots, or the list of groups has changed. It now has this `map`. |
         | `progress` | A heartbeat. All changes up to this revision have been sent. |
         | `end` | The last line. Its `code` is an error code, such as `draining`, `history_gone` or `invalid_token`. |
         | `reset` | Only in Server-Sent Events: the position was refused, so discard your copy. The stream continues as if no position had been given. |
@@ -1074,6 +1075,13 @@ paths:
           description: |
             Sends all existing keys first, followed by a `synced` line. Until that line, the request
             counts against `max_streams`. Cannot be combined with `since` or `wait`.
+          schema: {type: boolean, default: false}
+        - name: physical
+          in: query
+          description: |
+            Internal: `varve backup to` sends this. The stream has all commits of this node's group,
+            including what moves of slots copy and delete, and continues across such moves. It needs
+            the scope `backup` or `admin`, and NDJSON without `initial` or `key`.
           schema: {type: boolean, default: false}
         - name: keys_only
           in: query
@@ -1745,7 +1753,7 @@ paths:
       description: |
         `varve backup to` sends this every few seconds. The server keeps the time in memory, and
         exposes it as the metric `varve_offsite_backup_timestamp_seconds`. It needs the scope
-        `backup` or `admin`.
+        `backup` or `admin`, and `age_ms` or `revision`.
       parameters:
         - name: history
           in: query
@@ -1755,7 +1763,6 @@ paths:
           example: 5f0c3a90b7d1e246
         - name: age_ms
           in: query
-          required: true
           description: |
             The age, in milliseconds, of the newest state that can be restored from the backup.
           schema: {type: integer, format: int64, minimum: 0}
@@ -1766,6 +1773,16 @@ paths:
             Whether full backups or pruning keep failing. The server exposes that as the metric
             `varve_offsite_backup_failing`.
           schema: {type: boolean, default: false}
+        - name: revision
+          in: query
+          description: |
+            The revision up to which the backup has the commits of this group. A move of slots waits
+            if it gets too far ahead of that.
+          schema: {type: integer, format: int64, minimum: 0}
+        - name: bucket
+          in: query
+          description: A number that tells this backup's `revision` from those of other backups.
+          schema: {type: integer, format: int64, minimum: 0, maximum: 4294967295, default: 0}
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
@@ -2587,7 +2604,11 @@ components:
       type: object
       required: [op]
       properties:
-        op: {enum: [start, put, delete, delete_range, synced, progress, reset, end]}
+        op: {enum: [start, put, delete, delete_range, synced, progress, reset, end, handover]}
+        group:
+          type: string
+          description: Only with `physical`, in `start` and `handover`, if the store is sharded.
+        map: {$ref: '#/components/schemas/SlotMap'}
         key: {type: string, minLength: 1}
         key64: {$ref: '#/components/schemas/Base64Url'}
         start: {type: string, minLength: 1}
@@ -2984,6 +3005,12 @@ components:
           type: array
           items: {type: string}
           description: In a sharded store, the groups in which this node finds no healthy node.
+        move_waits_for_backup:
+          type: boolean
+          description: Present while this group's move of slots waits for a continuous backup.
+        lost_map:
+          type: string
+          description: Present while another group expects a slot map here, and there is none.
       additionalProperties: false
     Etcd:
       description: The etcd cluster, as this node sees it.
@@ -3061,6 +3088,11 @@ components:
             The slots that this group claims because of a restored map, such as `0-99,200-299`. The
             group does not serve them until it knows that no other group owns them.
           type: string
+        handovers:
+          description: |
+            The last commits in which this group has given or taken slots. Only for a token with
+            the scope `peer`, and in a `physical` feed. The server ignores it in a request.
+          type: object
         move:
           description: The slot move in which this group takes part, if any.
           type: object
@@ -3084,6 +3116,9 @@ components:
                   minimum: 0
                   description: The number of bytes copied so far.
                 problem: {type: string, description: Why the move is stuck.}
+                waits_for_backup:
+                  type: boolean
+                  description: Only for a token with the scope `peer`.
                 resume:
                   description: |
                     The point from which another node can continue the move. Only for a token with

@@ -78,8 +78,9 @@ struct varve_changes_options {
  * VARVE_WOULD_BLOCK instead. VARVE_HISTORY_CHANGED: the caller has seen commits that this store
  * does not have. Either `history` differs from the store's, or `since` is above the store's
  * revision or was lost in a crash. A node of a sharded store also returns it if its slots have
- * changed after `since`. VARVE_HISTORY_GONE: `since` is below oldest_revision. After either status,
- * begin again with a snapshot. VARVE_INVALID, VARVE_NO_MEMORY. */
+ * changed after `since`, other than by a move. VARVE_HISTORY_GONE: `since` is below
+ * oldest_revision. After either status, begin again with a snapshot. VARVE_INVALID,
+ * VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_changes_open(struct varve_db *db, const struct varve_changes_options *options,
                    struct varve_changes **ret_changes);
@@ -119,7 +120,7 @@ struct varve_change {
  * from the disk, but never waits for a commit.
  * VARVE_END: there is none up to the revision that the store had when the call began. `wake` is now
  * armed: it is called once when there may be more. Each call disarms it.
- * VARVE_HISTORY_CHANGED: only in a node of a sharded store, when its slots have changed.
+ * VARVE_HISTORY_CHANGED: only in a node of a sharded store, as for varve_changes_open.
  * VARVE_HISTORY_GONE: the subscriber has fallen behind what is kept. VARVE_BUSY: there is no room
  * for another large commit (see `may_hold`); try again later, because `wake` is not armed.
  * VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. A failure loses nothing: the call can

@@ -284,7 +284,8 @@ struct varve_client_follow {
     bool keys_only;                /* the values are empty */
     uint32_t heartbeat_s;          /* time without a change until _PROGRESS: 1 to 60; 0: 15 */
     /* In a sharded store, only one group can be followed: this one, or if it is NULL that of the
-     * {tag} in `prefix`. When its slots change, the result is VARVE_HISTORY_CHANGED. */
+     * {tag} in `prefix`. When the slot of that tag moves, or without a tag any slot of the group,
+     * the result is VARVE_HISTORY_CHANGED. */
     const char *group;
 };
 /* `change` is borrowed until the callback returns. The callback must not use the client. Any status

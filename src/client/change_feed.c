@@ -131,6 +131,10 @@ static enum varve_status on_feed_line(void *context, struct varve_slice line)
         return VARVE_OK;
     }
 
+    if (status == VARVE_OK && change.kind == CHANGE_HANDOVER &&
+        !subscriber->client->follows_physically)
+        return status_raise(VARVE_CORRUPT); /* the caller does not know this kind */
+
     if (status == VARVE_OK && subscriber->has_started)
         status = deliver_or_hold(subscriber, &change);
     else if (status == VARVE_OK)
@@ -192,6 +196,8 @@ static enum varve_status read_feed(struct subscriber *subscriber,
         RETURN_UNLESS_OK(target_add_bytes(client, "initial", varve_slice_str("true")));
     if (follow->keys_only)
         RETURN_UNLESS_OK(target_add_bytes(client, "keys_only", varve_slice_str("true")));
+    if (client->follows_physically)
+        RETURN_UNLESS_OK(target_add_bytes(client, "physical", varve_slice_str("true")));
     RETURN_UNLESS_OK(request_perform(client, &request));
     return report_end_of_feed(subscriber);
 }

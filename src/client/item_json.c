@@ -147,12 +147,17 @@ static enum varve_status read_change(struct varve_slice line, const struct envel
                                      struct buf *bytes, struct varve_client_change *ret_change)
 {
     json_t *object = envelope->tree;
-    /* In the order of enum varve_client_change_kind. */
-    static const char *const ops[] = {"start",        "put",    "delete",
-                                      "delete_range", "synced", "progress"};
+    static const char *const ops[] = {[VARVE_CLIENT_CHANGE_START] = "start",
+                                      [VARVE_CLIENT_CHANGE_PUT] = "put",
+                                      [VARVE_CLIENT_CHANGE_DELETE] = "delete",
+                                      [VARVE_CLIENT_CHANGE_DELETE_RANGE] = "delete_range",
+                                      [VARVE_CLIENT_CHANGE_SYNCED] = "synced",
+                                      [VARVE_CLIENT_CHANGE_PROGRESS] = "progress",
+                                      [CHANGE_HANDOVER] = "handover"};
     struct varve_client_change change = {.json = line,
                                          .more = json_is_true(json_object_get(object, "more"))};
-    while (change.kind < ARRAY_COUNT(ops) && !slice_is(text_of(object, "op"), ops[change.kind]))
+    while (change.kind < ARRAY_COUNT(ops) &&
+           (ops[change.kind] == NULL || !slice_is(text_of(object, "op"), ops[change.kind])))
         change.kind++;
 
     /* A line without "more" is a position to resume from, so it must have a revision. */

@@ -17,6 +17,11 @@
 #include "json/value_encoding.h"
 #include "json/value_envelope.h"
 
+/* The kind of the line "handover": a group of a sharded store has given or taken slots. Only a
+ * physical feed has it, so it is no part of the public interface. It has a revision and a time, and
+ * its JSON has the members "group" and "map". */
+#define CHANGE_HANDOVER ((enum varve_client_change_kind)(VARVE_CLIENT_CHANGE_RETRY + 1))
+
 /* The last line of an export. */
 struct item_end {
     uint64_t count, revision;

@@ -428,8 +428,9 @@ static enum varve_status report_failed_transfer(struct attempt *attempt, CURLcod
     if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && has_revision))
         return request_fail(
             client, VARVE_UNREACHABLE,
-            "%s: the response was cut off, because its reader paused or was too slow, or else the "
-            "server stopped or found damaged data: see its /health and its server log",
+            "%s: the response was cut off, because its reader paused or was too slow, its token "
+            "is no longer valid, or else the server stopped or found damaged data: see its /health "
+            "and its server log",
             url);
     return request_fail(client, VARVE_UNREACHABLE, "%s: %s%s", url, reason,
                         guess_wrong_port(url, result));

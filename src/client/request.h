@@ -53,6 +53,7 @@ struct varve_client {
     struct groups *groups; /* NULL until the store proves to be sharded; see shard_groups.h */
     const char *group;     /* if not NULL, each request names this group */
     bool needs_forwarding; /* it cannot reach all groups, so `named` gets all requests */
+    bool follows_physically; /* varve_client_follow asks for a backup's feed, with handovers */
     char *ca_file;
     struct buf authorization; /* the header line with the token; empty: none */
     char *token_file;         /* owned: it is read again after a 401; NULL: the token is fixed */

@@ -280,6 +280,31 @@ static enum varve_status fail_unclaimed(struct varve_client *client, unsigned fi
                         first, last);
 }
 
+/* Returns whether the map of a group that serves slots lacks `group`. The map of a restored group
+ * is old, so it does not count while its slots are unconfirmed. */
+static bool is_missing_in_a_map(const struct groups *groups, const struct group *group)
+{
+    for (const struct group *other = groups->at; other < groups->at + groups->count; other++) {
+        if (other->is_read && memchr(other->map->owners, (int)other->self, SLOT_COUNT) != NULL &&
+            slot_set_count(&other->map->unconfirmed) == 0 &&
+            slot_map_find(other->map, varve_slice_str(group->listed.name)) < 0)
+            return true;
+    }
+    return false;
+}
+
+/* Sets `is_removed` for all groups. A removed group keeps a map that lists it, and may still
+ * run. */
+static void mark_removed(struct groups *groups)
+{
+    for (unsigned i = 0; i < groups->count; i++) {
+        struct group *group = &groups->at[i];
+        const bool is_in_use = memchr(groups->owners, (int)i, SLOT_COUNT) != NULL ||
+                               (group->is_read && group->map->move.phase != SLOT_NO_MOVE);
+        group->is_removed = !is_in_use && !group->is_pinned && is_missing_in_a_map(groups, group);
+    }
+}
+
 enum varve_status groups_refresh(struct varve_client *client, bool asks_all)
 {
     struct varve_client_failure failure = {0};
@@ -302,6 +327,7 @@ enum varve_status groups_refresh(struct varve_client *client, bool asks_all)
             failure = client->failure;
     }
 
+    mark_removed(groups);
     const unsigned slot = find_unclaimed(groups); /* SLOT_COUNT: there is none */
     if (slot < SLOT_COUNT && failure.status != VARVE_OK) {
         client->failure = failure;

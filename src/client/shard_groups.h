@@ -17,6 +17,7 @@ struct group {
     bool is_pinned;         /* no map replaces these addresses */
     struct slot_set slots;  /* after groups_refresh: those that it has */
     bool is_asked, is_read; /* in the last refresh */
+    bool is_removed;        /* after groups_refresh: only outdated maps list it, such as its own */
     /* Its own map as it was last read, its index there, and that map's ETag. */
     struct slot_map *map;
     unsigned self;

@@ -22,6 +22,7 @@
 #define BATCH_BYTES ((size_t)1 << 20)
 /* Added for each operation, so that a batch of small keys has not too many. */
 #define OPERATION_BYTES 128u
+#define WAL_OPERATION_BYTES 24u /* what the WAL adds to a key and its value, at most */
 #define DELETE_STEP_KEYS 20000u
 
 static enum varve_status fail(struct copier *copier, const char *what, enum varve_status status)
@@ -113,6 +114,7 @@ static enum varve_status add_write(struct copier *copier, const struct batch_op 
     if (status != VARVE_OK)
         return fail(copier, "cannot make a batch", status);
 
+    copier->wal_bytes += WAL_OPERATION_BYTES + op->key.size + op->value.size;
     copier->filled_bytes += OPERATION_BYTES + op->key.size + op->value.size;
     if (copier->filled_bytes < BATCH_BYTES)
         return VARVE_OK;

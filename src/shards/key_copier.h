@@ -33,6 +33,7 @@ struct copier {
     uint64_t position; /* the revision in `resume.position` */
     bool has_all_pages;
     uint64_t keys, bytes; /* keys of pages; bytes of all keys and values */
+    uint64_t wal_bytes;   /* about what its writes add to the WAL; the caller may reset it */
 
     /* private */
     struct buf last_key; /* `resume.after64`, decoded */

@@ -1,6 +1,8 @@
 /* A node reaches its peers as a client, and changes its own group's map through the log. */
 #include "shards/local_group_node.h"
 
+#include <stdio.h>
+
 #include "base/minmax.h"
 #include "client/request.h"
 
@@ -20,6 +22,25 @@ enum varve_status group_node_connect(const struct group_node *node, const char *
     (*ret_client)->is_direct = true;
     (*ret_client)->stop_requested = node->stop_requested;
     return VARVE_OK;
+}
+
+static bool copy_address(char to[SLOT_ADDRESS_BYTES], const char *address)
+{
+    return (size_t)snprintf(to, SLOT_ADDRESS_BYTES, "%s", address) < SLOT_ADDRESS_BYTES;
+}
+
+bool group_node_list_members(const struct group_node *node, struct slot_group *ret_group)
+{
+    struct cluster_node members[CLUSTER_NODES_MAX];
+    const size_t count = cluster_nodes(node->cluster, members);
+    *ret_group = (struct slot_group){.node_count = (unsigned)count};
+    snprintf(ret_group->name, sizeof ret_group->name, "%s", node->options->name);
+
+    bool fits = count > 0 && count <= SLOT_NODES_MAX;
+    for (size_t i = 0; fits && i < count; i++)
+        fits = copy_address(ret_group->nodes[i].url, members[i].url) &&
+               copy_address(ret_group->nodes[i].resp, members[i].resp);
+    return fits && slot_group_is_valid(ret_group);
 }
 
 enum varve_status group_node_commit(const struct group_node *node, const struct placement *current,

@@ -8,6 +8,7 @@
 #include <varve/client.h>
 
 #include "cluster/cluster.h"
+#include "shards/backup_pace.h"
 #include "shards/placement.h"
 
 /* All members are borrowed. */
@@ -15,6 +16,7 @@ struct group_node {
     struct cluster *cluster;
     const struct cluster_options *options;
     struct placements *placements;
+    struct backup_reports *backups;
     struct varve_db *db;
     const atomic_bool *stop_requested;
     const atomic_bool *sees_two_owners; /* by the claims that the monitors have read */
@@ -26,6 +28,10 @@ MUST_CHECK enum varve_status group_node_connect(const struct group_node *node, c
                                                 uint64_t timeout_ms,
                                                 struct varve_client **ret_client,
                                                 struct varve_error *ret_error);
+
+/* Lists this group's present members and their addresses, as a map would. Returns false if this
+ * node knows of none, or if they do not fit into a map. */
+bool group_node_list_members(const struct group_node *node, struct slot_group *ret_group);
 
 /* Replaces the group's map `current` by `map`, and waits for the commit. `ret_revision` may be
  * NULL. VARVE_MOVED: the group has another map by now. Also fails like placement_propose and

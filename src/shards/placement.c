@@ -2,11 +2,16 @@
  * meanwhile, the request begins again. */
 #include "shards/placement.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include <varve/changes.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
+#include "os/env.h"
+
+#define MAP_EXPECTED_MS 10000u /* peers ask for the map each second */
 
 void placement_unref(struct placement *placement)
 {
@@ -37,6 +42,7 @@ static void split_own_slots(struct placement *placement, uint64_t history)
      * since. Its move is dropped, as it may have copied only some keys, unless it is committed. */
     if (map->history != history) {
         map->unconfirmed = claimed;
+        map->handovers.count = 0; /* their revisions mean nothing in this history */
         if (map->move.phase != SLOT_GIVEN)
             map->move = (struct slot_move){0};
     }
@@ -47,6 +53,16 @@ static void split_own_slots(struct placement *placement, uint64_t history)
     slot_set_subtract(&map->unconfirmed, &placement->own);
     placement->has_unconfirmed = slot_set_count(&map->unconfirmed) > 0;
     map->history = 0; /* it belongs only in the stored map; placement_propose sets it again */
+}
+
+uint64_t placement_slots_revision(const struct placement *placement)
+{
+    const struct slot_handovers *handovers = &placement->map.handovers;
+    for (unsigned i = handovers->count; i-- > 0;) {
+        if (slot_handover_moves_slots(&handovers->at[i]))
+            return handovers->at[i].revision;
+    }
+    return max_u64(handovers->after, 1);
 }
 
 /* Returns the index of the group in whose map the move can have its present phase. */
@@ -75,11 +91,17 @@ static enum varve_status placement_read(struct varve_db *db, const char *group,
     placement->self = slot_map_find(map, varve_slice_str(group));
     split_own_slots(placement, history_of(db));
 
+    /* The handovers do not lead back over an epoch. */
+    slot_handovers_complete(&map->handovers, placement->metadata->revision);
+    map->handovers.after = max_u64(map->handovers.after, placement->metadata->epoch);
+
     /* A store that was restored under another name takes no part in the move. */
     if (placement->self != keeper_of(&map->move))
         map->move = (struct slot_move){0};
     if (map->move.phase != SLOT_NO_MOVE)
         slot_set_add(&placement->moving, map->move.first, map->move.last);
+    placement->is_sole_owner =
+        map->move.phase == SLOT_NO_MOVE && slot_set_count(&placement->own) == SLOT_COUNT;
     placement_unref(*ret_placement);
     *ret_placement = placement;
     return VARVE_OK;
@@ -117,6 +139,146 @@ enum varve_status placement_follow(struct placements *placements, struct varve_d
     return status;
 }
 
+/* A lost map */
+
+void placements_expect_map(struct placements *placements, struct varve_slice peer)
+{
+    mutex_lock(&placements->mu.lock);
+    snprintf(placements->mu.expecting_peer, PLACEMENT_PEER_BYTES, "%.*s", (int)peer.size,
+             (const char *)peer.data);
+    mutex_unlock(&placements->mu.lock);
+    atomic_store(&placements->map_expected_until_ms, monotonic_ms() + MAP_EXPECTED_MS);
+}
+
+/* Every write of an unsharded cluster asks this, so it reads the clock only if it has to. */
+static bool is_map_expected(const struct placements *placements)
+{
+    const uint64_t until_ms = atomic_load(&placements->map_expected_until_ms);
+    return until_ms != 0 && monotonic_ms() < until_ms;
+}
+
+bool placements_describe_loss(struct placements *placements, struct varve_db *db,
+                              char ret_text[PLACEMENT_LOSS_BYTES])
+{
+    if (!is_map_expected(placements) || varve_metadata_revision(db) != 0)
+        return false;
+    mutex_lock(&placements->mu.lock);
+    snprintf(ret_text, PLACEMENT_LOSS_BYTES,
+             PLACEMENT_LOSS_TEXT ", but the node %s takes it for a group of its store; "
+                                 "see \"If a group has lost its map\" in shards.md",
+             placements->mu.expecting_peer);
+    mutex_unlock(&placements->mu.lock);
+    return true;
+}
+
+/* Changing the map */
+
+/* The slots that a group claims in its map, and the part of them that it serves. */
+struct own_slots {
+    struct slot_set claimed, served;
+};
+
+static struct own_slots own_slots_of(const struct slot_map *map, int self)
+{
+    struct own_slots slots;
+    slot_map_slots_of(map, (unsigned)self, &slots.claimed);
+    slots.served = slots.claimed;
+    slot_set_subtract(&slots.served, &map->unconfirmed);
+    return slots;
+}
+
+static bool own_slots_equal(const struct own_slots *a, const struct own_slots *b)
+{
+    return memcmp(a, b, sizeof *a) == 0;
+}
+
+/* Returns whether a change of the group's slots to `next` is the handover of the move in its map
+ * `current`, and if so describes that. */
+static bool is_handover_of_move(const struct placement *current, const struct own_slots *next,
+                                struct slot_handover *ret_handover)
+{
+    const struct slot_move *move = &current->map.move;
+    const bool takes = move->phase == SLOT_IMPORTING;
+    struct own_slots expected = own_slots_of(&current->map, current->self);
+    if (takes) {
+        slot_set_unite(&expected.claimed, &current->moving);
+        slot_set_unite(&expected.served, &current->moving);
+    } else {
+        slot_set_subtract(&expected.claimed, &current->moving);
+        slot_set_subtract(&expected.served, &current->moving);
+    }
+
+    const struct slot_group *other = &current->map.groups[takes ? move->from : move->to];
+    *ret_handover = (struct slot_handover){
+        .kind = takes ? SLOT_TOOK : SLOT_GAVE, .first = move->first, .last = move->last};
+    memcpy(ret_handover->other_group, other->name, SLOT_NAME_BYTES);
+    memcpy(ret_handover->other_url, other->nodes[0].url, SLOT_ADDRESS_BYTES);
+    return own_slots_equal(&expected, next);
+}
+
+static bool have_same_groups(const struct slot_map *a, const struct slot_map *b)
+{
+    for (unsigned i = 0; i < a->group_count; i++) {
+        if (slot_map_find(b, varve_slice_str(a->groups[i].name)) < 0)
+            return false;
+    }
+    return a->group_count == b->group_count;
+}
+
+static void forget_oldest_handover(struct slot_handovers *handovers)
+{
+    handovers->after = handovers->at[0].revision;
+    memmove(handovers->at, handovers->at + 1, --handovers->count * sizeof *handovers->at);
+}
+
+/* Sets the handovers of `map`, which is to replace `current`. Returns false if the group's own
+ * slots change in any other way than by a handover, so that nobody can follow that. */
+static bool record_handovers(const struct placement *current, int self, struct slot_map *map)
+{
+    const struct own_slots next = own_slots_of(map, self);
+    struct slot_handovers *handovers = &map->handovers;
+    struct slot_handover handover = {.kind = SLOT_FIRST_MAP};
+    handovers->after = handovers->count = 0;
+    if (current == NULL && slot_set_count(&next.served) < SLOT_COUNT)
+        return false;
+
+    if (current != NULL) {
+        const struct own_slots before = own_slots_of(&current->map, current->self);
+        const bool is_unchanged = own_slots_equal(&before, &next);
+        if (!is_unchanged && !is_handover_of_move(current, &next, &handover))
+            return false;
+        *handovers = current->map.handovers;
+        if (is_unchanged && have_same_groups(&current->map, map))
+            return true;
+        if (is_unchanged)
+            handover.kind = SLOT_OTHER_GROUPS;
+    }
+
+    if (handovers->count == SLOT_HANDOVERS_MAX)
+        forget_oldest_handover(handovers);
+    handover.time_ms = max_u64(env_wall_ms(env_posix()), 1);
+    handovers->at[handovers->count++] = handover;
+    return true;
+}
+
+/* Writes the map into the empty `json`, without as many old handovers as its size limit demands.
+ * Sets `*begins_epoch` if none is left, because then nothing tells that they are missing. */
+static enum varve_status write_within_limit(struct slot_map *map, struct buf *json,
+                                            bool *begins_epoch, struct varve_error *ret_error)
+{
+    RETURN_UNLESS_OK(slot_map_write(map, json));
+    while (json->size > SLOT_MAP_BYTES_MAX) {
+        if (map->handovers.count == 0)
+            return error_set(ret_error, VARVE_INVALID, "the map has more than %u bytes",
+                             SLOT_MAP_BYTES_MAX);
+        forget_oldest_handover(&map->handovers);
+        *begins_epoch = map->handovers.count == 0;
+        buf_clear(json);
+        RETURN_UNLESS_OK(slot_map_write(map, json));
+    }
+    return VARVE_OK;
+}
+
 enum varve_status placement_propose(const struct placement *current, const char *group,
                                     struct varve_db *db, struct slot_map *map,
                                     struct varve_batch *batch, struct varve_error *ret_error)
@@ -130,23 +292,17 @@ enum varve_status placement_propose(const struct placement *current, const char 
         return error_set(ret_error, VARVE_INVALID, "in phase %s, \"%s\" must be this group, %s",
                          slot_phase_name(move->phase), imports ? "to" : "from", group);
 
-    struct slot_set own;
+    /* An epoch ends all subscribers of the group, and leaves a gap in its backup. */
     struct buf json = {0};
-    slot_map_slots_of(map, (unsigned)self, &own);
-    slot_set_subtract(&own, &map->unconfirmed);
+    bool begins_epoch = !record_handovers(current, self, map);
     map->history = history_of(db);
-    enum varve_status status = slot_map_write(map, &json);
+    enum varve_status status = write_within_limit(map, &json, &begins_epoch, ret_error);
 
     /* An import raises this group's revisions above the source's, so that no moved key's revision
-     * falls. A change of the slots that the group serves begins an epoch, which ends the
-     * subscriptions to its changes. */
-    const struct varve_metadata_change metadata_change = {
-        .bytes = buf_slice(&json),
-        .above = imports ? move->above : 0,
-        .begins_epoch = current == NULL || memcmp(&own, &current->own, sizeof own) != 0};
-    if (status == VARVE_OK && json.size > SLOT_MAP_BYTES_MAX)
-        status = error_set(ret_error, VARVE_INVALID, "the map has more than %u bytes",
-                           SLOT_MAP_BYTES_MAX);
+     * falls. */
+    const struct varve_metadata_change metadata_change = {.bytes = buf_slice(&json),
+                                                          .above = imports ? move->above : 0,
+                                                          .begins_epoch = begins_epoch};
     if (status == VARVE_OK)
         status = varve_batch_set_metadata(batch, &metadata_change);
     varve_batch_require_metadata(batch, placement_revision(current));
@@ -165,7 +321,7 @@ static enum varve_status refuse(struct routing *routing, enum refusal refusal)
 enum varve_status routing_begin(struct routing *routing, struct placements *placements,
                                 struct varve_db *db)
 {
-    routing->is_node = true;
+    routing->placements = placements;
     routing->has_slot = routing->has_range = false;
     routing->refusal = REFUSAL_OUTDATED;
     RETURN_UNLESS_OK(placement_follow(placements, db, &routing->placement));
@@ -189,7 +345,8 @@ enum varve_status routing_begin(struct routing *routing, struct placements *plac
 /* Records the slot of a key. Refuses a second slot, unless the request may span slots. */
 static enum varve_status check_same_slot(struct routing *routing, unsigned slot)
 {
-    if (routing->has_slot && routing->slot != slot && !routing->spans_slots)
+    if (routing->has_slot && routing->slot != slot && !routing->spans_slots &&
+        !routing->placement->is_sole_owner)
         return refuse(routing, REFUSAL_CROSS_SLOT);
     routing->has_slot = true;
     routing->slot = slot;
@@ -215,10 +372,18 @@ enum varve_status routing_note_key(struct routing *routing, struct varve_slice k
     return check_same_slot(routing, slot_of_key(key));
 }
 
+/* Checks a request to a store without a map. That is normally not sharded, and serves all keys. */
+static enum varve_status check_without_map(struct routing *routing, bool writes)
+{
+    if (writes && routing->placements != NULL && is_map_expected(routing->placements))
+        return refuse(routing, REFUSAL_MAP_LOST);
+    return VARVE_OK;
+}
+
 enum varve_status routing_check_key(struct routing *routing, struct varve_slice key, bool writes)
 {
     if (routing->placement == NULL)
-        return VARVE_OK;
+        return check_without_map(routing, writes);
     return check_slot(routing, slot_of_key(key), writes);
 }
 
@@ -239,24 +404,33 @@ static bool is_one_key(struct varve_slice start, struct varve_slice end)
     return end.size == start.size + 1 && end.data[start.size] == 0 && slice_begins(end, start);
 }
 
-/* Checks that all keys of the range are in one slot, and that this group serves it. That is certain
- * only for a single key, and for keys that share a whole {tag}. */
+bool range_find_slot(struct varve_slice start, struct varve_slice end, unsigned *ret_slot)
+{
+    if (!is_one_key(start, end))
+        return slot_of_prefix(range_shared_prefix(start, end), ret_slot);
+    *ret_slot = slot_of_key(start);
+    return true;
+}
+
+/* Checks that this group serves all keys of the range: it has their one slot, or all slots. */
 static enum varve_status check_slot_of_range(struct routing *routing, struct varve_slice start,
                                              struct varve_slice end)
 {
     unsigned slot = 0;
-    if (is_one_key(start, end))
-        slot = slot_of_key(start);
-    else if (!slot_of_prefix(range_shared_prefix(start, end), &slot))
+    if (range_find_slot(start, end, &slot))
+        return check_slot(routing, slot, /* writes */ false);
+    if (!routing->placement->is_sole_owner)
         return refuse(routing, REFUSAL_NEEDS_GROUP);
-    return check_slot(routing, slot, /* writes */ false);
+    return VARVE_OK;
 }
 
 enum varve_status routing_check_range(struct routing *routing, struct varve_slice start,
                                       struct varve_slice end, bool deletes)
 {
     const struct placement *placement = routing->placement;
-    if (placement == NULL) /* the store is not sharded */
+    if (placement == NULL)
+        return check_without_map(routing, deletes);
+    if (routing->is_physical) /* no slot concerns it */
         return VARVE_OK;
 
     /* A cursor may have reached the end of its range. An empty range has no slot to check. */
@@ -283,7 +457,8 @@ enum varve_status routing_check_range(struct routing *routing, struct varve_slic
 
 enum varve_status routing_confirm(struct routing *routing, struct varve_db *db)
 {
-    if (routing->is_node && placement_revision(routing->placement) != varve_metadata_revision(db))
+    if (routing->placements != NULL &&
+        placement_revision(routing->placement) != varve_metadata_revision(db))
         return refuse(routing, REFUSAL_OUTDATED);
     return VARVE_OK;
 }

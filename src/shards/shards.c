@@ -1,7 +1,7 @@
 /*
  * Each group of the map is watched by a thread of its own, a monitor, so that a silent group delays
- * no news of another. Each second it polls that group's map and its nodes' health. Three monitors
- * also advance a move of slots:
+ * no news of another. Each second it polls that group's map and its nodes' health, and keeps its
+ * addresses current in this group's map. Three monitors also advance a move of slots:
  *
  * - In the target group, the monitor of the source takes the slots once they are given.
  * - In the source group, its own monitor thaws slots that have been frozen for too long.
@@ -13,6 +13,7 @@
 #include "shards/shards.h"
 
 #include <assert.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/minmax.h"
@@ -42,14 +43,17 @@ struct monitor {
     uint64_t health_ms, map_ms;                   /* when they were last asked for */
     uint64_t stalled_revision, stalled_ms;        /* see advance_if_stalled */
     bool has_warned;                              /* that the map cannot be read */
+    enum varve_status address_status;             /* of the last update of the addresses */
     struct varve_error failure;
-    struct slot_map their_map; /* as last read; advance_move also uses it as scratch space */
+    struct slot_map their_map; /* as last read */
+    struct slot_map next_map;  /* of this group, while it is changed; too large for the stack */
 };
 
 struct shards {
     struct cluster *cluster;
     struct cluster_options options;
     struct placements placements;
+    struct backup_reports backups;
     _Atomic(struct varve_db *) db;
     atomic_bool stop_requested; /* written under the lock */
     atomic_bool sees_two_owners;
@@ -320,8 +324,19 @@ static enum varve_status http_get(struct monitor *monitor, unsigned node, const 
                                   uint32_t wait_ms)
 {
     struct varve_client **client = &monitor->clients[node];
+
+    /* Name the group that is meant, and this node. So a node that has lost its map learns of it. A
+     * group without slots must not stop that node's writes, because it may have been removed. */
+    const struct cluster_options *own = &monitor->shards->options;
+    char group[32 + SLOT_NAME_BYTES], peer[32 + PLACEMENT_PEER_BYTES];
+    snprintf(group, sizeof group, "X-Varve-Group: %s", monitor->group.name);
+    snprintf(peer, sizeof peer, "X-Varve-Peer: %.32s/%.32s", own->name, own->node_name);
+    const bool has_slots =
+        monitor->placement->has_unconfirmed || slot_set_count(&monitor->placement->own) > 0;
     struct request request = {
-        .method = "GET", .wait_ms = wait_ms, .headers = {"Accept: application/json"}};
+        .method = "GET",
+        .wait_ms = wait_ms,
+        .headers = {"Accept: application/json", group, has_slots ? peer : NULL}};
     if (*client == NULL)
         RETURN_UNLESS_OK(group_node_connect(&monitor->shards->node, monitor->group.nodes[node].url,
                                             ROUND_MS, client, &monitor->failure));
@@ -351,6 +366,74 @@ static void record_health(struct monitor *monitor, unsigned node, bool is_health
     mutex_unlock(&shards->mu.lock);
 }
 
+/* Returns whether a change of this group's map has failed for a normal reason: somebody else has
+ * changed the map first, the group has no quorum at present, or the node is stopping. A later round
+ * tries again if that is still needed. */
+static bool is_passing_failure(enum varve_status status)
+{
+    return status == VARVE_MOVED || status == VARVE_NO_QUORUM || status == VARVE_CANCELLED;
+}
+
+/* Writes `listed` into this group's map as the monitored group's addresses, if they differ. That
+ * map was read before `listed` was, so this never replaces addresses that are newer. */
+static void update_addresses(struct monitor *monitor, const struct slot_group *listed)
+{
+    const struct log *log = &monitor->shards->options.log;
+    if (is_same_group(listed, &monitor->group))
+        return;
+    monitor->next_map = monitor->placement->map;
+    monitor->next_map.groups[monitor->index] = *listed;
+    const enum varve_status status =
+        group_node_commit(&monitor->shards->node, monitor->placement, &monitor->next_map, NULL);
+
+    if (status == VARVE_OK)
+        log_write(log, VARVE_LOG_INFO, "updated the addresses of group %s in the map",
+                  listed->name);
+    else if (!is_passing_failure(status) && status != monitor->address_status)
+        log_write(log, VARVE_LOG_WARNING, "cannot update the addresses of group %s in the map: %s",
+                  listed->name, status_reason(status));
+    monitor->address_status = status;
+}
+
+static bool lists_node(const struct slot_group *listed, const struct slot_node *node)
+{
+    for (unsigned i = 0; i < listed->node_count; i++) {
+        if (strcmp(listed->nodes[i].url, node->url) == 0)
+            return true;
+    }
+    return false;
+}
+
+/* Copies the addresses that the monitored group lists for itself. If those lack a healthy node,
+ * they may be from a restored copy that runs at the address of a lost one. So such a node is asked
+ * for the next map, and is believed if it does not list itself either. */
+static void copy_addresses(struct monitor *monitor, const struct slot_group *listed)
+{
+    const struct slot_node *known = monitor->group.nodes;
+    mutex_lock(&monitor->shards->mu.lock);
+    const uint32_t down = monitor->shards->mu.down[monitor->index];
+    mutex_unlock(&monitor->shards->mu.lock);
+
+    const bool lists_itself = lists_node(listed, &known[monitor->map_node]);
+    for (unsigned i = 0; lists_itself && i < monitor->group.node_count; i++) {
+        if ((down >> i & 1) == 0 && !lists_node(listed, &known[i])) {
+            monitor->map_node = i;
+            return;
+        }
+    }
+    update_addresses(monitor, listed);
+}
+
+/* Writes the addresses of this group's members into its own map, from where the others copy
+ * them. */
+static void publish_own_addresses(struct monitor *monitor)
+{
+    struct slot_group members;
+    if (cluster_state(monitor->shards->cluster) == CLUSTER_READY &&
+        group_node_list_members(&monitor->shards->node, &members))
+        update_addresses(monitor, &members);
+}
+
 /* Commits the next phase of this group's move to its map:
  * - SLOT_IMPORTING: takes the slots, which the source must have given.
  * - SLOT_FROZEN: thaws the slots, so that they accept writes again.
@@ -361,7 +444,7 @@ static void advance_move(struct monitor *monitor)
     const struct slot_move *move = &monitor->placement->map.move;
     assert(move->phase != SLOT_NO_MOVE && move->phase != SLOT_GIVEN);
 
-    struct slot_map *next = &monitor->their_map; /* a map is too large for the stack */
+    struct slot_map *next = &monitor->next_map;
     *next = monitor->placement->map;
     next->move.phase = move->phase == SLOT_FROZEN ? SLOT_COPYING : SLOT_NO_MOVE;
     if (move->phase == SLOT_IMPORTING)
@@ -369,9 +452,7 @@ static void advance_move(struct monitor *monitor)
     const enum varve_status status =
         group_node_commit(&monitor->shards->node, monitor->placement, next, NULL);
 
-    /* These failures are normal: somebody else has changed the map first, the group has no quorum
-     * at present, or the node is stopping. A later round tries again if that is still needed. */
-    if (status == VARVE_MOVED || status == VARVE_NO_QUORUM || status == VARVE_CANCELLED)
+    if (is_passing_failure(status))
         return;
     if (status != VARVE_OK)
         log_write(log, VARVE_LOG_WARNING, "cannot change the map yet: %s", status_reason(status));
@@ -434,9 +515,9 @@ static bool read_their_map(struct monitor *monitor)
     return false;
 }
 
-/* Reads the monitored group's map, and records which slots it claims. If that group is the target
- * of this group's move and does not know of it, aborts the move after a while. Returns false if the
- * map cannot be read. */
+/* Reads the monitored group's map, records which slots it claims, and copies its addresses. If that
+ * group is the target of this group's move and does not know of it, aborts the move after a while.
+ * Returns false if the map cannot be read. */
 static bool poll_map(struct monitor *monitor)
 {
     monitor->map_ms = monotonic_ms();
@@ -451,6 +532,10 @@ static bool poll_map(struct monitor *monitor)
     if (own->phase == SLOT_COPYING && own->to == monitor->index &&
         strcmp(monitor->their_map.move.id, own->id) != 0)
         advance_if_stalled(monitor);
+
+    const int index = slot_map_find(&monitor->their_map, varve_slice_str(monitor->group.name));
+    if (index >= 0)
+        copy_addresses(monitor, &monitor->their_map.groups[index]);
     return true;
 }
 
@@ -526,6 +611,10 @@ static bool monitor_step(struct monitor *monitor)
          * are frozen, they must be thawed, or writes to them would keep failing. */
         if (monitor->placement->map.move.phase == SLOT_FROZEN)
             advance_if_stalled(monitor);
+        if (now_ms >= monitor->map_ms + ROUND_MS) {
+            monitor->map_ms = now_ms;
+            publish_own_addresses(monitor);
+        }
     } else if (watches_move_source(monitor)) {
         has_polled = poll_source_if_due(monitor, now_ms);
     } else if (now_ms >= monitor->map_ms + ROUND_MS) {
@@ -720,6 +809,7 @@ enum varve_status shards_new(struct cluster *cluster, const struct cluster_optio
     shards->cluster = cluster;
     shards->options = *options;
     placements_init(&shards->placements, options->name);
+    backup_reports_init(&shards->backups);
     mutex_init(&shards->mu.lock);
     cond_init(&shards->mu.supervisor_wake);
     cond_init(&shards->mu.monitors_wake);
@@ -732,6 +822,7 @@ enum varve_status shards_start(struct shards *shards, struct varve_db *db)
     shards->node = (struct group_node){.cluster = shards->cluster,
                                        .options = &shards->options,
                                        .placements = &shards->placements,
+                                       .backups = &shards->backups,
                                        .db = db,
                                        .stop_requested = &shards->stop_requested,
                                        .sees_two_owners = &shards->sees_two_owners};
@@ -772,6 +863,7 @@ void shards_free(struct shards *shards)
         return;
     placement_unref(shards->mu.placement);
     placements_deinit(&shards->placements);
+    backup_reports_deinit(&shards->backups);
     cond_deinit(&shards->mu.monitors_wake);
     cond_deinit(&shards->mu.supervisor_wake);
     mutex_deinit(&shards->mu.lock);
@@ -781,4 +873,9 @@ void shards_free(struct shards *shards)
 struct placements *shards_placements(struct shards *shards)
 {
     return &shards->placements;
+}
+
+struct backup_reports *shards_backup_reports(struct shards *shards)
+{
+    return &shards->backups;
 }

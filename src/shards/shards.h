@@ -9,6 +9,7 @@
 #include <varve/async.h>
 
 #include "cluster/cluster.h"
+#include "shards/backup_pace.h"
 #include "shards/placement.h"
 
 /* How long a move may stand still before its source thaws the slots, or aborts it. */
@@ -29,6 +30,7 @@ void shards_join(struct shards *shards);
 void shards_free(struct shards *shards); /* after shards_join; accepts NULL */
 
 struct placements *shards_placements(struct shards *shards);
+struct backup_reports *shards_backup_reports(struct shards *shards);
 
 /* Makes a request wait that `routing` has refused because its slot is frozen, or is being moved
  * into this group. The request is delivered with VARVE_OK, to be tried again, when the map has

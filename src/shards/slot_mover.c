@@ -16,6 +16,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include <varve/changes.h>
+
 #include "shards/conflicting_claims.h"
 #include "shards/key_copier.h"
 #include "shards/move_timing.h"
@@ -34,11 +36,14 @@ struct mover {
     unsigned failures;   /* of this node's attempts, in a row */
     uint64_t resolve_ms; /* when it next looks at disputed slots */
 
+    struct backup_pace pace; /* lasts over attempts and moves, as a backup's backlog does */
+
     /* The state of one attempt */
     struct varve_client *client;
     struct copier copier;
     uint64_t saved_ms;   /* when it last wrote the map */
     uint64_t frozen_ms;  /* when it last froze the slots */
+    bool has_waited;     /* for a backup, since it last saved its progress */
     struct slot_map map; /* this group's next map, which write_map commits */
 };
 
@@ -92,6 +97,8 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
         move->bytes = copier->bytes;
     }
     move->problem[0] = '\0'; /* the move makes progress again */
+    move->waits_for_backup = mover->has_waited;
+    mover->has_waited = false;
     RETURN_UNLESS_OK(write_map(mover));
     mover->failures = 0;
     return VARVE_OK;
@@ -102,6 +109,31 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
 static enum varve_status save_while_page_arrives(struct copier *copier)
 {
     return save_if_due(container_of(copier, struct mover, copier), /* has_copied */ false);
+}
+
+/* Returns whether the mover has to wait, because a backup of this group could otherwise miss what
+ * it has written. */
+static bool is_ahead_of_backup(struct mover *mover)
+{
+    const struct group_node *node = &mover->node;
+    struct varve_history history;
+    varve_history_read(node->db, &history);
+    backup_pace_count(&mover->pace, mover->copier.wal_bytes, history.revision,
+                      varve_replica_kept_bytes_max(node->db));
+    mover->copier.wal_bytes = 0;
+    return backup_reports_lag(node->backups, mover->pace.due_revision, monotonic_ms());
+}
+
+/* Sleeps briefly instead of a step. Notes the wait in the map, where the operator sees it. */
+static enum varve_status pause_for_backup(struct mover *mover)
+{
+    mover->has_waited = true;
+    if (!mover->map.move.waits_for_backup) {
+        mover->map.move.waits_for_backup = true;
+        RETURN_UNLESS_OK(write_map(mover));
+    }
+    sleep_us(TICK_MS * 1000);
+    return VARVE_OK;
 }
 
 static void forget_position(struct slot_move *move)
@@ -118,7 +150,10 @@ static enum varve_status delete_keys(struct mover *mover, struct varve_slice aft
     if (status != VARVE_OK)
         status = request_no_memory(mover->client);
     while (status == VARVE_OK) {
-        status = copier_delete_some(&mover->copier, &last);
+        if (is_ahead_of_backup(mover))
+            status = pause_for_backup(mover);
+        else
+            status = copier_delete_some(&mover->copier, &last);
         if (status == VARVE_OK)
             status = save_if_due(mover, /* has_copied */ false);
     }
@@ -158,6 +193,46 @@ static enum varve_status set_source_phase(struct mover *mover, enum slot_phase p
     if (phase == SLOT_GIVEN)
         slot_map_give(source->map);
     return group_write(mover->client, source);
+}
+
+/* True if each slot of the move is claimed by one of the groups whose maps have been read. For the
+ * source, an unconfirmed claim is not enough. For the target it has to be, because a restored
+ * source cannot confirm slots that are being imported. */
+static bool are_slots_claimed(const struct groups *groups, const struct slot_move *move)
+{
+    for (unsigned slot = move->first; slot <= move->last; slot++) {
+        bool is_claimed = false;
+        for (const struct group *group = groups->at;
+             !is_claimed && group < groups->at + groups->count; group++)
+            is_claimed =
+                group_claims_slot(group, slot) &&
+                (move->phase == SLOT_IMPORTING || !slot_set_has(&group->map->unconfirmed, slot));
+        if (!is_claimed)
+            return false;
+    }
+    return true;
+}
+
+/* Checks that another group has the slots of the move, before their keys are deleted here.
+ * VARVE_BUSY: none does. These keys may then be the last copy, as when `partner` was restored from
+ * a backup, and has lost the move. */
+static enum varve_status check_slots_are_claimed(struct mover *mover, const struct group *partner)
+{
+    struct varve_client *client = mover->client;
+    const struct slot_move *move = &mover->map.move;
+    const char *name = mover->node.options->name;
+    if (are_slots_claimed(client->groups, move))
+        return VARVE_OK;
+
+    /* The partner may have passed the slots on, so read the maps of all groups. A failure can be
+     * ignored, because a group that does not respond claims nothing. */
+    (void)!groups_refresh(client, /* asks_all */ true);
+    if (are_slots_claimed(client->groups, move))
+        return VARVE_OK;
+    return request_fail(client, VARVE_BUSY,
+                        "group %s does not have the slots, so group %s keeps their keys; to serve "
+                        "them there, run varve cluster assign %u-%u --to %s",
+                        partner->listed.name, name, move->first, move->last, name);
 }
 
 /* Copying */
@@ -207,7 +282,14 @@ static enum varve_status copy_pages(struct mover *mover)
     struct copy_rounds rounds = {0};
     while (!mover->copier.has_all_pages) {
         uint64_t revision = 0;
-        RETURN_UNLESS_OK(copier_copy_page(&mover->copier, &revision));
+
+        /* Only the pages wait for a backup. The source does not keep its changes for long. */
+        if (is_ahead_of_backup(mover)) {
+            RETURN_UNLESS_OK(pause_for_backup(mover));
+            RETURN_UNLESS_OK(copier_ask_revision(&mover->copier, &revision));
+        } else {
+            RETURN_UNLESS_OK(copier_copy_page(&mover->copier, &revision));
+        }
         RETURN_UNLESS_OK(save_if_due(mover, /* has_copied */ true));
         RETURN_UNLESS_OK(copy_round(mover, revision, &rounds));
 
@@ -305,6 +387,7 @@ static enum varve_status import_slots(struct mover *mover)
     /* The move has been aborted. This group's map was read before the source's, so if that lacks
      * the move, it always will. A driver never puts it back. */
     if (!has_same_move(mover, source)) {
+        RETURN_UNLESS_OK(check_slots_are_claimed(mover, source));
         forget_position(move);
         RETURN_UNLESS_OK(write_map(mover));
         return delete_all_and_drop_move(mover);
@@ -321,43 +404,6 @@ static enum varve_status import_slots(struct mover *mover)
 }
 
 /* The source's part */
-
-/* True if each slot of the move is claimed, and not as unconfirmed, by one of the groups whose maps
- * have been read. */
-static bool are_slots_served(const struct groups *groups, const struct slot_move *move)
-{
-    for (unsigned slot = move->first; slot <= move->last; slot++) {
-        bool is_served = false;
-        for (unsigned i = 0; !is_served && i < groups->count; i++)
-            is_served = group_claims_slot(&groups->at[i], slot) &&
-                        !slot_set_has(&groups->at[i].map->unconfirmed, slot);
-        if (!is_served)
-            return false;
-    }
-    return true;
-}
-
-/* Checks that some group serves the slots that this one has given away, before their keys are
- * deleted here. VARVE_BUSY: none does. These keys may then be the last copy, as when the receiver
- * was restored from a backup, and has lost the move. */
-static enum varve_status check_slots_are_served(struct mover *mover, const struct group *receiver)
-{
-    struct varve_client *client = mover->client;
-    const struct slot_move *move = &mover->map.move;
-    const char *name = mover->node.options->name;
-    if (are_slots_served(client->groups, move))
-        return VARVE_OK;
-
-    /* The receiver may have passed the slots on, so read the maps of all groups. A failure can be
-     * ignored, because a group that does not respond claims nothing. */
-    (void)!groups_refresh(client, /* asks_all */ true);
-    if (are_slots_served(client->groups, move))
-        return VARVE_OK;
-    return request_fail(client, VARVE_BUSY,
-                        "group %s does not have the slots, so group %s keeps their keys; to serve "
-                        "them there again, run varve cluster assign %u-%u --to %s",
-                        receiver->listed.name, name, move->first, move->last, name);
-}
 
 /* Finishes a move out of this group: waits until the receiver has taken the slots, and then deletes
  * their keys here. VARVE_BUSY: it has not taken them, and the keys stay. */
@@ -376,7 +422,7 @@ static enum varve_status finish_export(struct mover *mover)
         RETURN_UNLESS_OK(group_read(mover->client, receiver));
     }
 
-    RETURN_UNLESS_OK(check_slots_are_served(mover, receiver));
+    RETURN_UNLESS_OK(check_slots_are_claimed(mover, receiver));
     return delete_all_and_drop_move(mover);
 }
 

@@ -15,17 +15,28 @@ import re
 import signal
 import socket
 import threading
+import time
 import unittest
 from urllib.parse import quote
 
 import pytest
 
 import listings
-from cluster import LONG_TIMEOUTS, SLOTS, open_site, replace_map, slot_of, start_groups, varve
+from cluster import (
+    LONG_TIMEOUTS,
+    SLOTS,
+    addresses_of,
+    open_site,
+    replace_map,
+    slot_of,
+    start_groups,
+    varve,
+)
 from constants import KIB, MIB, UNCHARGED_BYTES
 from harness import ACCEPT_NDJSON, RAW, b64, budget_choose, not_under_tsan, pause, until, url64
 from http_client import make_request
 from probes import limit_receive_buffer, metrics_text
+from stream import read_lines
 from tokens import bearer_token, token_lines, write_private
 
 pytestmark = pytest.mark.concurrent
@@ -74,7 +85,7 @@ class Store(unittest.TestCase):
         cls.nodes = cls.a, cls.b, cls.c = [group.nodes[0] for group in groups]
         cls.map = {
             "slots": THIRDS,
-            "groups": {group.name: [{"url": group.nodes[0].url}] for group in groups},
+            "groups": {group.name: addresses_of(group.nodes[0]) for group in groups},
         }
 
     @classmethod
@@ -535,6 +546,49 @@ class LittleMemory(Store):
         for export in exports:
             last_line = export.result().body.splitlines()[-1]
             self.assertEqual(json.loads(last_line)["count"], len(keys))
+
+
+@pytest.mark.races_timer
+class ShortIdleTime(Store):
+    SETTINGS = LONG_TIMEOUTS | {"stream_idle": "2s"}
+
+    def fill_b_and_then_c(self):
+        """All keys of b sort before those of c. Each group has more than the buffers on the way
+        hold. Returns the number of keys."""
+        for i in range(24):
+            for group in "bc":
+                key = self.own_key_in_group(group, "%s%02d-%%d" % (group, i))
+                self.expect(200, self.a, "PUT", "/raw/" + key, bytes(MIB))
+        return 48
+
+    def begin_stream(self, node, query="", headers=()):
+        conn = self.enterContext(node.connect())
+        target = "/kv/range?prefix=" + self.prefix + query
+        conn.send(make_request("GET", target, headers=[*ACCEPT_NDJSON, *headers]))
+        self.assertIn(b" 200 ", conn.read_until(b"\r\n\r\n"))
+        return conn
+
+    def wait_until_no_stream_is_left(self, node):
+        until(lambda: quota_used(node, "streams") == 0, "the stream is cancelled")
+
+    def test_the_part_of_one_group_waits_while_a_steady_reader_takes_that_of_another(self):
+        count, lines = self.fill_b_and_then_c(), []
+
+        for line in read_lines(self.begin_stream(self.a)):
+            lines.append(line.get("count"))
+            time.sleep(0.25 if len(lines) < count // 2 else 0)  # b's part takes three idle times
+
+        self.assertEqual(lines, [None] * count + [count])
+
+    def test_an_idle_reader_loses_all_parts_even_if_it_claims_to_be_a_node(self):
+        self.fill_b_and_then_c()
+        claim = [("X-Varve-Peer-Token", self.b.token), ("X-Varve-Forward", "no")]
+
+        self.begin_stream(self.a)
+        self.begin_stream(self.b, "&group=b", claim)
+
+        for node in self.b, self.c:
+            self.wait_until_no_stream_is_left(node)
 
 
 class Tokens(Store):

@@ -136,7 +136,10 @@ class Life(unittest.TestCase):
             settled_claims([self.a, self.b]), {"a": set(range(HALF)), "b": set(range(HALF, SLOTS))}
         )
         self.assertIn("already", self.refusal_of("shard", self.c.url, self.a.url))
-        self.assertRegex(self.cluster("status"), r"(?s)group a .*0-8191\ngroup b .*8192-16383\n")
+        self.assertRegex(
+            self.cluster("status"),
+            r"(?s)group a .*0-8191\n +[1-9][^\n]* on each node\ngroup b .*8192-16383\n",
+        )
         status = json.loads(self.cluster("status", "--json"))
         self.assertEqual(status["groups"]["b"]["slots"], [[HALF, SLOTS - 1]])
 
@@ -420,7 +423,7 @@ class Life(unittest.TestCase):
         # While it cannot ask a, the restored group serves none of its slots.
         a.kill()
         self.restore_b_from_monday()
-        self.assertIn("not confirmed", slots_problem(self.b))
+        self.assertRegex(varve(self.b, "health"), "^ok, but the slots .* not confirmed")
         for target in "/kv/" + kept, "/kv/" + moved, "/kv/range?group=b":
             answer = b.request("GET", target, headers=NO_FORWARDING)
             self.assertEqual(answer.status, 503, answer)

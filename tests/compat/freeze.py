@@ -25,7 +25,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "support/pytho
 
 import test_interface
 from buckets import BackupProcess, format_utc, url_of
-from cluster import LONG_TIMEOUTS, Site
+from cluster import LONG_TIMEOUTS, Site, addresses_of
 from harness import Daemon, b64, until, url64
 from test_released import DATA, export, guarded_daemon, key_options, run_program
 from tokens import bearer_token, digest
@@ -212,8 +212,8 @@ def freeze_cluster(folder, stack):
     recorder = Recorder(etcd)
     (node,) = site.group("test", 1, [etcd], node_name="a", **LONG_TIMEOUTS).start().nodes
 
-    def set_map(condition, **more):
-        slots = {"slots": [[0, 16383, "test"]], "groups": {"test": [{"url": url_of(node), **more}]}}
+    def set_map(condition):
+        slots = {"slots": [[0, 16383, "test"]], "groups": {"test": addresses_of(node)}}
         return ask(node, "PUT", "/admin/cluster/slots", slots, [condition]).header("ETag")
 
     write_all_kinds(node, "stored/")
@@ -223,7 +223,7 @@ def freeze_cluster(folder, stack):
 
     node.start()
     write_all_kinds(node, "logged/")
-    set_map(("If-Match", tag), resp=f"127.0.0.1:{node.resp_port}")
+    set_map(("If-Match", tag))
     # With a separate etcd, an entry of the log has at most 64 KiB, so this takes two.
     commit(node, put("in-parts", random.Random(1).randbytes(70 << 10)))
     expected = {"cluster": export(node, "?group=test")}

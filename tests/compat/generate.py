@@ -108,7 +108,7 @@ class Generator:
         query += [
             (parameter["name"], str(parameter["example"]))
             for parameter in operation.parameters
-            if operation.path == "/offsite" and parameter.get("required")
+            if operation.path == "/offsite" and parameter["name"] in ("history", "age_ms")
         ]
         path = {
             parameter["name"]: parameter["example"]

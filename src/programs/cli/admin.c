@@ -35,13 +35,14 @@ static enum cli_exit health(struct cli *cli, int count, char **operands)
         return printed == VARVE_OK ? result : CLI_OTHER;
     }
 
-    const char *state = "", *reason = NULL;
+    /* A node is ready even if some slots are out of service, so say that too. */
+    const char *state = "", *reason = "", *slots = "";
     json_t *document = api_parse(text);
-    if (document == NULL ||
-        json_unpack(document, "{s:s, s?s}", "status", &state, "reason", &reason) != 0)
+    if (document == NULL || json_unpack(document, "{s:s, s?s, s?s}", "status", &state, "reason",
+                                        &reason, "slots", &slots) != 0)
         result = cli_fail_store(cli, status, NULL); /* the response is no health report */
-    else if (output_format("%s%s%s\n", state, reason != NULL ? ": " : "",
-                           reason != NULL ? reason : "") != VARVE_OK)
+    else if (output_format("%s%s%s%s%s\n", state, reason[0] != '\0' ? ": " : "", reason,
+                           slots[0] != '\0' ? ", but " : "", slots) != VARVE_OK)
         result = CLI_OTHER;
     json_decref(document);
     return result;

@@ -9,6 +9,7 @@
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 #include "service/config/limits.h"
+#include "service/config/managed_token_list.h"
 #include "service/config/token_auth.h"
 #include "json/base64.h"
 
@@ -271,6 +272,20 @@ static const struct token *find_missing(const struct token_list *list,
             return token;
     }
     return NULL;
+}
+
+enum varve_status token_ask_if_ever_managed(struct varve_client *client, struct group *group,
+                                            bool *ret_has_had_tokens)
+{
+    struct token_list *list = NULL;
+    const enum varve_status status = read_group_tokens(client, group, &list);
+    client->nodes = &client->named;
+    token_list_free(list);
+
+    /* The first line has the list's version, which each change raises. */
+    *ret_has_had_tokens =
+        status == VARVE_OK && managed_list_version(buf_slice(&client->response)) > 0;
+    return status;
 }
 
 enum varve_status token_share(struct varve_client *client, struct group *from, struct group *to)

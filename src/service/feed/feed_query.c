@@ -34,6 +34,8 @@ static const char *find_conflict(const struct feed_query *feed, const struct que
 {
     if (feed->initial && query_find(query, "since") != NULL)
         return "\"initial\" and \"since\" cannot be combined";
+    if (feed->physical && (feed->form != FEED_NDJSON || feed->initial || feed->one_key))
+        return "\"physical\" is only for streams of NDJSON, without \"initial\" or \"key\"";
     if (feed->form != FEED_POLL && query_find(query, "limit") != NULL)
         return "\"limit\" is only for long polls (\"wait\")";
     if (feed->form == FEED_POLL && (feed->initial || query_find(query, "heartbeat") != NULL))
@@ -56,6 +58,7 @@ enum varve_status feed_query_parse(struct feed_query *ret_feed, struct query *qu
     if (ret_feed->range.encoding == VALUE_JSON && form != FEED_POLL) /* one change is one line */
         ret_feed->range.encoding = VALUE_JSON_LINE;
     RETURN_UNLESS_OK(query_get_bool(query, "initial", &ret_feed->initial, ret_problem));
+    RETURN_UNLESS_OK(query_get_bool(query, "physical", &ret_feed->physical, ret_problem));
     RETURN_UNLESS_OK(query_get_uint(query, "heartbeat", 1, LIMIT_HEARTBEAT_S_MAX,
                                     &ret_feed->heartbeat_s, ret_problem));
     RETURN_UNLESS_OK(

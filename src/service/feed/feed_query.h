@@ -28,7 +28,8 @@ struct feed_query {
     struct range_query range; /* owned: only the bounds, `keys_only` and `encoding` are used */
     bool one_key;             /* the range is only its `start` */
     struct feed_position since;
-    bool initial; /* without a position, the existing keys are sent first */
+    bool initial;  /* without a position, the existing keys are sent first */
+    bool physical; /* for a backup: all commits of the group, and its handovers */
     uint64_t heartbeat_s;
     uint64_t limit; /* lines of a long poll */
 };

@@ -9,6 +9,7 @@
 
 #include <inttypes.h>
 
+#include "base/minmax.h"
 #include "base/text/hex.h"
 #include "service/config/limits.h"
 #include "shards/move_page.h"
@@ -19,8 +20,71 @@
 void subscriber_deinit(struct feed_subscriber *subscriber)
 {
     varve_changes_close(subscriber->changes);
+    handover_tracker_deinit(&subscriber->handovers);
     transaction_deinit(&subscriber->reader);
     range_query_deinit(&subscriber->query.range);
+}
+
+/* Handovers. A physical feed has a line for each. Any other subscriber ends at one that concerns
+ * it, because it would not see the keys come or go. */
+
+/* VARVE_HISTORY_CHANGED: a handover ends the subscriber. Otherwise sets `*ret_next` to the next one
+ * that needs a line, or to NULL. */
+static enum varve_status check_handovers(struct feed_subscriber *subscriber,
+                                         const struct slot_handover **ret_next)
+{
+    RETURN_UNLESS_OK(handover_tracker_find(&subscriber->handovers, ret_next));
+    if (*ret_next != NULL && !subscriber->query.physical)
+        return status_raise(VARVE_HISTORY_CHANGED);
+    return VARVE_OK;
+}
+
+/* Begins to track the handovers after `position`, and checks those that there are already. */
+static enum varve_status track_handovers(struct feed_subscriber *subscriber, uint64_t position)
+{
+    const struct feed_query *query = &subscriber->query;
+    struct handover_tracker *tracker = &subscriber->handovers;
+    tracker->placements = subscriber->reader.work->routing.placements;
+    tracker->db = subscriber->reader.db;
+    tracker->passed = position;
+
+    tracker->interest = HANDOVERS_OF_ONE_SLOT;
+    if (query->physical)
+        tracker->interest = HANDOVERS_ALL;
+    else if (query->one_key)
+        tracker->slot = slot_of_key(query->range.start);
+    else if (!range_find_slot(query->range.start, query->range.end, &tracker->slot))
+        tracker->interest = HANDOVERS_OF_ANY_SLOT;
+
+    const struct slot_handover *next = NULL;
+    return check_handovers(subscriber, &next);
+}
+
+uint64_t subscriber_oldest_position(const struct feed_subscriber *subscriber)
+{
+    struct varve_history history;
+    varve_history_read(subscriber->reader.db, &history);
+    return max_u64(history.oldest_revision, handover_tracker_oldest(&subscriber->handovers));
+}
+
+/* Opens the store's feed, unless a handover has made the client's position invalid. */
+static enum varve_status follow_store(struct feed_subscriber *subscriber,
+                                      const struct varve_changes_options *options)
+{
+    const enum varve_status status =
+        transaction_follow(&subscriber->reader, *options, &subscriber->changes);
+    if (status != VARVE_OK && status != VARVE_HISTORY_GONE)
+        return status;
+
+    /* A handover is the better reason, even if the changes after the position are gone too. */
+    const enum varve_status tracked =
+        track_handovers(subscriber, status == VARVE_OK ? varve_changes_position(subscriber->changes)
+                                                       : options->since);
+    if (tracked == VARVE_OK)
+        return status;
+    varve_changes_close(subscriber->changes);
+    subscriber->changes = NULL;
+    return tracked;
 }
 
 enum varve_status subscriber_open(struct feed_subscriber *subscriber, void (*wake)(void *context),
@@ -47,8 +111,7 @@ enum varve_status subscriber_open(struct feed_subscriber *subscriber, void (*wak
     if (query->since.has_history && query->since.history == 0)
         options.since = UINT64_MAX;
 
-    const enum varve_status status =
-        transaction_follow(&subscriber->reader, options, &subscriber->changes);
+    const enum varve_status status = follow_store(subscriber, &options);
     const bool is_position_refused =
         query->since.is_given && (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED);
     if (!is_position_refused || query->form != FEED_EVENTS)
@@ -108,6 +171,7 @@ struct control_line {
     const char *op;
     const char *code; /* of an error, which has no revision; otherwise NULL */
     uint64_t revision;
+    const char *group; /* may be NULL */
     bool has_history;
     bool more; /* a client must not resume at this revision yet */
 };
@@ -128,6 +192,8 @@ static enum varve_status write_control_line(struct feed_subscriber *subscriber,
         writer_member_text(&w, "code", line.code);
     else
         writer_member_uint(&w, "revision", line.revision);
+    if (line.group != NULL)
+        writer_member_text(&w, "group", line.group);
     if (line.more)
         writer_member_bool(&w, "more", true);
     writer_object_end(&w);
@@ -142,16 +208,42 @@ static enum varve_status write_error_line(struct feed_subscriber *subscriber, co
     return write_control_line(subscriber, line, out);
 }
 
+/* Writes the line of a handover in a physical feed. */
+static enum varve_status write_handover(struct feed_subscriber *subscriber,
+                                        const struct slot_handover *handover, struct buf *out)
+{
+    struct handover_tracker *tracker = &subscriber->handovers;
+    RETURN_UNLESS_OK(line_begin(subscriber, &handover->revision, out));
+    RETURN_UNLESS_OK(buf_append_format(out,
+                                       "{\"op\":\"handover\",\"revision\":%" PRIu64
+                                       ",\"time_ms\":%" PRIu64 ",\"group\":\"%s\",\"map\":",
+                                       handover->revision, handover->time_ms,
+                                       tracker->placements->group));
+    RETURN_UNLESS_OK(handover_tracker_pass(tracker, handover, out));
+    RETURN_UNLESS_OK(buf_append_byte(out, '}'));
+    return line_end(subscriber, out);
+}
+
 /* Writes the "start" line of a stream, with the history and revision at which it begins. */
 static enum varve_status write_start(struct feed_subscriber *subscriber, struct buf *out)
 {
-    const struct control_line line = {
+    struct control_line line = {
         .op = "start",
         .has_history = true,
         .revision = varve_changes_position(subscriber->changes),
         /* If the initial keys follow, a client that resumed here would miss them. */
         .more = subscriber->scan != NULL,
     };
+
+    /* A snapshot for the initial keys may have taken the subscriber past a handover. */
+    const struct slot_handover *next = NULL;
+    RETURN_UNLESS_OK(check_handovers(subscriber, &next));
+
+    /* A physical feed names its group, if the store was sharded at this position already. */
+    const struct handover_tracker *tracker = &subscriber->handovers;
+    if (subscriber->query.physical && tracker->placement != NULL &&
+        (next == NULL || next->kind != SLOT_FIRST_MAP))
+        line.group = tracker->placements->group;
     return write_control_line(subscriber, line, out);
 }
 
@@ -187,8 +279,12 @@ enum varve_status subscriber_begin(struct feed_subscriber *subscriber, struct sc
 
 enum varve_status subscriber_progress(struct feed_subscriber *subscriber, struct buf *out)
 {
-    const uint64_t position = varve_changes_position(subscriber->changes);
-    const struct control_line line = {.op = "progress", .revision = position};
+    struct control_line line = {.op = "progress",
+                                .revision = varve_changes_position(subscriber->changes)};
+    const struct slot_handover *next = NULL;
+    RETURN_UNLESS_OK(check_handovers(subscriber, &next));
+    if (next != NULL && next->revision <= line.revision)
+        return write_handover(subscriber, next, out);
     return write_control_line(subscriber, line, out);
 }
 
@@ -200,7 +296,12 @@ enum varve_status subscriber_end_stream(struct feed_subscriber *subscriber, enum
 
 enum varve_status subscriber_end_poll(struct feed_subscriber *subscriber, struct buf *out)
 {
-    const uint64_t position = varve_changes_position(subscriber->changes);
+    /* Stay before a handover that ends the subscriber, so that the next poll learns of it. */
+    uint64_t position = varve_changes_position(subscriber->changes);
+    const struct slot_handover *next = NULL;
+    RETURN_UNLESS_OK(handover_tracker_find(&subscriber->handovers, &next));
+    if (next != NULL)
+        position = min_u64(position, next->revision - 1);
 
     /* The feed may hold a large commit, which must not stay in memory while a slow client reads. */
     varve_changes_close(subscriber->changes);
@@ -356,16 +457,24 @@ static enum varve_status write_next_change(struct feed_subscriber *subscriber)
     if (work_is_spent(work))
         return work_pause(work, RETRY_BUDGET);
 
+    /* With VARVE_CHANGE_PROGRESS, the store has found no wanted key so far. */
+    enum varve_status status = VARVE_OK;
     if (!subscriber->has_change) {
-        RETURN_UNLESS_OK(transaction_next_change(&subscriber->reader, subscriber->changes, change));
-        if (change->kind == VARVE_CHANGE_PROGRESS) /* the store has found no wanted key so far */
-            return VARVE_OK;
-        subscriber->has_change = true;
+        status = transaction_next_change(&subscriber->reader, subscriber->changes, change);
+        subscriber->has_change = status == VARVE_OK && change->kind != VARVE_CHANGE_PROGRESS;
     }
+
+    /* Look for handovers also if there is no change: a new map may be what has woken the client. */
+    const struct slot_handover *next = NULL;
+    if (!subscriber->is_mid_line)
+        RETURN_UNLESS_OK(check_handovers(subscriber, &next));
+    if (!subscriber->has_change)
+        return status;
+    if (next != NULL && next->revision < change->revision)
+        return write_handover(subscriber, next, subscriber->out);
     if (needs_worker(subscriber))
         return work_pause(work, RETRY_LONG_WORK);
 
-    enum varve_status status;
     if (serves_slot_move(subscriber))
         status = write_moving_change(subscriber, change);
     else

@@ -15,6 +15,7 @@
 #include "base/status.h"
 #include "service/body/response_body_json.h"
 #include "service/feed/feed_query.h"
+#include "service/feed/handover_tracker.h"
 #include "service/scan/scan.h"
 #include "service/transaction/transaction.h"
 
@@ -31,6 +32,7 @@ struct feed_subscriber {
     bool is_mid_line;               /* the text ends inside a line, so no other can follow */
 
     /* private */
+    struct handover_tracker handovers;
     struct varve_change change; /* the one that is being written, if `has_change` */
     bool has_change;
     bool is_mid_commit; /* a commit is only partly written, so no client may resume here */
@@ -69,11 +71,15 @@ MUST_CHECK enum varve_status subscriber_begin(struct feed_subscriber *subscriber
  */
 MUST_CHECK enum varve_status subscriber_fill(struct feed_subscriber *subscriber, struct buf *out);
 
+/* Returns the oldest position from which a subscriber like this one could begin. */
+uint64_t subscriber_oldest_position(const struct feed_subscriber *subscriber);
+
 /* Returns whether the text so far ends at a position: a point between two commits, from which a
  * client may resume. */
 bool subscriber_is_at_position(const struct feed_subscriber *subscriber);
 
-/* Writes a "progress" line. Call it only at a position. */
+/* Writes a "progress" line, or in a physical feed a handover that has to precede it. Call it only
+ * at a position. */
 MUST_CHECK enum varve_status subscriber_progress(struct feed_subscriber *subscriber,
                                                  struct buf *out);
 /* Writes the last line of a stream. Do not call it inside a line. */

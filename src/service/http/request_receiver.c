@@ -369,11 +369,19 @@ static enum varve_status read_consistency(struct exchange *exchange)
  * would take any key for its own. */
 static enum varve_status check_group(struct exchange *exchange)
 {
+    const struct service *service = exchange->loop->service;
     const struct header *named = fields_find(&exchange->fields, FIELD_GROUP);
-    if (named == NULL ||
-        (slice_is(slice_trim(named->value), exchange->loop->service->config->cluster) &&
-         varve_metadata_revision(exchange->db) != 0))
+    if (named == NULL)
         return VARVE_OK;
+    const bool names_own_cluster = slice_is(slice_trim(named->value), service->config->cluster);
+    if (names_own_cluster && varve_metadata_revision(exchange->db) != 0)
+        return VARVE_OK;
+
+    /* This cluster should have a map. Believe only another node, since this stops all writes. */
+    const struct header *peer = fields_find(&exchange->fields, FIELD_PEER);
+    if (names_own_cluster && service->shards != NULL && peer != NULL &&
+        (exchange->access.scopes & TOKEN_PEER) != 0)
+        placements_expect_map(shards_placements(service->shards), slice_trim(peer->value));
     return problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
                        "the server at the group's address does not belong to that group");
 }

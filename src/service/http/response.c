@@ -143,8 +143,10 @@ static bool add_routing(struct MHD_Response *out, const struct exchange *exchang
     enum varve_status status;
     if (routing_cover(routing) != NULL)
         status = slot_set_format(routing_cover(routing), &text);
-    else /* the range lies within one slot */
+    else if (routing->has_slot) /* the range lies within one slot */
         status = buf_append_format(&text, "%u-%u", routing->slot, routing->slot);
+    else /* the group has all slots */
+        status = slot_set_format(&routing->placement->own, &text);
 
     /* libmicrohttpd refuses an empty value, and clients trim the blank. */
     const bool is_added = status == VARVE_OK &&
@@ -524,6 +526,21 @@ void response_record(struct exchange *exchange)
         request_log_write(exchange, duration_us, event.bytes_out);
 }
 
+/* Returns whether another node has sent the request on behalf of its client, and has proved that
+ * with its own token. Anybody else could hold a snapshot without reading. */
+static bool is_requested_by_node(const struct exchange *exchange)
+{
+    const struct token_list *tokens = exchange->loop->settings->tokens;
+    const struct header *field = fields_find(&exchange->fields, FIELD_PEER_TOKEN);
+    if (field == NULL || exchange->loop->service->shards == NULL)
+        return false;
+    if (tokens == NULL) /* without authentication, everybody has all scopes */
+        return true;
+    const struct token *token = token_list_find(tokens, slice_trim(field->value));
+    return token != NULL && (token->scopes & TOKEN_PEER) != 0 &&
+           !token_expiry_has_passed(token->expires_at_ms);
+}
+
 /* Starts the time limit for sending the response, by entering the matching phase of the
  * connection. */
 static void enter_response(struct exchange *exchange)
@@ -531,6 +548,9 @@ static void enter_response(struct exchange *exchange)
     struct connection *peer = exchange->peer;
     uint64_t now_ms = exchange->loop->now_ms;
     if (exchange->response.streams) {
+        peer->is_merged_part = is_requested_by_node(exchange);
+        peer->is_merged_whole = exchange->is_proxied && exchange->scan != NULL &&
+                                exchange->route->combine != COMBINE_RELAY;
         connection_enter(
             peer, exchange_streams_scan(exchange) ? CONNECTION_STREAM : CONNECTION_FOLLOW, now_ms);
         return;

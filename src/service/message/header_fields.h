@@ -65,6 +65,8 @@ bool header_is_token(struct varve_slice text);
     X(LAST_EVENT_ID, "Last-Event-ID", true)                                                        \
     X(FORWARD, "X-Varve-Forward", true)                                                            \
     X(GROUP, "X-Varve-Group", true)                                                                \
+    X(PEER, "X-Varve-Peer", true)                                                                  \
+    X(PEER_TOKEN, "X-Varve-Peer-Token", true)                                                      \
     X(CONNECTION, "Connection", false)                                                             \
     X(REFERER, "Referer", false)                                                                   \
     X(USER_AGENT, "User-Agent", false)

@@ -119,12 +119,15 @@ void health_read(struct service *service, const struct varve_stats *stats,
 
     struct cluster *cluster = service->cluster; /* NULL on a single server */
     const char *why_not_ready = cluster != NULL ? cluster_why_not_ready(cluster) : NULL;
+    char lost_map[PLACEMENT_LOSS_BYTES];
     if (why_not_ready != NULL && cluster_state(cluster) == CLUSTER_CUT_OFF)
         health_set(ret_health, HEALTH_CUT_OFF, why_not_ready);
     else if (why_not_ready != NULL)
         health_set(ret_health, HEALTH_RECOVERING, why_not_ready);
     else if (state == SERVICE_RECOVERING)
         health_set(ret_health, HEALTH_RECOVERING, "the store is being opened");
+    else if (service_describe_lost_map(service, lost_map))
+        health_set(ret_health, HEALTH_CUT_OFF, lost_map); /* from the rest of its store */
     else
         report_storage_faults(service, stats, ret_health);
 }

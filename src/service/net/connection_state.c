@@ -457,7 +457,10 @@ static enum cancel_reason check_subscriber(struct connection *connection,
 
     const enum cancel_reason reason =
         check_stream(connection, config, now_ms, /* age_ms */ 0, is_awaited);
-    return reason == CANCEL_SLOW && !is_awaited ? CANCEL_NONE : reason;
+
+    /* A merged stream is no subscriber: its parts hold snapshots, so it has their minimum rate. */
+    const bool has_min_rate = is_awaited || connection->is_merged_whole;
+    return reason == CANCEL_SLOW && !has_min_rate ? CANCEL_NONE : reason;
 }
 
 enum cancel_reason connection_check_work(struct connection *connection,
@@ -483,6 +486,8 @@ enum cancel_reason connection_check_work(struct connection *connection,
     const bool lacks_space = shortage->of_space_ms != 0;
     if (lacks_space && now_ms - age_ms <= shortage->of_space_ms)
         return CANCEL_NO_SPACE;
+    if (connection->is_merged_part)
+        return CANCEL_NONE;
     return check_stream(connection, config, now_ms, age_ms,
                         shortage->of_streams || shortage->of_tombstones || lacks_space);
 }

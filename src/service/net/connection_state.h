@@ -75,8 +75,12 @@ struct connection {
     uint64_t acked_before;   /* RESPONSE, if charged: bytes written before this response */
     uint64_t acked_bytes;    /* RESPONSE, STREAM: total bytes that the client has acknowledged */
     uint64_t acked_ms; /* RESPONSE, STREAM: when acked_bytes last increased; 0: not checked yet */
-    uint64_t taken_bytes;  /* FOLLOW: response_bytes when the client last had all of them */
-    bool starved;          /* STREAM: there is no data to send yet */
+    uint64_t taken_bytes; /* FOLLOW: response_bytes when the client last had all of them */
+    bool starved;         /* STREAM: there is no data to send yet */
+    /* STREAM: another node merges it with the streams of other groups, and reads it only when its
+     * keys are next. That node watches the client's rate instead. */
+    bool is_merged_part;
+    bool is_merged_whole;  /* FOLLOW: it is the result of such a merge */
     uint64_t last_seen_ms; /* STREAM: when it was last checked; HALF_CLOSED: its last input */
     /* STREAM, FOLLOW: how far the client lags behind body_min_rate and response_min_rate,
      * respectively */

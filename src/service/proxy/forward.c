@@ -6,12 +6,14 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "os/env.h"
 #include "service/config/current_settings.h"
 #include "service/http/long_poll.h"
 #include "json/scanner.h"
 
 /* Idle connections to other nodes are limited to one in this many of the allowed connections. */
 #define IDLE_CONNECTIONS_FRACTION 8u
+#define PEER_TOKEN_BYTES_MAX 4096u /* of its file */
 
 static struct shards *shards_of(const struct exchange *exchange)
 {
@@ -282,6 +284,26 @@ static enum varve_status add_field(struct buf *out, const char *name, struct var
     return buf_append_byte(out, '\0');
 }
 
+/* Appends the field with this node's own token, for a stream that it merges with others. The owner
+ * then lets that stream wait for its turn. The token grants the request nothing. */
+static enum varve_status add_peer_token(const struct exchange *exchange, struct buf *out)
+{
+    /* A file that cannot be read is left to the monitors, which read it too, and log that. */
+    const char *path = cluster_get_options(exchange->loop->service->cluster)->peer_token_file;
+    struct buf text = {0};
+    size_t size = 0; /* of the token, which ends before the first blank or control character */
+    if (path[0] != '\0' &&
+        env_read_file(env_posix(), path, PEER_TOKEN_BYTES_MAX, &text) == VARVE_OK) {
+        while (size < text.size && text.data[size] > ' ')
+            size++;
+    }
+
+    const enum varve_status status =
+        add_field(out, "X-Varve-Peer-Token", varve_slice_of(text.data, size));
+    buf_deinit(&text);
+    return status;
+}
+
 /* Appends the header fields for a request to `group`, each ended by a NUL. Only those of the
  * client's fields that affect the response are passed on, as this node has checked origin, framing
  * and digests. The client's own token is among them, so forwarding grants nothing.
@@ -310,6 +332,8 @@ static enum varve_status write_fields(const struct exchange *exchange, const cha
         RETURN_UNLESS_OK(buf_append(out, no_type, sizeof no_type));
     RETURN_UNLESS_OK(add_field(out, "X-Varve-Group", varve_slice_str(group)));
     RETURN_UNLESS_OK(add_field(out, "X-Request-Id", varve_slice_str(exchange->id.text)));
+    if (is_one_of_many && !exchange->forward->writes && exchange->range_form == RANGE_STREAM)
+        RETURN_UNLESS_OK(add_peer_token(exchange, out));
 
     for (size_t i = 0; i < ARRAY_COUNT(passed); i++) {
         if (is_one_of_many && passed[i].is_for_whole)

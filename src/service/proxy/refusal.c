@@ -44,6 +44,14 @@ static enum exchange_outcome redirect(struct exchange *exchange)
     return refuse_with_members(exchange, members);
 }
 
+static enum exchange_outcome refuse_for_lost_map(struct exchange *exchange)
+{
+    char reason[PLACEMENT_LOSS_BYTES] = PLACEMENT_LOSS_TEXT; /* in case it has just ended */
+    (void)service_describe_lost_map(exchange->loop->service, reason);
+    (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE, "%s", reason);
+    return exchange_refuse(exchange);
+}
+
 enum exchange_outcome refusal_respond(struct exchange *exchange)
 {
     static const struct {
@@ -70,6 +78,8 @@ enum exchange_outcome refusal_respond(struct exchange *exchange)
                                    "only within a tag whose slot stays"},
     };
     const enum refusal refusal = exchange->work.routing.refusal;
+    if (refusal == REFUSAL_MAP_LOST)
+        return refuse_for_lost_map(exchange);
     if (problems[refusal].detail == NULL) /* not in the table: it belongs to another group */
         return redirect(exchange);
     (void)problem_set(&exchange->problem, problems[refusal].code, "%s", problems[refusal].detail);

@@ -96,6 +96,13 @@ static void reply_moved(struct call *call, unsigned slot)
                 slot, shard.group.name);
 }
 
+static void reply_lost_map(struct call *call)
+{
+    char reason[PLACEMENT_LOSS_BYTES] = PLACEMENT_LOSS_TEXT; /* in case it has just ended */
+    (void)service_describe_lost_map(call->session->loop->service, reason);
+    reply_error(call->reply, "CLUSTERDOWN %s", reason);
+}
+
 void slots_reply_refusal(struct call *call)
 {
     const struct routing *routing = &call->session->work.routing;
@@ -107,6 +114,8 @@ void slots_reply_refusal(struct call *call)
         reply_error(call->reply, "TRYAGAIN the group takes part in a move of slots");
     else if (routing->refusal == REFUSAL_UNCONFIRMED)
         reply_error(call->reply, "CLUSTERDOWN the group has slots that are not confirmed");
+    else if (routing->refusal == REFUSAL_MAP_LOST)
+        reply_lost_map(call);
     else
         reply_error(call->reply, "CROSSSLOT Keys in request don't hash to the same slot");
 }

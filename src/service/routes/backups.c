@@ -374,21 +374,40 @@ const struct route backup_file_route = {
  * agree. The path is outside /admin, where each request would leave a line in the audit log.
  */
 
-/* Handles POST /offsite, with which a client reports the age of its off-site copy of the store.
- * Records the time of that copy for the metrics, and responds whether it has. */
-static enum exchange_outcome handle_offsite(struct exchange *exchange)
+/* What a backup says about its copy of a store. A number that is not given is REPORT_ABSENT. */
+struct offsite_report {
+    uint64_t age_ms; /* of the newest state that it can restore */
+    bool is_failing;
+    uint64_t revision, bucket; /* how far it has sent the changes, and to where */
+};
+#define REPORT_ABSENT UINT64_MAX
+
+/* Reads the report from the parameters. On failure the problem is set. */
+static enum varve_status parse_report(struct exchange *exchange, struct offsite_report *ret_report)
 {
     const struct query *query = &exchange->target.query;
-    const struct query_param *given = query_find(query, "history");
-    uint64_t age_ms = 0;
-    bool is_failing = false;
-    if (given == NULL || query_find(query, "age_ms") == NULL) {
-        (void)problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
-                          "\"history\" and \"age_ms\" are both needed");
-        return exchange_refuse(exchange);
-    }
-    if (query_get_uint(query, "age_ms", 0, INT64_MAX, &age_ms, &exchange->problem) != VARVE_OK ||
-        query_get_bool(query, "failing", &is_failing, &exchange->problem) != VARVE_OK)
+    struct problem *problem = &exchange->problem;
+    *ret_report = (struct offsite_report){.age_ms = REPORT_ABSENT, .revision = REPORT_ABSENT};
+    RETURN_UNLESS_OK(query_get_uint(query, "age_ms", 0, INT64_MAX, &ret_report->age_ms, problem));
+    RETURN_UNLESS_OK(query_get_bool(query, "failing", &ret_report->is_failing, problem));
+    RETURN_UNLESS_OK(
+        query_get_uint(query, "revision", 0, INT64_MAX, &ret_report->revision, problem));
+    RETURN_UNLESS_OK(query_get_uint(query, "bucket", 0, UINT32_MAX, &ret_report->bucket, problem));
+
+    if (query_find(query, "history") == NULL ||
+        (ret_report->age_ms == REPORT_ABSENT && ret_report->revision == REPORT_ABSENT))
+        return problem_set(problem, PROBLEM_INVALID_PARAMETER,
+                           "\"history\" is needed, and \"age_ms\" or \"revision\"");
+    return VARVE_OK;
+}
+
+/* Handles POST /offsite, with which a client reports on its off-site copy of the store. Records the
+ * time of that copy for the metrics, and its revision for moves. Responds whether it has. */
+static enum exchange_outcome handle_offsite(struct exchange *exchange)
+{
+    struct service *service = exchange->loop->service;
+    struct offsite_report report;
+    if (parse_report(exchange, &report) != VARVE_OK)
         return exchange_refuse(exchange);
 
     /* The history is the id of the store that was copied. The copy of another store, such as
@@ -396,18 +415,22 @@ static enum exchange_outcome handle_offsite(struct exchange *exchange)
     char own[HISTORY_BYTES];
     struct varve_history history;
     varve_history_read(exchange->db, &history);
-    const bool is_accepted = slice_is(given->value, history_format(history.id, own));
-    if (is_accepted) {
-        struct service *service = exchange->loop->service;
-        atomic_store(&service->offsite_ms, left_of(env_wall_ms(env_posix()), age_ms));
-        atomic_store(&service->is_offsite_failing, is_failing);
+    const bool is_accepted = slice_is(query_find(&exchange->target.query, "history")->value,
+                                      history_format(history.id, own));
+    if (is_accepted && report.age_ms != REPORT_ABSENT) {
+        atomic_store(&service->offsite_ms, left_of(env_wall_ms(env_posix()), report.age_ms));
+        atomic_store(&service->is_offsite_failing, report.is_failing);
     }
+    if (is_accepted && report.revision != REPORT_ABSENT && service->shards != NULL)
+        backup_reports_add(shards_backup_reports(service->shards), report.bucket, report.revision,
+                           history.revision, monotonic_ms());
 
     json_t *body = json_pack("{s:b}", "accepted", is_accepted);
     return route_respond_json(exchange, tree_write(body, &exchange->response.body));
 }
 
-static const char *const offsite_params[] = {"history", "age_ms", "failing", NULL};
+static const char *const offsite_params[] = {"history",  "age_ms", "failing",
+                                             "revision", "bucket", NULL};
 const struct route offsite_route = {
     .meter = METER_OFFSITE,
     .scopes = TOKEN_ADMIN | TOKEN_BACKUP,

@@ -72,7 +72,7 @@ static enum exchange_outcome fail_feed(struct exchange *exchange, enum varve_sta
         struct varve_history history;
         varve_history_read(exchange->db, &history);
         problem->history = history.id;
-        problem->oldest_revision = history.oldest_revision;
+        problem->oldest_revision = subscriber_oldest_position(subscriber_of(exchange));
     }
     return outcome;
 }
@@ -174,8 +174,9 @@ static enum exchange_outcome produce_chunk(struct exchange *exchange, enum varve
                                  exchange->loop->now_ms >= following->heartbeat_ms &&
                                  subscriber_is_at_position(subscriber);
     if (needs_heartbeat) {
-        if (subscriber_progress(subscriber, chunk) != VARVE_OK)
-            return EXCHANGE_DROPS;
+        const enum varve_status written = subscriber_progress(subscriber, chunk);
+        if (written != VARVE_OK)
+            return end_stream(exchange, problem_code_of(written));
     }
 
     if (chunk->size == 0)
@@ -326,6 +327,12 @@ static enum varve_status prepare_changes(struct exchange *exchange)
     RETURN_UNLESS_OK(long_poll_parse_wait_param(exchange));
     RETURN_UNLESS_OK(feed_query_parse(feed, &exchange->target.query, &exchange->fields, form,
                                       &exchange->problem));
+
+    /* A physical feed shows what a backup of the group would: also the keys of other groups. */
+    exchange->work.routing.is_physical = feed->physical;
+    if (feed->physical)
+        RETURN_UNLESS_OK(
+            access_require(&exchange->access, TOKEN_BACKUP | TOKEN_ADMIN, &exchange->problem));
     return exchange_admit(exchange, feed->range.start, feed->one_key ? NULL : &feed->range.end);
 }
 
@@ -377,8 +384,9 @@ static enum exchange_outcome handle_changes(struct exchange *exchange)
 }
 
 static const char *const changes_params[] = {
-    "key",   "key64",   "prefix",    "prefix64", "start",     "start64", "end",   "end64",
-    "since", "initial", "keys_only", "encoding", "heartbeat", "wait",    "limit", NULL,
+    "key",       "key64", "prefix", "prefix64", "start",     "start64",
+    "end",       "end64", "since",  "initial",  "keys_only", "encoding",
+    "heartbeat", "wait",  "limit",  "physical", NULL,
 };
 const struct route changes_route = {
     .meter = METER_CHANGES,

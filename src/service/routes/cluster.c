@@ -193,13 +193,18 @@ static void add_state(json_t **object, struct service *service)
         tree_set(object, "format", tree_uint(stats.format));
 }
 
-/* Adds "groups_down": the groups of a sharded store in which this node finds no healthy node. */
-static enum varve_status add_groups_down(json_t **object, struct shards *shards)
+/* Adds what concerns a sharded store: "groups_down", the groups in which this node finds no healthy
+ * node; and if they apply, "move_waits_for_backup" and "lost_map". */
+static enum varve_status add_sharding(json_t **object, struct service *service)
 {
+    char lost_map[PLACEMENT_LOSS_BYTES];
+    if (service_describe_lost_map(service, lost_map))
+        tree_set(object, "lost_map", tree_text(lost_map));
+
     struct shards_overview *overview = malloc(sizeof *overview);
     if (overview == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    const enum varve_status status = shards_read_overview(shards, overview);
+    const enum varve_status status = shards_read_overview(service->shards, overview);
     if (status == VARVE_OK) {
         json_t *names = json_array();
         for (unsigned i = 0; i < overview->map.group_count; i++) {
@@ -207,6 +212,8 @@ static enum varve_status add_groups_down(json_t **object, struct shards *shards)
                 tree_append(&names, tree_text(overview->map.groups[i].name));
         }
         tree_set(object, "groups_down", names);
+        if (overview->map.move.waits_for_backup)
+            tree_set(object, "move_waits_for_backup", json_true());
     }
     free(overview);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status; /* not found: the store is not sharded */
@@ -247,7 +254,7 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
 
     enum varve_status status = VARVE_OK;
     if (service_db(service) != NULL)
-        status = add_groups_down(&body, service->shards);
+        status = add_sharding(&body, service);
     if (status != VARVE_OK) {
         json_decref(body);
         return exchange_fail(exchange, status);

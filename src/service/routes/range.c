@@ -53,7 +53,7 @@ static enum varve_status check_and_update_epoch(struct exchange *exchange,
 {
     const struct routing *routing = &exchange->work.routing;
     const uint64_t cursor_epoch = range->epoch;
-    range->epoch = routing->group.data != NULL ? routing->placement->metadata->epoch : 0;
+    range->epoch = routing->group.data != NULL ? placement_slots_revision(routing->placement) : 0;
     if (cursor_epoch == 0 || range->epoch == 0 || cursor_epoch == range->epoch)
         return VARVE_OK;
     return problem_set(&exchange->problem, PROBLEM_HISTORY_CHANGED,

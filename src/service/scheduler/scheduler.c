@@ -309,7 +309,7 @@ static enum retry_reason reason_of_refusal(enum refusal refusal)
         return RETRY_SLOT_FROZEN;
     case REFUSAL_CROSS_SLOT:
     case REFUSAL_NEEDS_GROUP:
-        return RETRY_NONE; /* no map would allow the request */
+        return RETRY_NONE; /* only a group with all slots would take it, so none is waited for */
     default:
         return RETRY_NOT_HERE;
     }

@@ -197,4 +197,13 @@ MUST_CHECK static inline enum varve_status service_route(struct service *service
     return routing_begin(&work->routing, shards_placements(service->shards), service_db(service));
 }
 
+/* Returns whether this is a node of a group that has lost its map of slots. If so, `ret_text` says
+ * that. The store must be open. */
+static inline bool service_describe_lost_map(struct service *service,
+                                             char ret_text[PLACEMENT_LOSS_BYTES])
+{
+    return service->shards != NULL && placements_describe_loss(shards_placements(service->shards),
+                                                               service_db(service), ret_text);
+}
+
 #endif

@@ -184,7 +184,7 @@ static enum varve_status admit(struct transaction *transaction, struct varve_sli
 {
     struct routing *routing = &transaction->work->routing;
     RETURN_UNLESS_OK(transaction_admit(transaction->work, start, end));
-    if (!routing->is_node)
+    if (routing->placements == NULL)
         return VARVE_OK;
 
     /* Commands of many clients may share a transaction. The first has the oldest slot map, and the
@@ -202,7 +202,7 @@ static enum varve_status admit(struct transaction *transaction, struct varve_sli
 static enum varve_status confirm_map(struct transaction *transaction)
 {
     struct routing *routing = &transaction->work->routing;
-    if (!routing->is_node)
+    if (routing->placements == NULL)
         return VARVE_OK;
     return routing_confirm(routing, transaction->db);
 }
@@ -699,8 +699,8 @@ static enum varve_status admit_interest(struct transaction *transaction,
     return admit(transaction, interest->start, end, /* writes */ false);
 }
 
-/* Returns whether `key` is in one of the slots that a subscriber follows. A group's slots stay the
- * same as long as the store lets the subscriber continue. */
+/* Returns whether `key` is in one of the slots that a subscriber follows. Those stay the same for
+ * as long as it may continue (service/feed/handover_tracker.h). */
 static bool is_covered(void *routing, struct varve_slice key)
 {
     return slot_set_has(routing_cover(routing), slot_of_key(key));

@@ -1,4 +1,6 @@
-test('unit-shards-move_timing',
-  executable('test_shards_move_timing', 'test_move_timing.c',
-    dependencies: [shards_dep, testlib_dep]),
-  suite: 'unit', env: test_env)
+foreach name : ['backup_pace', 'move_timing']
+  test('unit-shards-' + name,
+    executable('test_shards_' + name, 'test_' + name + '.c',
+      dependencies: [shards_dep, testlib_dep]),
+    suite: 'unit', env: test_env)
+endforeach

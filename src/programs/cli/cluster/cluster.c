@@ -7,8 +7,9 @@
 #include "programs/cli/command.h"
 #include "programs/common/print_line.h"
 
-/* Prints the group's slots, and the progress of the move that it takes part in, if any. */
-static enum varve_status print_slots(const struct group *group, const struct slot_set *slots)
+/* Prints the group's slots and size, and the progress of the move that it takes part in, if any. */
+static enum varve_status print_slots(const struct group *group, const struct slot_set *slots,
+                                     json_t *view)
 {
     const struct slot_move *move = &group->map->move;
     struct buf text = {0};
@@ -16,6 +17,7 @@ static enum varve_status print_slots(const struct group *group, const struct slo
     if (status == VARVE_OK)
         printf("  %u slot%s%s%s\n", slot_set_count(slots), plural_s(slot_set_count(slots)),
                text.size > 0 ? ": " : "", text.size > 0 ? (const char *)text.data : "");
+    printf("  %" PRIu64 " bytes on each node\n", member_uint(view, "store_bytes"));
     if (move->phase != SLOT_NO_MOVE)
         printf("  moving %u-%u from %s to %s: %s\n", move->first, move->last,
                group->map->groups[move->from].name, group->map->groups[move->to].name,
@@ -23,6 +25,8 @@ static enum varve_status print_slots(const struct group *group, const struct slo
     if (move->phase == SLOT_IMPORTING && move->driver[0] != '\0')
         print_line(stdout, "  node %s has copied %" PRIu64 " keys, %" PRIu64 " MB", move->driver,
                    move->keys, move->bytes / 1000000);
+    if (json_is_true(json_object_get(view, "move_waits_for_backup")))
+        printf("  the move waits for the continuous backup to catch up\n");
     if (move->problem[0] != '\0')
         print_line(stdout, "  the move is stuck: %s", move->problem);
     buf_deinit(&text);
@@ -84,8 +88,9 @@ static bool report_disputed_slots(const struct groups *groups, const struct grou
 
     const unsigned unconfirmed = slot_set_count(&group->map->unconfirmed);
     if (unconfirmed > 0)
-        cli_note("group %s does not serve %u slots that are not confirmed; "
-                 "see varve cluster confirm",
+        cli_note("group %s does not serve %u slots that are not confirmed. It must first reach "
+                 "all other groups; after a restore on new machines, run varve cluster add. If "
+                 "that does not help, see \"Resolve disputed slots\" in shards.md",
                  group->listed.name, unconfirmed);
     return has_second_owner || unconfirmed > 0;
 }
@@ -112,7 +117,7 @@ static enum cli_exit show_group(struct cli *cli, const struct group *group, json
     if (GIVEN(cli, json))
         status = add_slots(view, group, &slots);
     else
-        status = print_slots(group, &slots);
+        status = print_slots(group, &slots, view);
     return status == VARVE_OK ? result : CLI_OTHER;
 }
 
@@ -159,6 +164,10 @@ static enum cli_exit show_groups(struct cli *cli, struct groups *groups, json_t 
 
     enum cli_exit worst = CLI_OK;
     for (unsigned i = 0; i < groups->count; i++) {
+        if (groups->at[i].is_removed) {
+            cli_note("group %s is no longer a part of the store", groups->at[i].listed.name);
+            continue;
+        }
         const enum cli_exit result = read_and_show_group(cli, &groups->at[i], views);
         if (!GIVEN(cli, json))
             print_group_differences(own_view, json_object_get(views, groups->at[i].listed.name));
@@ -176,7 +185,8 @@ static bool has_ownerless_slots(const struct groups *groups)
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
         bool has_owner = false; /* a group whose map is unknown may own any slot */
         for (unsigned i = 0; i < groups->count; i++)
-            has_owner |= !groups->at[i].is_read || group_claims_slot(&groups->at[i], slot);
+            has_owner |= (!groups->at[i].is_read && !groups->at[i].is_removed) ||
+                         group_claims_slot(&groups->at[i], slot);
         if (!has_owner && groups_find_importer(groups, slot) == NULL)
             return true;
     }
@@ -235,6 +245,31 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
     return result;
 }
 
+/* Runs `varve cluster shard`. It works on the store of the first of `urls`, whatever --url says. A
+ * store without keys is rebalanced at once, since that takes no time. */
+static enum varve_status shard_and_spread(struct cli *cli, struct varve_client *client, int count,
+                                          char **urls)
+{
+    struct varve_error error = {0};
+    struct nodes first = {0}, named = client->named;
+    enum varve_status status = nodes_add(&first, client, urls[0], &error);
+    client->named = first;
+
+    bool has_keys = false;
+    if (status == VARVE_OK)
+        status = cli_cluster_shard(client, count, urls, &has_keys);
+    else
+        (void)request_fail(client, status, "%s", error.text);
+    if (status == VARVE_OK && !has_keys && count > 1)
+        status = cli_cluster_rebalance(cli);
+    if (status == VARVE_OK)
+        status = cli_cluster_print_groups(client);
+
+    client->named = named;
+    buf_deinit(&first.urls);
+    return status;
+}
+
 /* Parses one slot, or one range such as 100-199. Returns false for anything else. */
 static bool read_slot_range(const char *text, unsigned *ret_first, unsigned *ret_last)
 {
@@ -269,9 +304,12 @@ static const struct subcommand subcommands[] = {
                      1},
     [RAISE_FORMAT] = {"raise-format", "", "finish a rolling upgrade; this cannot be undone", ""},
     [SHARD] = {"shard", "URL...", "combine several clusters into the groups of a sharded store",
-               "https://a.example:7070 https://d.example:7070", 1, SLOT_GROUPS_MAX},
-    [ADD] = {"add", "URL", "add an empty cluster as a group, or update a group's addresses",
-             "https://g.example:7070", 1, 1},
+               "https://a.example:7070 https://d.example:7070", 1, SLOT_GROUPS_MAX,
+               .details =
+                   "The store can stay in use. But first release all locks under /raw/, such "
+                   "as\nTerraform's, because they change their names.\n"},
+    [ADD] = {"add", "URL...", "add empty clusters as groups, or join restored groups again",
+             "https://g.example:7070", 1, SLOT_GROUPS_MAX},
     [REMOVE] = {"remove", "GROUP", "remove a group that has no slots", "west", 1, 1},
     [MOVE] = {"move", "FIRST-LAST --to GROUP", "move a range of slots to another group",
               "0-99 --to west", 1, 1, WITH(to) | WITH(abort) | WITH(json),
@@ -312,9 +350,9 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     case RAISE_FORMAT:
         return cli_report(cli, cli_cluster_raise_format(client));
     case SHARD:
-        return cli_report(cli, cli_cluster_shard(client, count, operands));
+        return cli_report(cli, shard_and_spread(cli, client, count, operands));
     case ADD:
-        return cli_report(cli, cli_cluster_add(client, operands[0]));
+        return cli_report(cli, cli_cluster_add(client, count, operands));
     case REMOVE:
         return cli_report(cli, cli_cluster_remove(client, operands[0]));
     case CONFIRM:

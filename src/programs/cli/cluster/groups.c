@@ -11,6 +11,8 @@
 #include "programs/cli/cluster/nodes.h"
 #include "programs/cli/token.h"
 
+#define CONFLICTS_MAX 10u /* retries; the nodes rewrite their maps too */
+
 enum varve_status cli_cluster_read_maps(struct varve_client *client, const char *may_be_down)
 {
     RETURN_UNLESS_OK(groups_refresh(client, /* asks_all */ true));
@@ -18,8 +20,20 @@ enum varve_status cli_cluster_read_maps(struct varve_client *client, const char 
     /* The refresh ignores a silent group that owns no slots. Ask it again, to get its failure. */
     for (unsigned i = 0; i < client->groups->count; i++) {
         struct group *group = &client->groups->at[i];
-        if (!group->is_read && strcmp(group->listed.name, may_be_down) != 0)
+        if (!group->is_read && !group->is_removed && strcmp(group->listed.name, may_be_down) != 0)
             RETURN_UNLESS_OK(group_read(client, group));
+    }
+    return VARVE_OK;
+}
+
+enum varve_status cli_cluster_print_groups(struct varve_client *client)
+{
+    RETURN_UNLESS_OK(cli_cluster_read_maps(client, ""));
+    for (unsigned i = 0; i < client->groups->count; i++) {
+        const struct group *group = &client->groups->at[i];
+        const unsigned slots = slot_set_count(&group->slots);
+        if (!group->is_removed)
+            printf("group %s has %u slot%s\n", group->listed.name, slots, plural_s(slots));
     }
     return VARVE_OK;
 }
@@ -78,22 +92,58 @@ static enum varve_status set_has_keys(void *context, const struct varve_client_i
     return VARVE_OK;
 }
 
-/* Reads the group's map. If it has none, because it is not sharded yet, finds out whether it has
- * any keys instead. `ret_has_keys` is false for a group with a map. */
-static enum varve_status read_map_or_find_key(struct varve_client *client, struct group *group,
-                                              bool *ret_has_keys)
+/* Finds out whether the store at `nodes` has any keys. */
+static enum varve_status find_key(struct varve_client *client, struct nodes *nodes,
+                                  bool *ret_has_keys)
 {
     const struct varve_client_range first = {.limit = 1, .keys_only = true, .paged = true};
     *ret_has_keys = false;
-    enum varve_status status = group_read(client, group);
-    if (status == VARVE_OK || client->failure.http_status != 404)
-        return status;
-
-    group->map_revision = 0; /* so that group_write creates the map */
-    client->nodes = &group->nodes;
-    status = varve_client_range(client, &first, set_has_keys, ret_has_keys, NULL);
+    client->nodes = nodes;
+    const enum varve_status status =
+        varve_client_range(client, &first, set_has_keys, ret_has_keys, NULL);
     client->nodes = &client->named;
     return status;
+}
+
+/* Reads the group's map, and succeeds also if it has none. `is_read` then is false. */
+static enum varve_status read_map_if_any(struct varve_client *client, struct group *group)
+{
+    const enum varve_status status = group_read(client, group);
+    if (status == VARVE_OK || client->failure.http_status != 404)
+        return status;
+    group->is_read = false;
+    group->map_revision = 0; /* so that group_write creates the map */
+    return VARVE_OK;
+}
+
+/* Checks that a cluster may be a group: it has a map already, or it has no keys. */
+static enum varve_status check_can_join(struct varve_client *client, struct group *group)
+{
+    bool has_keys = false;
+    RETURN_UNLESS_OK(read_map_if_any(client, group));
+    if (!group->is_read)
+        RETURN_UNLESS_OK(find_key(client, &group->nodes, &has_keys));
+    if (has_keys)
+        return request_fail(client, VARVE_INVALID, "group %s has keys; only an empty one can join",
+                            group->listed.name);
+    return VARVE_OK;
+}
+
+/* Makes the clusters at `urls` known to the client as groups, with their present addresses. The old
+ * ones in the maps do not replace those. */
+static enum varve_status pin_groups(struct varve_client *client, int count, char **urls)
+{
+    for (int i = 0; i < count; i++) {
+        struct slot_group listed;
+        RETURN_UNLESS_OK(read_listing(client, urls[i], &listed));
+        struct group *group = groups_find(client, listed.name);
+        if (group != NULL && group->is_pinned)
+            return request_fail(client, VARVE_INVALID, "two of the URLs belong to a group named %s",
+                                listed.name);
+        RETURN_UNLESS_OK(groups_set(client, &listed, &group));
+        group->is_pinned = true;
+    }
+    return VARVE_OK;
 }
 
 /* Makes a copy of `map` the group's own map. Slots that are unconfirmed in its old map stay so. */
@@ -108,117 +158,6 @@ static enum varve_status write_map(struct varve_client *client, struct group *gr
     *group->map = *map;
     group->map->unconfirmed = unconfirmed;
     return group_write(client, group);
-}
-
-/* varve cluster shard */
-
-/* Gives each group an equal range of the slots, or unless `is_even`, all slots to the first
- * group. */
-static void divide_slots(struct slot_map *map, bool is_even)
-{
-    for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
-        map->owners[slot] = (uint8_t)(is_even ? slot * map->group_count / SLOT_COUNT : 0);
-}
-
-/* Whether `found` has the same groups and owners as `map`, so that an interrupted run of the same
- * command may have written it. */
-static bool is_from_earlier_attempt(const struct slot_map *map, const struct slot_map *found)
-{
-    bool is_same = found->group_count == map->group_count && found->move.phase == SLOT_NO_MOVE &&
-                   memcmp(found->owners, map->owners, SLOT_COUNT) == 0;
-    for (unsigned i = 0; is_same && i < map->group_count; i++)
-        is_same = strcmp(found->groups[i].name, map->groups[i].name) == 0;
-    return is_same;
-}
-
-/* Sets the owners of the slots in `map`, and checks that its groups can form a new sharded store:
- * only the first may have keys, and none may belong to another store. */
-static enum varve_status plan_slots(struct varve_client *client, struct slot_map *map)
-{
-    for (unsigned i = 0; i < map->group_count; i++) {
-        struct group *group = groups_find(client, map->groups[i].name);
-        bool has_keys = false;
-        RETURN_UNLESS_OK(read_map_or_find_key(client, group, &has_keys));
-
-        /* If the first group has keys, it keeps all slots. If it has a map already, repeat the
-         * choice of the earlier attempt: that was even unless the last slot is the first group's.
-         */
-        if (i == 0) {
-            const bool is_even =
-                group->is_read ? group->map->owners[SLOT_COUNT - 1] != 0 : !has_keys;
-            divide_slots(map, is_even);
-        } else if (has_keys) {
-            return request_fail(client, VARVE_INVALID,
-                                "group %s has keys; all groups but the first must be empty",
-                                group->listed.name);
-        }
-        if (group->is_read && !is_from_earlier_attempt(map, group->map))
-            return request_fail(
-                client, VARVE_EXISTS,
-                "group %s is already sharded; to add a group, use varve cluster add",
-                group->listed.name);
-    }
-    return VARVE_OK;
-}
-
-/* Copies the first group's tokens to the others. */
-static enum varve_status share_tokens(struct varve_client *client, const struct slot_map *map)
-{
-    for (unsigned i = 1; i < map->group_count; i++)
-        RETURN_UNLESS_OK(token_share(client, groups_find(client, map->groups[0].name),
-                                     groups_find(client, map->groups[i].name)));
-    return VARVE_OK;
-}
-
-/* Adds the cluster at `urls` to the groups of `map`, and to those that the client knows. */
-static enum varve_status list_group(struct varve_client *client, const char *urls,
-                                    struct slot_map *map)
-{
-    struct slot_group listed;
-    struct group *group = NULL;
-    RETURN_UNLESS_OK(read_listing(client, urls, &listed));
-    if (slot_map_find(map, varve_slice_str(listed.name)) >= 0)
-        return request_fail(client, VARVE_INVALID, "two of the URLs belong to a group named %s",
-                            listed.name);
-    RETURN_UNLESS_OK(groups_set(client, &listed, &group));
-    assert(map->group_count < SLOT_GROUPS_MAX); /* groups_set limits their number */
-    map->groups[map->group_count++] = listed;
-    return VARVE_OK;
-}
-
-/* Fills the empty `map` with the clusters at `urls` and their slots, and writes it to each of them.
- */
-static enum varve_status create_first_map(struct varve_client *client, int count, char **urls,
-                                          struct slot_map *map)
-{
-    for (int i = 0; i < count; i++)
-        RETURN_UNLESS_OK(list_group(client, urls[i], map));
-    RETURN_UNLESS_OK(plan_slots(client, map));
-
-    /* Copy the tokens before and after the maps: a change in between reaches only one group. */
-    RETURN_UNLESS_OK(share_tokens(client, map));
-    for (unsigned i = 0; i < map->group_count; i++) {
-        struct group *group = groups_find(client, map->groups[i].name);
-        if (!group->is_read) /* otherwise it has this map from an earlier attempt */
-            RETURN_UNLESS_OK(write_map(client, group, map));
-    }
-    return share_tokens(client, map);
-}
-
-enum varve_status cli_cluster_shard(struct varve_client *client, int count, char **urls)
-{
-    struct slot_map *map = calloc(1, sizeof *map);
-    if (map == NULL)
-        return request_no_memory(client);
-
-    const enum varve_status status = create_first_map(client, count, urls, map);
-    for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
-        struct slot_set slots;
-        slot_map_slots_of(map, i, &slots);
-        printf("group %s has %u slots\n", map->groups[i].name, slot_set_count(&slots));
-    }
-    free(map);
-    return status;
 }
 
 /* varve cluster add and remove */
@@ -245,10 +184,10 @@ static enum varve_status add_claims(struct varve_client *client, const struct gr
     return VARVE_OK;
 }
 
-/* Builds a map of all groups that the client knows, and writes it to each of them. Every group
- * keeps its slots. The group `removed`, which may be NULL, is left out of both. */
-static enum varve_status publish_merged_map(struct varve_client *client,
-                                            const struct group *removed)
+/* Builds a map of all groups that are not removed, and writes it to those that are pinned or
+ * have responded. Every group keeps its slots. VARVE_CONFLICT: a map has changed since it was
+ * read. */
+static enum varve_status publish_merged_map(struct varve_client *client)
 {
     struct group *const first = client->groups->at, *const end = first + client->groups->count;
     struct slot_map *map = calloc(1, sizeof *map);
@@ -258,58 +197,136 @@ static enum varve_status publish_merged_map(struct varve_client *client,
 
     enum varve_status status = VARVE_OK;
     for (struct group *group = first; status == VARVE_OK && group < end; group++)
-        if (group != removed)
+        if (!group->is_removed)
             status = add_claims(client, group, map);
 
     /* Each slot had an owner when the caller read the maps, so one without has just moved. */
     if (status == VARVE_OK && memchr(map->owners, GROUP_UNKNOWN, SLOT_COUNT) != NULL)
         status = request_fail(client, VARVE_BUSY, "slots have moved meanwhile; try again");
 
+    /* New groups come first. If another listed one that has no map, it would count as lost. */
     for (struct group *group = first; status == VARVE_OK && group < end; group++)
-        if (group != removed)
+        if (group->is_pinned && !group->is_read)
+            status = write_map(client, group, map);
+    for (struct group *group = first; status == VARVE_OK && group < end; group++)
+        if (!group->is_removed && group->is_read)
             status = write_map(client, group, map);
     free(map);
     return status;
 }
 
-enum varve_status cli_cluster_add(struct varve_client *client, const char *urls)
+/* Chooses the group whose tokens are the store's: one with slots, and if possible one that has had
+ * tokens, and is not just being added. Sets `*ret_has_had_tokens` accordingly. */
+static enum varve_status choose_token_source(struct varve_client *client, struct group **ret_source,
+                                             bool *ret_has_had_tokens)
 {
-    struct slot_group listed;
-    struct group *group = NULL, *group_at_url = NULL; /* the one at `urls`, and the one at --url */
-    RETURN_UNLESS_OK(read_listing(client, urls, &listed));
-    RETURN_UNLESS_OK(groups_read(client, &client->named, &group_at_url));
-    RETURN_UNLESS_OK(groups_set(client, &listed, &group));
-    group->is_pinned = true; /* the old addresses in the maps must not replace the new ones */
-    RETURN_UNLESS_OK(cli_cluster_read_maps(client, listed.name));
-
-    /* If its map was read, that may have been at --url. Read it again at the new addresses, which
-     * fails if they belong to an unsharded cluster with the same name. */
-    bool has_keys = false;
-    if (group->is_read)
-        RETURN_UNLESS_OK(group_read(client, group));
-    else
-        RETURN_UNLESS_OK(read_map_or_find_key(client, group, &has_keys));
-    if (has_keys)
-        return request_fail(client, VARVE_INVALID, "group %s has keys; only an empty one can join",
-                            listed.name);
-
-    /* Only a new group gets the store's tokens, before and after the maps list it. A group with
-     * slots may have revoked a token that the others still have. */
-    const bool is_new = slot_set_count(&group->slots) == 0;
-    if (is_new)
-        RETURN_UNLESS_OK(token_share(client, group_at_url, group));
-    RETURN_UNLESS_OK(publish_merged_map(client, NULL));
-    if (is_new)
-        RETURN_UNLESS_OK(token_share(client, group_at_url, group));
-    printf("group %s has %u slot%s\n", listed.name, slot_set_count(&group->slots),
-           plural_s(slot_set_count(&group->slots)));
+    *ret_source = NULL;
+    *ret_has_had_tokens = false;
+    for (unsigned i = 0; i < client->groups->count; i++) {
+        struct group *group = &client->groups->at[i];
+        bool has_had_tokens = false;
+        if (slot_set_count(&group->slots) == 0)
+            continue;
+        RETURN_UNLESS_OK(token_ask_if_ever_managed(client, group, &has_had_tokens));
+        if (*ret_source == NULL ||
+            (has_had_tokens && (!*ret_has_had_tokens || !group->is_pinned))) {
+            *ret_source = group;
+            *ret_has_had_tokens = has_had_tokens;
+        }
+    }
     return VARVE_OK;
 }
 
-enum varve_status cli_cluster_remove(struct varve_client *client, const char *name)
+/* Gives the tokens of `source` to the groups that are being added, if they have no slots or have
+ * never had tokens, as after a restore. Any other group may have revoked a token that `source`
+ * still has. */
+static enum varve_status share_tokens(struct varve_client *client, struct group *source)
+{
+    for (unsigned i = 0; i < client->groups->count; i++) {
+        struct group *group = &client->groups->at[i];
+        bool keeps_own = false;
+        if (!group->is_pinned || group == source)
+            continue;
+        if (slot_set_count(&group->slots) > 0)
+            RETURN_UNLESS_OK(token_ask_if_ever_managed(client, group, &keeps_own));
+        if (!keeps_own)
+            RETURN_UNLESS_OK(token_share(client, source, group));
+    }
+    return VARVE_OK;
+}
+
+/* Makes one attempt to list the pinned groups in all maps. Sets `*ret_has_tokens` if any group with
+ * slots has ever had managed tokens. */
+static enum varve_status try_to_add(struct varve_client *client, bool *ret_has_tokens)
+{
+    /* Groups without slots need not respond yet. A restored map may list one that is long gone,
+     * which can be removed only after the others have found each other. */
+    RETURN_UNLESS_OK(groups_refresh(client, /* asks_all */ true));
+
+    /* A group's map may have come from --url. So read it again at the new addresses, where an
+     * unsharded cluster may only have the same name. */
+    for (unsigned i = 0; i < client->groups->count; i++) {
+        struct group *group = &client->groups->at[i];
+        if (group->is_pinned && group->is_read)
+            RETURN_UNLESS_OK(group_read(client, group));
+        else if (group->is_pinned)
+            RETURN_UNLESS_OK(check_can_join(client, group));
+    }
+
+    /* Copy the tokens before and after the maps: a change in between misses the new groups. */
+    struct group *source = NULL;
+    RETURN_UNLESS_OK(choose_token_source(client, &source, ret_has_tokens));
+    RETURN_UNLESS_OK(share_tokens(client, source));
+    RETURN_UNLESS_OK(publish_merged_map(client));
+    return share_tokens(client, source);
+}
+
+static enum varve_status add_pinned_groups(struct varve_client *client, bool *ret_has_tokens)
+{
+    enum varve_status status = try_to_add(client, ret_has_tokens);
+    for (unsigned i = 0; status == VARVE_CONFLICT && i < CONFLICTS_MAX; i++)
+        status = try_to_add(client, ret_has_tokens);
+    return status;
+}
+
+/* Fails if a group has not got the new map, because it does not respond. */
+static enum varve_status check_all_were_told(struct varve_client *client)
+{
+    for (unsigned i = 0; i < client->groups->count; i++) {
+        const struct group *group = &client->groups->at[i];
+        if (!group->is_read && !group->is_removed && !group->is_pinned)
+            return request_fail(
+                client, VARVE_UNREACHABLE,
+                "group %s, which has no slots, does not respond. Run this again when "
+                "it is back; if it is gone, run varve cluster remove %s",
+                group->listed.name, group->listed.name);
+    }
+    return VARVE_OK;
+}
+
+enum varve_status cli_cluster_add(struct varve_client *client, int count, char **urls)
+{
+    bool has_tokens = false, was_restored = false;
+    RETURN_UNLESS_OK(pin_groups(client, count, urls));
+    RETURN_UNLESS_OK(add_pinned_groups(client, &has_tokens));
+
+    for (unsigned i = 0; i < client->groups->count; i++) {
+        const struct group *group = &client->groups->at[i];
+        const unsigned slots = slot_set_count(&group->slots);
+        if (group->is_pinned)
+            printf("group %s has %u slot%s\n", group->listed.name, slots, plural_s(slots));
+        was_restored |= group->is_pinned && slots > 0;
+    }
+    if (was_restored && !has_tokens)
+        cli_note("no group has managed tokens, and a backup has none. If the store had some, bring "
+                 "them back with varve token import");
+    return check_all_were_told(client);
+}
+
+static enum varve_status try_to_remove(struct varve_client *client, const char *name)
 {
     RETURN_UNLESS_OK(cli_cluster_read_maps(client, name));
-    const struct group *group = groups_find(client, name);
+    struct group *group = groups_find(client, name);
     if (group == NULL)
         return request_fail(client, VARVE_INVALID, "the store has no group %s", name);
     if (slot_set_count(&group->slots) > 0 ||
@@ -317,7 +334,57 @@ enum varve_status cli_cluster_remove(struct varve_client *client, const char *na
         return request_fail(client, VARVE_INVALID,
                             "group %s is in use; run varve cluster rebalance --empty %s", name,
                             name);
-    return publish_merged_map(client, group);
+    group->is_removed = true;
+    return publish_merged_map(client);
+}
+
+enum varve_status cli_cluster_remove(struct varve_client *client, const char *name)
+{
+    enum varve_status status = try_to_remove(client, name);
+    for (unsigned i = 0; status == VARVE_CONFLICT && i < CONFLICTS_MAX; i++)
+        status = try_to_remove(client, name);
+    return status;
+}
+
+/* varve cluster shard */
+
+/* Gives the first of the pinned groups a map in which it is alone, and has all slots. There is no
+ * way back from that, so this first checks that the others can join. */
+static enum varve_status write_first_map(struct varve_client *client)
+{
+    struct group *const first = client->groups->at, *const end = first + client->groups->count;
+    for (struct group *group = first + 1; group < end; group++) {
+        RETURN_UNLESS_OK(check_can_join(client, group));
+        if (group->is_read)
+            return request_fail(
+                client, VARVE_EXISTS,
+                "group %s is already sharded; to add a group, use varve cluster add",
+                group->listed.name);
+    }
+
+    cli_note("locks under /raw/, such as Terraform's, get new names now. One that is still held no "
+             "longer keeps anybody out, so let its holder finish before another run begins");
+    struct slot_map *map = calloc(1, sizeof *map); /* all slots have the owner 0 */
+    if (map == NULL)
+        return request_no_memory(client);
+    map->groups[map->group_count++] = first->listed;
+    const enum varve_status status = write_map(client, first, map);
+    free(map);
+    return status;
+}
+
+enum varve_status cli_cluster_shard(struct varve_client *client, int count, char **urls,
+                                    bool *ret_has_keys)
+{
+    RETURN_UNLESS_OK(pin_groups(client, count, urls));
+    struct group *first = client->groups->at;
+    RETURN_UNLESS_OK(read_map_if_any(client, first));
+    if (!first->is_read) /* otherwise an earlier run has got that far */
+        RETURN_UNLESS_OK(write_first_map(client));
+
+    bool has_tokens = false;
+    RETURN_UNLESS_OK(add_pinned_groups(client, &has_tokens));
+    return find_key(client, &client->named, ret_has_keys);
 }
 
 /* varve cluster confirm */
@@ -423,10 +490,11 @@ enum varve_status cli_cluster_assign(struct varve_client *client, unsigned first
     for (unsigned slot = first; slot <= last; slot++)
         RETURN_UNLESS_OK(check_unowned(client, group, slot));
 
-    /* If the group has given exactly these slots to a target that has lost the move, cancel the
-     * move, so that the group takes them back. */
+    /* If the other group of a move has lost it, this one has kept the keys. End the move, so that
+     * it serves them. */
     struct slot_map *map = group->map;
-    if (map->move.phase == SLOT_GIVEN && map->move.first == first && map->move.last == last)
+    if ((map->move.phase == SLOT_GIVEN || map->move.phase == SLOT_IMPORTING) &&
+        map->move.first == first && map->move.last == last)
         map->move = (struct slot_move){0};
     if (map->move.phase != SLOT_NO_MOVE)
         return request_fail(client, VARVE_BUSY, "group %s is involved in a move of the slots %u-%u",

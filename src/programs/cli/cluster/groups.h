@@ -8,16 +8,21 @@
 #include "client/shard_groups.h"
 
 /* Reads the maps of all groups. Fails unless each slot has an owner and all groups respond. Only
- * the group named `may_be_down` need not respond; "" names none. */
+ * removed groups need not, and the one named `may_be_down`; "" names none. */
 MUST_CHECK enum varve_status cli_cluster_read_maps(struct varve_client *client,
                                                    const char *may_be_down);
 
-/* Makes separate clusters the groups of one sharded store. Each of `urls` names the nodes of one
- * cluster. */
-MUST_CHECK enum varve_status cli_cluster_shard(struct varve_client *client, int count, char **urls);
-/* Adds the empty cluster at `urls` to the store, as a group without slots. If it is a group of the
- * store already, updates its addresses in all maps. */
-MUST_CHECK enum varve_status cli_cluster_add(struct varve_client *client, const char *urls);
+/* Reads all maps, and prints how many slots each group has. */
+MUST_CHECK enum varve_status cli_cluster_print_groups(struct varve_client *client);
+
+/* Makes separate clusters the groups of one sharded store, in which the first has all slots. Each
+ * of `urls` names the nodes of one cluster, and the client must be one of the first. Sets
+ * `*ret_has_keys` if the store has any. */
+MUST_CHECK enum varve_status cli_cluster_shard(struct varve_client *client, int count, char **urls,
+                                               bool *ret_has_keys);
+/* Adds the empty clusters at `urls` to the store, as groups without slots. For those that are
+ * groups of the store already, updates the addresses in all maps. */
+MUST_CHECK enum varve_status cli_cluster_add(struct varve_client *client, int count, char **urls);
 /* Removes a group that has no slots from the maps of the others. It may be down. */
 MUST_CHECK enum varve_status cli_cluster_remove(struct varve_client *client, const char *name);
 

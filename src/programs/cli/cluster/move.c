@@ -26,6 +26,7 @@ struct mover {
     struct group *from, *to; /* the source and the target */
     unsigned first, last;    /* the slots, both included */
     char id[SLOT_ID_BYTES];  /* random; tells this attempt from others with the same slots */
+    bool is_first;           /* until now the source has all slots */
 };
 
 static bool has_move(const struct group *group)
@@ -108,6 +109,18 @@ static enum varve_status fail_several_owners(const struct mover *mover)
                         mover->first, mover->last);
 }
 
+/* Fails if the move would take keys out of the reach of Redis clients. */
+static enum varve_status check_redis_ports(const struct mover *mover)
+{
+    const struct slot_group *from = &mover->from->listed, *to = &mover->to->listed;
+    if (!slot_group_serves_redis(from) || slot_group_serves_redis(to))
+        return VARVE_OK;
+    return request_fail(mover->client, VARVE_INVALID,
+                        "group %s has no Redis port, so the Redis clients of group %s could not "
+                        "reach these keys; set resp_listen on its nodes, and restart them",
+                        to->name, from->name);
+}
+
 /* Fails unless the source owns all the slots, and neither group has unconfirmed slots or takes part
  * in another move. */
 static enum varve_status check_can_start(struct mover *mover)
@@ -129,7 +142,7 @@ static enum varve_status check_can_start(struct mover *mover)
     }
     if (!owns_all_slots(mover, mover->from))
         return fail_several_owners(mover);
-    return VARVE_OK;
+    return check_redis_ports(mover);
 }
 
 /* Prints a line about the move, which begins with `verb`. `ms` is how long it has taken, or 0.
@@ -297,9 +310,20 @@ static enum varve_status run_abort(const struct cli *cli, struct mover *mover)
     return print_move(cli, mover, "aborted moving", 0);
 }
 
+/* Says what applications lose when the keys are first spread over several groups. */
+static void announce_first_move(const struct group *source)
+{
+    cli_note("from this move on, a batch, a MULTI or a subscriber of changes needs keys with one "
+             "{tag}, and Redis clients must support Redis Cluster; see \"What changes for "
+             "applications\" in shards.md. To go back, move all slots to group %s again",
+             source->listed.name);
+}
+
 /* Runs or aborts the move. With --dry-run, only prints what it would do. */
 static enum varve_status run_or_print(const struct cli *cli, struct mover mover, bool aborts)
 {
+    if (!aborts && mover.is_first)
+        announce_first_move(mover.from);
     if (GIVEN(cli, dry_run))
         return print_move(cli, &mover, aborts ? "would abort moving" : "would move", 0);
     if (aborts)
@@ -343,8 +367,10 @@ enum varve_status cli_cluster_move(struct cli *cli, unsigned first, unsigned las
         return request_fail(client, VARVE_INVALID, "the store has no group %s", TEXT_OF(cli, to));
 
     mover.from = find_source(&mover, aborts);
-    if (mover.from != NULL && mover.from != mover.to)
+    if (mover.from != NULL && mover.from != mover.to) {
+        mover.is_first = slot_set_count(&mover.from->slots) == SLOT_COUNT;
         return run_or_print(cli, mover, aborts);
+    }
 
     /* There seems to be nothing to do. To be sure of that, every group has to respond. */
     RETURN_UNLESS_OK(refreshed);
@@ -391,8 +417,11 @@ static enum varve_status find_surplus(struct varve_client *client, const char *e
     const struct groups *groups = client->groups;
     bool is_settled[SLOT_GROUPS_MAX] = {0}; /* the group's share has been subtracted */
     unsigned unsettled = groups->count;
-    for (unsigned i = 0; i < groups->count; i++)
+    for (unsigned i = 0; i < groups->count; i++) {
         ret_surplus[i] = (int)slot_set_count(&groups->at[i].slots);
+        is_settled[i] = groups->at[i].is_removed; /* it has no slots, and gets none */
+        unsettled -= is_settled[i];
+    }
 
     /* All slots of a group to be emptied are surplus. At least one group must remain. */
     struct varve_slice rest = emptied != NULL ? varve_slice_str(emptied) : (struct varve_slice){0};
@@ -451,13 +480,16 @@ enum varve_status cli_cluster_rebalance(struct cli *cli)
     memcpy(owners, groups->owners, SLOT_COUNT);
 
     bool has_moved = false;
-    for (unsigned from = 0, to = 0; from < groups->count; from++) {
+    for (unsigned from = 0, to = groups->count - 1; from < groups->count; from++) {
         while (surplus[from] > 0) {
-            while (to < groups->count && surplus[to] >= 0)
-                to++;
-            assert(to < groups->count); /* the surpluses add up to 0, so one is negative */
+            /* Slots go from the end of a range, so the last group comes first. Then the groups of
+             * a new store have their slots in their own order. */
+            while (to > 0 && surplus[to] >= 0)
+                to--;
+            assert(surplus[to] < 0); /* the surpluses add up to 0, so one is negative */
 
             struct mover mover = {client, &groups->at[from], &groups->at[to]};
+            mover.is_first = !has_moved && slot_set_count(&mover.from->slots) == SLOT_COUNT;
             choose_slots(owners, from, min_u64((uint64_t)surplus[from], (uint64_t)-surplus[to]),
                          &mover);
             RETURN_UNLESS_OK(run_or_print(cli, mover, /* aborts */ false));

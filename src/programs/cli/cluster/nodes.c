@@ -84,7 +84,7 @@ enum cli_exit view_exit_status(json_t *view)
 {
     json_t *entry = NULL;
     size_t i = 0;
-    if (!view_is_ready(view) ||
+    if (!view_is_ready(view) || json_object_get(view, "lost_map") != NULL ||
         json_object_get(json_object_get(view, "etcd"), "foreign_url") != NULL)
         return CLI_REFUSED;
 
@@ -190,6 +190,8 @@ static void print_diagnosis(json_t *view)
         print_line(stdout, "  Problem: %s", member_text(etcd, "problem"));
     else if (member_text(view, "reason")[0] != '\0')
         print_line(stdout, "  Problem: %s", member_text(view, "reason"));
+    if (member_text(view, "lost_map")[0] != '\0')
+        print_line(stdout, "  Problem: %s", member_text(view, "lost_map"));
     if (member_text(etcd, "alarm")[0] != '\0')
         print_line(stdout, "  etcd has raised the alarm %s.", member_text(etcd, "alarm"));
     if (member_text(etcd, "foreign_url")[0] != '\0')

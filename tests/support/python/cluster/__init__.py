@@ -24,4 +24,13 @@ from .etcd import DAMAGES, QUIET_DAMAGES, EtcdProcess
 from .isolation import Disk, call
 from .node import LONG_TIMEOUTS, Node
 from .site import Site, cut_power, new_secret, open_site, start_groups, write_secret
-from .slots import SLOTS, claims_of, read_map, replace_map, settled_claims, shard, slot_of
+from .slots import (
+    SLOTS,
+    addresses_of,
+    claims_of,
+    read_map,
+    replace_map,
+    settled_claims,
+    shard,
+    slot_of,
+)

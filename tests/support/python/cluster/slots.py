@@ -14,13 +14,20 @@ def slot_of(key):
     return binascii.crc_hqx(tag.encode(), 0) % SLOTS
 
 
+def addresses_of(node):
+    """The entry that the node's group would write into a map for itself. With any other, the nodes
+    would soon rewrite the map."""
+    members = node.request("GET", "/cluster").json()["nodes"]
+    return [{name: one[name] for name in ("url", "resp") if one.get(name)} for one in members]
+
+
 def shard(**nodes):
     """Gives the first half of the slots to one group and the rest to another. Each is given by its
     name and one of its nodes."""
     first, second = nodes
     slots = {
         "slots": [[0, 8191, first], [8192, 16383, second]],
-        "groups": {name: [{"url": node.url}] for name, node in nodes.items()},
+        "groups": {name: addresses_of(node) for name, node in nodes.items()},
     }
     for node in nodes.values():
         answer = node.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
