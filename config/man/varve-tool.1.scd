@@ -94,7 +94,13 @@ error is retried for five minutes.
 	several timelines, each with an _ID_ of its own.
 
 	If a server and its clone have both written to the bucket, the restore lists their timelines as
-	_ID_._REVISION_. Give one of those.
+	_ID_._REVISION_. Give one of those. In a sharded store, give it once for each group that has
+	several.
+
+*--group* _NAME_
+	Take only this group of a sharded store, with the slots and the map that it had. Without it, the
+	groups must have each slot exactly once. *restore* then joins them into one store without a map,
+	and keeps one at a time in *TMPDIR*. *cluster init --from* takes the group of its own name.
 
 *--key-file* _FILE_
 	The key of an encrypted bucket, from *varve backup key*.

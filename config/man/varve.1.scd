@@ -335,7 +335,7 @@ The guides are _cluster.md_ and _shards.md_.
 *cluster status*
 	Print the nodes of a cluster: their state, how many entries of etcd's log they are behind, when
 	they were last heard from, their version, and their member of etcd. Also print how many machines
-	the cluster can lose. For a sharded store, print each group, with its slots and its move.
+	the cluster can lose. For a sharded store, print each group, with its slots, bytes and move.
 	It also names the nodes whose token files or settings differ; this does not affect the exit
 	status.
 
@@ -357,11 +357,13 @@ The guides are _cluster.md_ and _shards.md_.
 
 *cluster shard* _URL_...
 	Combine several clusters into one sharded store. Each _URL_ names one cluster, which becomes a
-	group. If all clusters are empty, they get equal shares of the 16,384 slots. If the first holds
-	keys, it gets all slots, and the others must be empty. Stop all writes while the command runs.
+	group. The first gets all 16,384 slots, and the others must be empty. If the first is empty too,
+	the command rebalances. The store can stay in use, but first release all locks under /raw/,
+	because they change their names.
 
-*cluster add* _URL_
-	Add an empty cluster as a group without slots. If it is a group already, update its addresses.
+*cluster add* _URL_...
+	Add empty clusters as groups without slots. Groups that were restored are joined to the store at
+	their new addresses, and get its managed tokens if they have never had any.
 
 *cluster remove* _GROUP_
 	Remove a group that has no slots. It need not be running.
@@ -370,7 +372,8 @@ The guides are _cluster.md_ and _shards.md_.
 	Move a range of slots from one group to another, while they are in use. Writes to them pause only
 	for the last steps. The nodes do the work, and continue if the command exits; run it again to wait
 	for them. *--abort* undoes the move, unless the slots have been handed over. A move reads all keys
-	of the old group twice, so move many slots at once.
+	of the old group twice, so move many slots at once. It is refused if only the old group has a
+	Redis port.
 
 *cluster rebalance* [*--empty* _GROUP_,...] [*--dry-run*]
 	Move slots until all groups have equal shares, and the groups named in *--empty* have none. It
@@ -408,7 +411,7 @@ The guide is _backup.md_.
 	checksum is verified. If a download is interrupted, run it again; it keeps the files that are
 	complete.
 
-*backup to* _BUCKET_ *--keep* _TIME_ [*--interval* _TIME_] [*--every* _TIME_]
+*backup to* _BUCKET_ *--keep* _TIME_ [*--interval* _TIME_] [*--every* _TIME_] [*--group* _NAME_]
 	Back up continuously, until SIGINT or SIGTERM. It sends a full backup (a base) every 24 hours
 	(*--every*), and the changes in between every 10 seconds (*--interval*). *varve-tool restore*
 	can then restore to any time within the period *--keep*, such as 14d. Older data is removed.
@@ -420,8 +423,9 @@ The guide is _backup.md_.
 	outside any store and outside the folders of another backup. The token needs the scope *backup*,
 	and the server a *backup_dir*.
 
-	List all nodes of one cluster or group in *--url*. The command exits if it fails at startup. It
-	logs later failures, and retries. The unit *varve-backup.service* runs it.
+	List all nodes of a cluster in *--url*. In a sharded store, the command finds all groups by
+	itself; with *--group*, it backs up only that one, at the nodes in *--url*. The command exits if it
+	fails at startup. It logs later failures, and retries. The unit *varve-backup.service* runs it.
 
 *backup ls* _BUCKET_
 	List the periods that can be restored: the store's history id, the first and last time, the size,
@@ -447,7 +451,7 @@ The guide is _backup.md_.
 	The same, from a single backup. _NAME_ is its directory, or else its name on the server, for
 	which the token also needs the scope *admin*.
 
-*backup versions* _BUCKET_ _KEY_ [*--since* _WHEN_] [*--history* _ID_]
+*backup versions* _BUCKET_ _KEY_ [*--since* _WHEN_] [*--history* _ID_] [*--group* _NAME_]
 	List the key's value at _WHEN_, and each later change, with its time and revision: *put*, *delete*
 	or *delete_range*. *absent* means that the key did not exist, and *gap* marks a period whose
 	changes are missing from the bucket. The default for _WHEN_ is the oldest state. *--json* prints
@@ -507,8 +511,13 @@ The guide is _backup.md_.
 *import* and *del --prefix* cover all groups, with a separate snapshot or commit in each, and fail
 if any group is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group. The
 keys of a *batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ with a tag, or
-*--group*. *backup*, *flush*, *compact*, *health*, *stats* and *top* concern only the node and its
-group.
+*--group*. Single backups, *flush*, *compact*, *health*, *stats* and *top* concern only the node and
+its group.
+
+*backup undo* takes all groups in the bucket, or with *--group* the keys that this group had at that
+time, wherever they are now. It needs *--group* for a revision, and for the single backup of one
+group. *--history* may be given once for each group. *backup versions* asks the server which group
+has the key, unless *--group* names one.
 
 *mv* stops with exit status 4 if a key would change its slot, so both names need the same tag. *cp*
 works between any slots, and reads one snapshot of each group.

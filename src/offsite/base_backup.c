@@ -47,6 +47,7 @@ static enum varve_status on_feed_start(void *context, const struct varve_client_
     if (change->kind != VARVE_CLIENT_CHANGE_START ||
         sscanf(change->position, "%" SCNx64 ".%" SCNu64, &server->history, &server->revision) != 2)
         return status_raise(VARVE_CORRUPT);
+    change_read_group(change, server->group);
     return VARVE_END;
 }
 
@@ -59,19 +60,32 @@ enum varve_status server_ask_about(struct varve_client *client, struct varve_sli
     return status == VARVE_END ? VARVE_OK : status;
 }
 
+/* Does what server_ask does, for a server of version 0.5.0, which has no physical feed. */
+static enum varve_status old_server_ask(struct varve_client *client,
+                                        struct server_position *ret_position)
+{
+    /* A server that is not sharded responds with 404 when it is asked for its map. */
+    struct group *group = NULL;
+    const enum varve_status status = groups_read(client, &client->named, &group);
+    if (status != VARVE_OK && client->failure.http_status != 404)
+        return status;
+
+    const char *name = status == VARVE_OK ? group->listed.name : NULL;
+    RETURN_UNLESS_OK(server_ask_about(client, (struct varve_slice){0}, name, ret_position));
+    snprintf(ret_position->group, sizeof ret_position->group, "%s", name != NULL ? name : "");
+    return VARVE_OK;
+}
+
 enum varve_status server_ask(struct varve_client *client, struct server_position *ret_position,
                              struct varve_error *ret_error)
 {
-    struct group *group = NULL;
-    enum varve_status status = groups_read(client, &client->named, &group);
-    const bool is_sharded = status == VARVE_OK;
-    snprintf(ret_position->group, sizeof ret_position->group, "%s",
-             is_sharded ? group->listed.name : "");
-
-    /* A server that is not sharded responds with 404 when it is asked for its map. */
-    if (is_sharded || client->failure.http_status == 404)
-        status = server_ask_about(client, (struct varve_slice){0},
-                                  is_sharded ? ret_position->group : NULL, ret_position);
+    client->follows_physically = true;
+    enum varve_status status =
+        server_ask_about(client, (struct varve_slice){0}, NULL, ret_position);
+    if (status != VARVE_OK && request_failed_with(client, "invalid_parameter")) {
+        client->follows_physically = false;
+        status = old_server_ask(client, ret_position);
+    }
     return server_fail(client, status, ret_error);
 }
 
@@ -80,8 +94,9 @@ enum varve_status server_follow(struct varve_client *client, const struct server
 {
     char since[64];
     snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, server->history, revision);
+    const bool names_group = !client->follows_physically && server->group[0] != '\0';
     const struct varve_client_follow what = {
-        .since = since, .heartbeat_s = 1, .group = server->group[0] != '\0' ? server->group : NULL};
+        .since = since, .heartbeat_s = 1, .group = names_group ? server->group : NULL};
     return varve_client_follow(client, &what, each, context);
 }
 
@@ -236,6 +251,12 @@ static enum varve_status base_put(struct upload *upload)
     buf_clear(&upload->bytes);
     if (base_encode(&upload->base, &upload->bytes) != VARVE_OK)
         return error_no_memory(upload->error);
+
+    /* Renew the label, so that no lifecycle rule takes it for older than the base. */
+    const struct history *folder = catalog_find_history(upload->request->catalog, object.history);
+    if (folder != NULL && folder->group != NULL)
+        RETURN_UNLESS_OK(
+            catalog_put_label(&upload->bucket, folder->id, folder->group, upload->error));
 
     RETURN_UNLESS_OK(
         catalog_put(&upload->bucket, &object, buf_slice(&upload->bytes), upload->error));

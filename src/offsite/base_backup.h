@@ -40,14 +40,15 @@ struct server_position {
     char group[SLOT_NAME_BYTES]; /* empty: the store is not sharded */
     uint64_t history, revision;
 };
-/* Asks the server for its present history and revision, and for its group if it is sharded. Fails
- * like varve_client_follow. */
+/* Asks the server for its present history and revision, and for its group if it is sharded. Sets
+ * client->follows_physically, unless the server is too old for that. Fails like
+ * varve_client_follow. */
 MUST_CHECK enum varve_status server_ask(struct varve_client *client,
                                         struct server_position *ret_position,
                                         struct varve_error *ret_error);
 
-/* Like server_ask, for a token that may read only `prefix`. Sets no group. `group` may be NULL
- * unless the store is sharded. */
+/* Like server_ask, for a token that may read only `prefix`. Its group is left empty. `group` may be
+ * NULL unless the store is sharded. */
 MUST_CHECK enum varve_status server_ask_about(struct varve_client *client,
                                               struct varve_slice prefix, const char *group,
                                               struct server_position *ret_position);

@@ -1,4 +1,5 @@
-/* Sorted by name, the objects of a history stand together: bases, changes, forks, idle times. */
+/* Sorted by name, the objects of a history stand together: bases, changes, forks, its label, and
+ * idle times. */
 #include "offsite/catalog.h"
 
 #include <assert.h>
@@ -88,6 +89,8 @@ static enum varve_status history_add(struct buf *histories, const struct object 
         last->changes_count++;
     } else if (object->kind == OBJECT_FORK) {
         last->fork = object;
+    } else if (object->kind == OBJECT_LABEL) {
+        last->group = object_label_group(object);
     } else { /* OBJECT_IDLE */
         if (last->idle_count == 0)
             last->idles = object;
@@ -103,7 +106,7 @@ static enum varve_status history_add(struct buf *histories, const struct object 
 static enum varve_status mark_check(const struct bucket *bucket, const char *name,
                                     struct varve_error *ret_error)
 {
-    if (strcmp(name, bucket->mark) == 0)
+    if (strcmp(name, bucket->mark) == 0 || strcmp(name, OBJECT_MARK_GROUPS) == 0)
         return VARVE_OK;
     if (strcmp(name, OBJECT_MARK_NAME) == 0)
         return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error,
@@ -116,7 +119,7 @@ static enum varve_status mark_check(const struct bucket *bucket, const char *nam
                                                 : "; give its key with --key-file");
     return bucket_fail(bucket, name, VARVE_UNSUPPORTED, ret_error,
                        "another version of varve writes to this bucket; this one knows "
-                       "only " OBJECT_MARK_NAME);
+                       "only " OBJECT_MARK_NAME " and " OBJECT_MARK_GROUPS);
 }
 
 enum varve_status catalog_unpack(const struct catalog *catalog, const struct object *object,
@@ -234,6 +237,39 @@ const struct history *catalog_find_history(const struct catalog *catalog, uint64
         if (catalog->histories[i].id == id)
             return &catalog->histories[i];
     return NULL;
+}
+
+bool catalog_has_label(const struct catalog *catalog, const char *group)
+{
+    for (size_t i = 0; i < catalog->history_count; i++) {
+        const char *label = catalog->histories[i].group;
+        if (label != NULL && (group == NULL || strcmp(label, group) == 0))
+            return true;
+    }
+    return false;
+}
+
+enum varve_status catalog_put_label(struct bucket *bucket, uint64_t history, const char *group,
+                                    struct varve_error *ret_error)
+{
+    char name[OBJECT_NAME_BYTES];
+    const struct varve_slice empty = varve_slice_str("");
+    object_label_write(history, group, name);
+    RETURN_UNLESS_OK(bucket_put(bucket, OBJECT_MARK_GROUPS, empty, ret_error));
+    return bucket_put(bucket, name, empty, ret_error);
+}
+
+enum varve_status catalog_check_label(const struct catalog *catalog, const struct history *history,
+                                      struct varve_error *ret_error)
+{
+    if (history->group == NULL || !catalog->bucket->is_encrypted)
+        return VARVE_OK;
+    char name[OBJECT_NAME_BYTES];
+    struct buf content = {0};
+    object_label_write(history->id, history->group, name);
+    const enum varve_status status = bucket_get(catalog->bucket, name, 0, &content, ret_error);
+    buf_deinit(&content);
+    return status;
 }
 
 enum varve_status catalog_put(struct bucket *bucket, const struct object *object,

@@ -17,6 +17,7 @@ struct history {
     const struct object *idles; /* by revision */
     size_t idle_count;
     const struct object *fork; /* NULL: no sender has recorded one */
+    const char *group;         /* that its label names; NULL: it has none */
     uint64_t highest;          /* revision of any of them */
 };
 
@@ -52,6 +53,19 @@ MUST_CHECK enum varve_status catalog_read_filtered(struct catalog *catalog, stru
 /* Both return NULL if there is none. */
 struct object *catalog_find(const struct catalog *catalog, const char *name);
 const struct history *catalog_find_history(const struct catalog *catalog, uint64_t id);
+
+/* Returns whether any folder is labeled as one of `group`, or with NULL of any group. */
+bool catalog_has_label(const struct catalog *catalog, const char *group);
+
+/* Labels the folder `history` as that of `group`. First marks the bucket as version 2, because an
+ * older reader would take the folder for the whole store. Fails like bucket_put. */
+MUST_CHECK enum varve_status catalog_put_label(struct bucket *bucket, uint64_t history,
+                                               const char *group, struct varve_error *ret_error);
+/* In an encrypted bucket, checks that the folder's label was written with the key. A forged one
+ * would make a restore drop the group's keys. Fails like bucket_get. */
+MUST_CHECK enum varve_status catalog_check_label(const struct catalog *catalog,
+                                                 const struct history *history,
+                                                 struct varve_error *ret_error);
 
 /* Compresses `content`, and uploads it as `object`, which is a base or has changes. Fails like
  * object_pack and bucket_put. */

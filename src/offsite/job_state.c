@@ -1,6 +1,8 @@
 /* Threads poll, because `stop_requested` is set by a signal handler, which cannot wake them. */
 #include "offsite/job_state.h"
 
+#include <stdio.h>
+
 #include "base/minmax.h"
 
 #define PAUSE_MS_MIN 250u
@@ -12,6 +14,46 @@ struct job_state job_read(struct job *job)
     const struct job_state state = job->mu.state;
     mutex_unlock(&job->mu.lock);
     return state;
+}
+
+void job_read_group(struct job *job, char ret_group[SLOT_NAME_BYTES])
+{
+    mutex_lock(&job->mu.lock);
+    memcpy(ret_group, job->mu.group, SLOT_NAME_BYTES);
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_group(struct job *job, const char *group)
+{
+    mutex_lock(&job->mu.lock);
+    snprintf(job->mu.group, sizeof job->mu.group, "%s", group);
+    mutex_unlock(&job->mu.lock);
+}
+
+/* Makes `to` a copy of `from`, unless it has the same URLs. So it stays with the node in use. */
+static void nodes_update(struct nodes *to, const struct nodes *from)
+{
+    struct buf urls = {0};
+    if (from->count == 0 ||
+        varve_slice_compare(buf_slice(&to->urls), buf_slice(&from->urls)) == 0 ||
+        buf_assign(&urls, buf_slice(&from->urls)) != VARVE_OK)
+        return;
+    buf_deinit(&to->urls);
+    *to = (struct nodes){.urls = urls, .count = from->count, .at = from->at};
+}
+
+void job_set_nodes(struct job *job, const struct nodes *nodes)
+{
+    mutex_lock(&job->mu.lock);
+    nodes_update(&job->mu.nodes, nodes);
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_update_client(struct job *job, struct varve_client *client)
+{
+    mutex_lock(&job->mu.lock);
+    nodes_update(&client->named, &job->mu.nodes);
+    mutex_unlock(&job->mu.lock);
 }
 
 bool job_is_failing(struct job *job)
@@ -61,12 +103,16 @@ void job_set_restorable(struct job *job, struct window_id window, bool is_restor
     mutex_unlock(&job->mu.lock);
 }
 
+bool job_is_ending(const struct job *job)
+{
+    return atomic_load(job->options->stop_requested) || atomic_load(&job->is_retired);
+}
+
 bool job_wait(const struct job *job, uint64_t ms)
 {
-    for (uint64_t waited = 0; waited < ms && !atomic_load(job->options->stop_requested);
-         waited += JOB_TICK_MS)
+    for (uint64_t waited = 0; waited < ms && !job_is_ending(job); waited += JOB_TICK_MS)
         sleep_us(JOB_TICK_MS * UINT64_C(1000));
-    return !atomic_load(job->options->stop_requested);
+    return !job_is_ending(job);
 }
 
 bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision)
@@ -90,7 +136,7 @@ uint64_t job_next_pause_ms(uint64_t pause_ms, uint64_t max_ms)
 
 void job_warn(const struct job *job, const char *what, const struct varve_error *error)
 {
-    if (!atomic_load(job->options->stop_requested))
+    if (!job_is_ending(job))
         log_write(&job->options->log, VARVE_LOG_WARNING, "%s: %s%s%s", what, error->path,
                   error->path[0] != '\0' ? ": " : "", error->text);
 }

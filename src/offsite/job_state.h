@@ -1,18 +1,21 @@
 /*
- * offsite/job_state.h: what the three threads of `varve backup to` share. README.md describes them.
- * Thread safe.
+ * offsite/job_state.h: what the three threads of a sender share. `varve backup to` has one sender,
+ * or one for each group of a sharded store. README.md describes them. Thread safe.
  */
 #ifndef OFFSITE_JOB_STATE_H
 #define OFFSITE_JOB_STATE_H
 
 #include <stdatomic.h>
 
+#include "client/request.h"
 #include "os/log.h"
 #include "os/mutex.h"
+#include "json/slot_map.h"
 
 struct job_options {
     const char *address;         /* of the bucket */
     const char *key_file;        /* NULL: it is not encrypted */
+    const char *group;           /* the only group to back up; NULL: the whole store */
     uint64_t interval_ms;        /* the longest that a commit waits to be sent */
     uint64_t every_ms;           /* between two bases */
     uint64_t keep_ms;            /* how far back a restore stays possible */
@@ -48,7 +51,14 @@ struct job {
     struct {
         struct mutex lock; /* a leaf; never held during input or output */
         struct job_state state;
+        char group[SLOT_NAME_BYTES]; /* empty until the store is known to be sharded */
+        struct nodes nodes;          /* of that group; empty: those that the user has named */
     } mu;
+    atomic_bool is_retired; /* its group has left the store, so the job ends */
+
+    /* From the subscriber: up to where the labeled folder of a group has the commits; 0: it follows
+     * no such folder. Moves of slots wait for this. */
+    _Atomic uint64_t uploaded_revision;
 
     /* From the maintainer, for job_is_failing. They outlast a recovery window. */
     _Atomic unsigned base_failures, prune_failures; /* in a row */
@@ -56,6 +66,14 @@ struct job {
 };
 
 struct job_state job_read(struct job *job);
+
+void job_read_group(struct job *job, char ret_group[SLOT_NAME_BYTES]);
+void job_set_group(struct job *job, const char *group);
+
+/* Sets the addresses of the job's group, and gives them to one thread's client. Without memory,
+ * both leave the old addresses in place, and the next call tries again. */
+void job_set_nodes(struct job *job, const struct nodes *nodes);
+void job_update_client(struct job *job, struct varve_client *client);
 
 /* Whether bases or pruning keep failing: twice in a row, or with a base that hangs for a day. */
 bool job_is_failing(struct job *job);
@@ -76,7 +94,9 @@ static inline bool window_id_equals(struct window_id a, struct window_id b)
 
 #define JOB_TICK_MS 50u /* how often a waiting thread looks at the shared state */
 
-/* Sleeps for `ms`. Returns false, without sleeping on, as soon as a stop is requested. */
+/* Whether a stop is requested, or the job is retired. */
+bool job_is_ending(const struct job *job);
+/* Sleeps for `ms`. Returns false, without sleeping on, as soon as the job is ending. */
 bool job_wait(const struct job *job, uint64_t ms);
 
 /* Waits until the subscriber has uploaded the changes up to `revision` that it got on this

@@ -343,6 +343,9 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
         if (!window_id_equals(maintainer.window,
                               state.window)) /* it may be another folder or disk */
             maintainer.needed = (struct changes_filter){0};
+        job_update_client(job, client);
+        if (maintainer.connection == 0) /* the first round: remove what an earlier run has left */
+            (void)!base_backup_clear(client, bucket, NULL);
         maintainer.window = state.window;
         maintainer.connection = state.connection;
 

@@ -113,6 +113,7 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     case OBJECT_TEMPORARY:
         return is_old;
     case OBJECT_FORK:
+    case OBJECT_LABEL:
     case OBJECT_MARK:
         break;
     }

@@ -22,6 +22,7 @@ static void base_add(struct recovery_windows *windows, const struct history *his
         window = &windows->at[windows->count++];
         *window = (struct recovery_window){
             .history = history->id,
+            .group = history->group,
             .first_revision = object->last,
             .first_ms = object->time_ms,
             .last_revision = end.revision,
@@ -93,8 +94,10 @@ const char *recovery_window_format(const struct recovery_window *window,
 {
     char first[UTC_TEXT_BYTES], last[UTC_TEXT_BYTES];
     snprintf(ret_text, RECOVERY_WINDOW_TEXT_BYTES,
-             HISTORY_FORMAT "  %s  %s  %14" PRIu64 "  %" PRIu64 " to %" PRIu64, window->history,
-             utc_format(window->first_ms, first), utc_format(window->last_ms, last), window->bytes,
-             window->first_revision, window->last_revision);
+             HISTORY_FORMAT "  %s  %s  %14" PRIu64 "  %" PRIu64 " to %" PRIu64 "%s%s",
+             window->history, utc_format(window->first_ms, first),
+             utc_format(window->last_ms, last), window->bytes, window->first_revision,
+             window->last_revision, window->group != NULL ? " of group " : "",
+             window->group != NULL ? window->group : "");
     return ret_text;
 }

@@ -11,6 +11,7 @@
 /* A base, and all that continues it without a gap. Times are in Unix milliseconds. */
 struct recovery_window {
     uint64_t history;
+    const char *group; /* borrowed from the catalog; NULL: the folder has no label */
     uint64_t first_revision, first_ms, last_revision, last_ms;
     uint64_t bytes; /* of its newest base, and of the changes after that */
 };
@@ -30,7 +31,7 @@ MUST_CHECK enum varve_status recovery_windows_find(const struct catalog *catalog
                                                    struct recovery_windows *windows,
                                                    struct varve_error *ret_error);
 
-#define RECOVERY_WINDOW_TEXT_BYTES 200u
+#define RECOVERY_WINDOW_TEXT_BYTES 240u
 #define RECOVERY_WINDOW_HEADER                                                                     \
     "HISTORY           FROM                      TO                                 BYTES  "       \
     "REVISIONS"

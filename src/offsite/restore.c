@@ -25,9 +25,7 @@
 #include "offsite/storage/prefetch.h"
 #include "offsite/timeline.h"
 #include "os/utc.h"
-#include "json/slot_map.h"
 
-#define BATCH_BYTES ((size_t)1 << 20)
 #define ROOM_ADVICE "Use another disk; for a temporary store, set TMPDIR"
 #define SIZE_OF_DAMAGED UINT64_MAX /* marks a file in the catalog: no base expects this size */
 
@@ -68,17 +66,17 @@ static enum varve_status store_fail(const char *path, enum varve_status status,
 
 /* Opens the restored files as a store for the first time. That gives it a new history, and makes
  * its revisions continue far above `above`. The caller closes `*ret_db`, also after a failure. */
-static enum varve_status store_open(const char *path, uint64_t above, struct env *env,
+static enum varve_status store_open(const char *path, uint64_t above, bool creates, struct env *env,
                                     struct varve_db **ret_db, struct varve_error *ret_error)
 {
     struct varve_options options;
     struct varve_stats stats = {0};
     varve_options_init(&options);
-    options.create_if_missing = false;
+    options.create_if_missing = creates;
     options.revisions_above = above;
     options.sync_writes = false;
     options.max_value_bytes = VARVE_VALUE_BYTES_MAX;
-    options.max_batch_bytes = VARVE_VALUE_BYTES_MAX + 2 * BATCH_BYTES;
+    options.max_batch_bytes = VARVE_VALUE_BYTES_MAX + 2 * RESTORE_BATCH_BYTES;
     RETURN_UNLESS_OK(db_open(path, &options, env, /* stepped */ false, ret_db, ret_error));
 
     /* On a full disk the store opens too, but has not recorded its new history and revision. */
@@ -86,6 +84,24 @@ static enum varve_status store_open(const char *path, uint64_t above, struct env
     if (stats.state != VARVE_STATE_OK)
         return store_fail(path, VARVE_NO_SPACE, ret_error);
     return VARVE_OK;
+}
+
+/* Returns the revision above which the new store continues. It must not use one again that any
+ * history in the bucket has. */
+static uint64_t highest_used(const struct restore_request *request)
+{
+    uint64_t above = request->above;
+    for (size_t i = 0; i < request->catalog->history_count; i++)
+        above = max_u64(above, request->catalog->histories[i].highest);
+    return above;
+}
+
+enum varve_status restore_open_store(const struct restore_request *request, const char *path,
+                                     bool creates, struct varve_db **ret_db,
+                                     struct varve_error *ret_error)
+{
+    struct env *env = request->env != NULL ? request->env : env_posix();
+    return store_open(path, highest_used(request), creates, env, ret_db, ret_error);
 }
 
 enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t bytes,
@@ -101,9 +117,8 @@ enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t 
                           (bytes >> 20) + 1, free_bytes >> 20);
 }
 
-/* Closes `db`, which may be NULL. Returns `status`, or else the failure of closing. */
-static enum varve_status store_close(const char *path, struct varve_db *db,
-                                     enum varve_status status, struct varve_error *ret_error)
+enum varve_status restore_close_store(const char *path, struct varve_db *db,
+                                      enum varve_status status, struct varve_error *ret_error)
 {
     if (db != NULL) /* somebody waits for the restore, so leave compactions to the next open */
         varve_interrupt(db);
@@ -417,6 +432,23 @@ static enum varve_status batch_add(struct restore *restore,
     return varve_batch_delete_range(restore->batch, item->key, change->end);
 }
 
+/* Takes over the map of a handover. VARVE_HISTORY_CHANGED: a sender has begun anew between the base
+ * and this handover, although no revision is missing. It does that to separate its changes from
+ * those of version 0.5.0, which lack the keys that the handover brings. */
+static enum varve_status handover_apply(struct restore *restore,
+                                        const struct varve_client_change *handover)
+{
+    const struct history *history = restore->request->history;
+    for (size_t i = 0; !restore->salvage && i < history->changes_count; i++) {
+        const struct object *changes = &history->changes[i];
+        if (changes->since == changes->last && changes->last > restore->result.base_revision &&
+            changes->last < handover->item.revision)
+            return status_raise(VARVE_HISTORY_CHANGED);
+    }
+    restore->result.has_own_map = true;
+    return change_read_map(handover, restore->request->map);
+}
+
 /* The callback for each change in an object: writes it to the new store, in batches. VARVE_END: the
  * change is past the restore's limit. VARVE_HISTORY_CHANGED: the object overlaps what has been
  * applied, but lacks the last applied commit, so it does not continue that. */
@@ -437,8 +469,11 @@ static enum varve_status change_apply(void *context, const struct varve_client_c
     if (!restore->is_continuous)
         return status_raise(VARVE_HISTORY_CHANGED);
 
-    RETURN_UNLESS_OK(batch_add(restore, change));
-    if (varve_batch_bytes(restore->batch) >= BATCH_BYTES ||
+    if (change->kind == CHANGE_HANDOVER)
+        RETURN_UNLESS_OK(handover_apply(restore, change));
+    else
+        RETURN_UNLESS_OK(batch_add(restore, change));
+    if (varve_batch_bytes(restore->batch) >= RESTORE_BATCH_BYTES ||
         restore->batch_ranges == VARVE_BATCH_RANGES_MAX)
         RETURN_UNLESS_OK(batch_write(restore));
     if (!change->more) { /* the commit's last change */
@@ -545,9 +580,44 @@ static enum varve_status chain_apply(struct restore *restore, struct varve_error
     return VARVE_OK;
 }
 
-/* Deletes all keys of the slots that `move` names. The last deletes stay in restore->batch. */
-static enum varve_status slots_delete(struct restore *restore, const struct slot_move *move)
+/* The groups of a sharded store */
+
+enum varve_status restore_read_map(struct varve_db *db, uint64_t history, struct slot_map *ret_map,
+                                   bool *ret_is_own, struct slot_move *ret_move)
 {
+    *ret_is_own = false;
+    ret_map->group_count = ret_map->handovers.count = 0;
+    const struct varve_metadata *metadata = varve_metadata_acquire(db);
+    if (metadata == NULL)
+        return VARVE_OK;
+    const enum varve_status status = slot_map_parse(metadata->bytes, ret_map, NULL);
+    slot_handovers_complete(&ret_map->handovers, metadata->revision);
+    varve_metadata_release(metadata);
+    if (status != VARVE_OK)
+        return status;
+
+    *ret_is_own = timeline_share_store(ret_map->history, history);
+    if (!*ret_is_own)
+        ret_map->handovers.count = 0;
+    if (ret_move != NULL)
+        *ret_move = ret_map->move;
+    ret_map->move = (struct slot_move){0};
+    return VARVE_OK;
+}
+
+void restore_find_slots(const struct slot_map *map, const char *group, struct slot_set *ret_slots)
+{
+    if (group != NULL && map->group_count > 0)
+        slot_map_slots_of(map, (unsigned)slot_map_find(map, varve_slice_str(group)), ret_slots);
+    else
+        slot_set_add(ret_slots, 0, SLOT_COUNT - 1);
+}
+
+/* Deletes all keys that are not in the slots `kept`. */
+static enum varve_status slots_keep_only(struct restore *restore, const struct slot_set *kept)
+{
+    if (slot_set_count(kept) == SLOT_COUNT)
+        return VARVE_OK;
     const struct varve_iterator_options options = {.keys_only = true};
     struct varve_iterator *iterator = NULL;
     enum varve_status status = varve_iterator_new(restore->db, &options, &iterator);
@@ -556,45 +626,69 @@ static enum varve_status slots_delete(struct restore *restore, const struct slot
 
     while (status == VARVE_OK) {
         const struct varve_slice key = varve_iterator_key(iterator);
-        const unsigned slot = slot_of_key(key);
-        if (slot >= move->first && slot <= move->last)
+        if (!slot_set_has(kept, slot_of_key(key)))
             status = varve_batch_delete(restore->batch, key);
-        if (status == VARVE_OK && varve_batch_bytes(restore->batch) >= BATCH_BYTES)
+        if (status == VARVE_OK && varve_batch_bytes(restore->batch) >= RESTORE_BATCH_BYTES)
             status = batch_write(restore);
         if (status == VARVE_OK)
             status = varve_iterator_next(iterator);
     }
     varve_iterator_free(iterator);
-    return status == VARVE_END ? VARVE_OK : status;
+    return status == VARVE_END ? batch_write(restore) : status;
 }
 
-/* Deletes the keys that did not belong to this group of a sharded store, if the base was made while
- * slots were moving between groups: keys that it had given away, or copies that it was importing.
- * The changes in the bucket leave those slots out, so the keys would stay outdated. */
-static enum varve_status foreign_keys_delete(struct restore *restore, const char *path,
-                                             struct varve_error *ret_error)
+/* Reads the map in the base. If the base was made during a move, it may have keys that were not the
+ * group's: those that it had given away, or copies that it was importing. A folder without a label
+ * lacks the changes of those, so they are deleted here. */
+static enum varve_status base_map_read(struct restore *restore)
 {
-    if (varve_metadata_revision(restore->db) == 0)
-        return VARVE_OK; /* the store is not sharded */
-    struct slot_map *map = malloc(sizeof *map);
-    if (map == NULL)
-        return error_no_memory(ret_error);
+    const struct restore_request *request = restore->request;
+    struct slot_move move = {0};
+    RETURN_UNLESS_OK(restore_read_map(restore->db, request->history->id, request->map,
+                                      &restore->result.has_own_map, &move));
+    if (request->history->group != NULL || !restore->result.has_own_map ||
+        (move.phase != SLOT_GIVEN && move.phase != SLOT_IMPORTING))
+        return VARVE_OK;
 
-    const struct varve_metadata *metadata = varve_metadata_acquire(restore->db);
-    enum varve_status status = slot_map_parse(metadata->bytes, map, NULL);
-    varve_metadata_release(metadata);
+    struct slot_set kept = {0}, moving = {0};
+    slot_set_add(&kept, 0, SLOT_COUNT - 1);
+    slot_set_add(&moving, move.first, move.last);
+    slot_set_subtract(&kept, &moving);
+    return slots_keep_only(restore, &kept);
+}
 
-    /* Ignore a map from an earlier history. The store may have been a single server since then,
-     * which owns all its keys. */
-    if (status == VARVE_OK && timeline_share_store(map->history, restore->request->history->id) &&
-        (map->move.phase == SLOT_GIVEN || map->move.phase == SLOT_IMPORTING))
-        status = slots_delete(restore, &map->move);
-    free(map);
+/* Leaves the store of a labeled folder with the group's last map, and only the keys of its
+ * slots. */
+static enum varve_status group_finish(struct restore *restore)
+{
+    /* The caller of a partial restore looks at the slots itself. */
+    const struct restore_request *request = restore->request;
+    if (request->history->group == NULL || !restore->result.has_own_map || request->start.size > 0)
+        return VARVE_OK;
 
-    if (status != VARVE_OK)
-        return error_set_path(ret_error, status, path, "cannot delete the keys of other groups: %s",
-                              status_reason(status));
-    return VARVE_OK;
+    /* A salvage may have missed a handover, so it keeps all keys. */
+    struct slot_set own = {0};
+    restore_find_slots(request->map, request->history->group, &own);
+    if (!restore->result.has_loss)
+        RETURN_UNLESS_OK(slots_keep_only(restore, &own));
+
+    /* The public map names no history, so all its slots begin as unconfirmed. */
+    struct buf json = {0};
+    enum varve_status status = slot_map_write_public(request->map, &json);
+    if (status == VARVE_OK)
+        status = varve_metadata_restore(restore->db, buf_slice(&json));
+    buf_deinit(&json);
+    return status;
+}
+
+/* Describes a failure of the two functions above, and returns `status`. */
+static enum varve_status sharding_fail(const char *path, enum varve_status status,
+                                       struct varve_error *ret_error)
+{
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    return error_set_path(ret_error, status, path, "cannot apply its map of slots: %s",
+                          status_reason(status));
 }
 
 /* Downloads the base into the directory `path`, opens it as restore->db, and applies the changes.
@@ -602,26 +696,23 @@ static enum varve_status foreign_keys_delete(struct restore *restore, const char
 static enum varve_status store_fill(struct restore *restore, const char *path,
                                     struct varve_error *ret_error)
 {
-    /* The new store must not use a revision again that any history in the bucket has. */
-    const struct catalog *catalog = restore->request->catalog;
-    uint64_t above = restore->request->above;
-    for (size_t i = 0; i < catalog->history_count; i++)
-        above = max_u64(above, catalog->histories[i].highest);
-
+    const struct restore_request *request = restore->request;
     restore->path = path;
-    RETURN_UNLESS_OK(prefetch_new(catalog->bucket, &restore->prefetch, ret_error));
+    RETURN_UNLESS_OK(prefetch_new(request->catalog->bucket, &restore->prefetch, ret_error));
     RETURN_UNLESS_OK(base_fetch(restore, ret_error));
     restore->has_base = true;
     RETURN_UNLESS_OK(changes_prefetch(restore, ret_error));
     if (restore->salvage)
-        RETURN_UNLESS_OK(base_repair(restore, path, above, ret_error));
+        RETURN_UNLESS_OK(base_repair(restore, path, highest_used(request), ret_error));
 
-    RETURN_UNLESS_OK(store_open(path, above, restore->env, &restore->db, ret_error));
+    RETURN_UNLESS_OK(
+        restore_open_store(request, path, /* creates */ false, &restore->db, ret_error));
     if (varve_batch_new(&restore->batch) != VARVE_OK)
         return error_no_memory(ret_error);
-    RETURN_UNLESS_OK(foreign_keys_delete(restore, path, ret_error));
+    RETURN_UNLESS_OK(sharding_fail(path, base_map_read(restore), ret_error));
     RETURN_UNLESS_OK(chain_apply(restore, ret_error));
-    return batch_write(restore);
+    RETURN_UNLESS_OK(batch_write(restore));
+    return sharding_fail(path, group_finish(restore), ret_error);
 }
 
 /* The callback of staged_dir_build_store: leaves the restored store in `path`, closed. */
@@ -633,7 +724,7 @@ static enum varve_status store_build(void *context, const char *path, struct var
         status = store_fail(path, restore->write_status, ret_error);
     prefetch_free(restore->prefetch);
     varve_batch_free(restore->batch);
-    return store_close(path, restore->db, status, ret_error);
+    return restore_close_store(path, restore->db, status, ret_error);
 }
 
 /* Creates the store `store_path` from restore->base_object and the changes after it. Sets
@@ -711,6 +802,7 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
 
     /* Only a base that is not past the limit can be used. */
     const size_t count = recovery_target_count_bases(&target, history, request->until_revision);
+    *ret_result = (struct restore_result){.lacks_base = count == 0};
     if (history->base_count == 0)
         return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
                            "has no base of the history " HISTORY_FORMAT, history->id);
@@ -718,6 +810,8 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
         return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
                            "the oldest state that it has is revision %" PRIu64 " (%s)",
                            history->bases[0].last, utc_format(history->bases[0].time_ms, time));
+
+    RETURN_UNLESS_OK(catalog_check_label(request->catalog, history, ret_error));
 
     /* Even a salvage tries the exact restore first, because an older base may be intact. */
     enum varve_status status =
@@ -745,8 +839,8 @@ static enum varve_status plain_build(void *context, const char *path, struct var
     enum varve_status status =
         varve_backup_restore(restore->backup_path, path, restore->info, ret_error);
     if (status == VARVE_OK)
-        status = store_open(path, restore->above, env_posix(), &db, ret_error);
-    return store_close(path, db, status, ret_error);
+        status = store_open(path, restore->above, /* creates */ false, env_posix(), &db, ret_error);
+    return restore_close_store(path, db, status, ret_error);
 }
 
 enum varve_status restore_above(const char *backup_path, const char *store_path, uint64_t above,

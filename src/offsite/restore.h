@@ -9,8 +9,10 @@
 
 #include "offsite/catalog.h"
 #include "os/log.h"
+#include "json/slot_map.h"
 
 #define RESTORE_NO_LIMIT UINT64_MAX
+#define RESTORE_BATCH_BYTES ((size_t)1 << 20) /* a batch to the new store is written at this size */
 
 struct restore_request {
     struct catalog *catalog; /* damaged files get marked in it */
@@ -26,6 +28,9 @@ struct restore_request {
     bool salvage; /* if no exact restore is possible, repair the base and skip lost changes */
     /* Its clock decides what has expired, and its free space what fits. NULL: the real one. */
     struct env *env;
+    /* Receives the group's map of slots at the restored revision, without a move. It has no groups
+     * if the store had no map. */
+    struct slot_map *map;
     /* Gets a warning for each damaged base that the restore skips, and for each loss. */
     struct log log;
     /* Called with the bytes that are read from the bucket so far, and in all: first for the base,
@@ -42,6 +47,8 @@ struct restore_result {
     bool passed_future;   /* it has applied commits with later times, from a clock that was ahead */
     bool has_loss;        /* of a salvage: data is lost, or that cannot be ruled out */
     size_t damaged_bases; /* newer ones that could not be used */
+    bool lacks_base;      /* the reason for a failure: no base is early enough */
+    bool has_own_map;     /* the map is of this history, and has not just come with a restore */
 };
 
 /* Creates the store `store_path` from the newest usable base (a full backup) in the bucket, and the
@@ -52,6 +59,29 @@ struct restore_result {
 MUST_CHECK enum varve_status restore_from_bucket(const struct restore_request *request,
                                                  const char *store_path,
                                                  struct restore_result *ret_result,
+                                                 struct varve_error *ret_error);
+
+/* Reads the map of a store that was restored from the history `history`, without its move. It has
+ * no groups if there is none. Sets `*ret_is_own` if that history has written it: otherwise the
+ * store may have been a single server since, which owns all its keys. `ret_move` may be NULL. Fails
+ * like slot_map_parse. */
+MUST_CHECK enum varve_status restore_read_map(struct varve_db *db, uint64_t history,
+                                              struct slot_map *ret_map, bool *ret_is_own,
+                                              struct slot_move *ret_move);
+/* Finds the slots that `group` claims in such a map, confirmed or not. Those are all, if `group` is
+ * NULL or the map has no groups. */
+void restore_find_slots(const struct slot_map *map, const char *group, struct slot_set *ret_slots);
+
+/* Opens the files in `path` as a store for the first time, or with `creates` makes an empty one. It
+ * gets a new history, and revisions far above the request's `above` and the bucket's. The caller
+ * closes `*ret_db` with restore_close_store, also after a failure. */
+MUST_CHECK enum varve_status restore_open_store(const struct restore_request *request,
+                                                const char *path, bool creates,
+                                                struct varve_db **ret_db,
+                                                struct varve_error *ret_error);
+/* Closes `db`, which may be NULL. Returns `status`, or else the failure of closing. */
+MUST_CHECK enum varve_status restore_close_store(const char *path, struct varve_db *db,
+                                                 enum varve_status status,
                                                  struct varve_error *ret_error);
 
 /* Checks that `bytes` more fit on the disk of the directory `dir`, by the free space that `env`

@@ -55,9 +55,12 @@ enum varve_status overlap_read(const struct catalog *catalog, const struct histo
     while (changes != NULL) {
         status = catalog_get_changes(catalog, changes, last_commit_hash, ret_overlap, ret_error);
         /* At the store's beginning, even finding no commit is a result that can be compared: the
-         * server must have none up to `end` either. */
-        if (changes->since == 0)
+         * server must have none up to `end` either. A new group begins with its map. */
+        const uint64_t beginning = history->group != NULL ? 1 : 0;
+        if (changes->since <= beginning && ret_overlap->state != OVERLAP_COMPARING) {
             ret_overlap->state = OVERLAP_COMPARING;
+            ret_overlap->since = changes->since;
+        }
         if (status != VARVE_OK || ret_overlap->state == OVERLAP_COMPARING)
             break;
         changes = latest_find(history, changes->since, changes->last - 1);

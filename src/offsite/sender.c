@@ -1,25 +1,26 @@
 /*
- * The calling thread follows the change feed. It uploads from within the feed's callback, so while
- * the bucket is down it reads nothing, and holds one object. The maintainer and the reporter have a
- * thread each.
+ * A sender has three threads. The subscriber follows the change feed. It uploads from within the
+ * feed's callback, so while the bucket is down it reads nothing, and holds one object. The
+ * maintainer and the reporter are the other two.
  */
 #include "offsite/sender.h"
 
 #include <assert.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "base/minmax.h"
 #include "offsite/base_backup.h"
 #include "offsite/maintainer.h"
 #include "offsite/recovery_target.h"
+#include "offsite/reporter.h"
 #include "offsite/resume_overlap.h"
 #include "offsite/timeline.h"
 #include "os/env.h"
 
 #define CHANGES_BYTES ((size_t)16 << 20) /* an object ends with the commit that reaches this */
 #define WORKING_MS 1000u                 /* a connection that has lasted so long was no failure */
-#define REPORT_MS_MAX 10000u
 
 /* The subscriber */
 
@@ -28,6 +29,7 @@ struct refusal {
     uint64_t timeline, revision;
     enum varve_status status; /* of the feed: VARVE_HISTORY_GONE or VARVE_HISTORY_CHANGED */
     bool has_other_commits;   /* the overlap check has failed */
+    bool was_filtered;        /* the folder is not from a physical feed; see connection_begin */
 };
 
 struct subscriber {
@@ -40,6 +42,8 @@ struct subscriber {
     struct overlap overlap;        /* of the present connection */
     struct refusal refusal;        /* the last one */
     uint64_t idle_until_ms;        /* of the present connection; see idle_record. 0: not known */
+    bool is_labeled;               /* the folder has the label of a group */
+    bool was_filtered;             /* of the present connection; as in struct refusal */
 
     /* The next object. It is empty while `last` equals `since`. */
     struct object next;
@@ -49,6 +53,27 @@ struct subscriber {
     /* The store is known to have been at next.last then; like job_state.sent_ms. */
     uint64_t current_ms;
 };
+
+/* Tells the reporter how far the folder of a group reaches. */
+static void uploaded_revision_publish(struct subscriber *subscriber)
+{
+    atomic_store(&subscriber->job->uploaded_revision,
+                 subscriber->is_labeled ? subscriber->next.since : 0);
+}
+
+/* Labels the folder as that of `group`, unless it has a label. */
+static enum varve_status label_put(struct subscriber *subscriber, const char *group,
+                                   struct varve_error *ret_error)
+{
+    if (subscriber->is_labeled)
+        return VARVE_OK;
+    RETURN_UNLESS_OK(
+        catalog_put_label(&subscriber->bucket, subscriber->next.history, group, ret_error));
+    subscriber->is_labeled = true;
+    job_set_group(subscriber->job, group);
+    uploaded_revision_publish(subscriber);
+    return VARVE_OK;
+}
 
 /* Uploads the buffered whole commits as the object subscriber->next, and begins an empty one. */
 static enum varve_status changes_put(struct subscriber *subscriber, struct varve_error *ret_error)
@@ -62,6 +87,7 @@ static enum varve_status changes_put(struct subscriber *subscriber, struct varve
     next->since = next->last;
     subscriber->whole_bytes = 0;
     buf_deinit(&subscriber->lines);
+    uploaded_revision_publish(subscriber);
     return VARVE_OK;
 }
 
@@ -159,6 +185,41 @@ static enum varve_status change_buffer(struct subscriber *subscriber,
     return buf_append_byte(&subscriber->lines, '\n');
 }
 
+/* Handles the first line of a connection. VARVE_HISTORY_CHANGED: the store was sharded at this
+ * position already, but the folder has no label. So version 0.5.0 has written it, from a feed
+ * without the copies of moves, and a handover could bring keys that the bucket lacks. */
+static enum varve_status connection_begin(struct subscriber *subscriber,
+                                          const struct varve_client_change *start)
+{
+    char group[SLOT_NAME_BYTES];
+    change_read_group(start, group);
+    subscriber->was_filtered = group[0] != '\0' && !subscriber->is_labeled;
+    if (subscriber->was_filtered)
+        return VARVE_HISTORY_CHANGED;
+    job_set_connection(subscriber->job, ++subscriber->connections);
+    return VARVE_OK;
+}
+
+/* Uploads a handover, which is buffered already, with all before it. It does not wait for the
+ * interval, since the store cannot be restored while only one of the two groups has sent it. */
+static enum varve_status handover_send(struct subscriber *subscriber,
+                                       const struct varve_client_change *handover,
+                                       struct varve_error *ret_error)
+{
+    char group[SLOT_NAME_BYTES];
+    change_read_group(handover, group);
+    if (group[0] == '\0')
+        return status_raise(VARVE_CORRUPT);
+
+    /* The first map is a handover too. So a backup from before the sharding gets its label here. */
+    if (label_put(subscriber, group, ret_error) != VARVE_OK) {
+        job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
+        return VARVE_END;
+    }
+    next_object_extend(subscriber, handover);
+    return changes_flush(subscriber, ret_error);
+}
+
 /* The callback for each event of the server's change feed: buffers commits, and uploads them when
  * that is due. Any status but VARVE_OK ends the connection. VARVE_END: it was interrupted.
  * VARVE_HISTORY_CHANGED, VARVE_HISTORY_GONE: the server's commits cannot continue the bucket's. */
@@ -167,10 +228,11 @@ static enum varve_status on_change(void *context, const struct varve_client_chan
     struct subscriber *subscriber = context;
     struct varve_error error = {0};
 
-    if (change->kind == VARVE_CLIENT_CHANGE_START) {
-        job_set_connection(subscriber->job, ++subscriber->connections);
-        return VARVE_OK;
-    }
+    if (atomic_load(&subscriber->job->is_retired))
+        return VARVE_END;
+    if (change->kind == VARVE_CLIENT_CHANGE_START)
+        return connection_begin(subscriber, change);
+
     /* The client must not resume by itself: the server may come back with other commits. */
     if (change->kind == VARVE_CLIENT_CHANGE_RETRY) {
         (void)server_fail(subscriber->client, VARVE_UNREACHABLE, &error);
@@ -192,6 +254,8 @@ static enum varve_status on_change(void *context, const struct varve_client_chan
         RETURN_UNLESS_OK(change_buffer(subscriber, change, &error));
         if (change->more) /* the commit continues */
             return VARVE_OK;
+        if (change->kind == CHANGE_HANDOVER)
+            return handover_send(subscriber, change, &error);
     }
 
     /* Between two commits, upload the buffer if it is large or old enough. */
@@ -219,7 +283,7 @@ static bool server_lacks_commits(const struct subscriber *subscriber,
     /* Otherwise there is proof only if the last connection to the feed could not continue from this
      * folder's end. `refusal` records at which revision, and why. */
     const struct refusal *refusal = &subscriber->refusal;
-    if (refusal->timeline != timeline->id)
+    if (refusal->timeline != timeline->id || refusal->was_filtered)
         return false;
 
     /* It is proof if the server has sent the bucket's last commit with other content. It is also
@@ -229,8 +293,8 @@ static bool server_lacks_commits(const struct subscriber *subscriber,
         return true;
 
     /* VARVE_HISTORY_CHANGED means that the store has skipped that revision after a crash. But a
-     * group of a sharded store also gives that status after a move of slots, which loses
-     * nothing. */
+     * group of a sharded store also gives that status if its slots have changed without a
+     * handover, which loses nothing. */
     const bool is_sharded = server->group[0] != '\0';
     return refusal->status == VARVE_HISTORY_CHANGED && !is_sharded;
 }
@@ -245,6 +309,8 @@ static enum varve_status timeline_continue(struct subscriber *subscriber,
     struct object *next = &subscriber->next;
     next->history = timeline->id;
     next->since = next->last = timeline->highest;
+    subscriber->is_labeled = timeline->group != NULL;
+    uploaded_revision_publish(subscriber);
     job_set_window(subscriber->job, (struct window_id){.history = subscriber->server.history,
                                                        .timeline = timeline->id,
                                                        .disk = subscriber->bucket.disk});
@@ -261,14 +327,24 @@ static enum varve_status timeline_begin_window(struct subscriber *subscriber,
     next->history = id;
     next->since = next->last = subscriber->server.revision;
 
+    /* A new folder of a group gets its label first, so that it never looks like a whole store. An
+     * old one gets it last, so that a label never hides a gap. */
+    const struct history *old = catalog_find_history(catalog, id);
+    const char *group = subscriber->server.group;
+    const bool needs_label = group[0] != '\0' && subscriber->client->follows_physically;
+    subscriber->is_labeled = old != NULL && old->group != NULL;
+    if (needs_label && old == NULL)
+        RETURN_UNLESS_OK(label_put(subscriber, group, ret_error));
+
     /* That object gets the server's last commit. If nobody writes until the connection ends, the
      * next one has nothing else to compare, and could not continue the recovery window. */
     const uint64_t commit_ms = overlap_fetch(subscriber->client, &subscriber->server,
                                              &subscriber->lines, &subscriber->overlap);
     subscriber->whole_bytes = subscriber->lines.size;
-    next->time_ms = timeline_begin_time(catalog_find_history(catalog, id),
-                                        max_u64(env_wall_ms(env_posix()), commit_ms));
+    next->time_ms = timeline_begin_time(old, max_u64(env_wall_ms(env_posix()), commit_ms));
     RETURN_UNLESS_OK(changes_put(subscriber, ret_error));
+    if (needs_label)
+        RETURN_UNLESS_OK(label_put(subscriber, group, ret_error));
 
     subscriber->refusal = (struct refusal){0};
     job_set_window(subscriber->job, (struct window_id){.history = subscriber->server.history,
@@ -351,6 +427,30 @@ static enum varve_status timeline_find(struct subscriber *subscriber, const stru
     return timeline_match(subscriber, catalog, newest, ret_timeline, ret_error);
 }
 
+/* Fails because the node in use does not suit the backup, and turns to the next one. */
+static enum varve_status node_refuse(struct subscriber *subscriber, const char *reason,
+                                     struct varve_error *ret_error)
+{
+    struct nodes *nodes = &subscriber->client->named;
+    (void)error_set_path(ret_error, VARVE_INVALID, nodes_url(nodes), "%s", reason);
+    nodes_advance(nodes);
+    return VARVE_INVALID;
+}
+
+/* Asks the server for its present revision, and checks that it belongs to the job's group. If the
+ * job has none yet, it gets the server's. */
+static enum varve_status server_read(struct subscriber *subscriber, struct varve_error *ret_error)
+{
+    char group[SLOT_NAME_BYTES];
+    job_read_group(subscriber->job, group);
+    RETURN_UNLESS_OK(server_ask(subscriber->client, &subscriber->server, ret_error));
+    if (group[0] == '\0')
+        job_set_group(subscriber->job, subscriber->server.group);
+    else if (strcmp(group, subscriber->server.group) != 0)
+        return node_refuse(subscriber, "is no node of the group that is backed up", ret_error);
+    return VARVE_OK;
+}
+
 /* Chooses the folder (a timeline) of the bucket to write to, and the revision from which the next
  * connection follows the server's change feed. That is the folder's end if possible. It is the
  * server's present revision for a store that is new to the bucket, after a rollback (which begins a
@@ -362,13 +462,20 @@ static enum varve_status position_choose(struct subscriber *subscriber,
     const uint64_t store = subscriber->server.history;
     const struct history *timeline = NULL;
     RETURN_UNLESS_OK(timeline_find(subscriber, catalog, &timeline, ret_error));
-    if (timeline == NULL && catalog->history_count > 0)
+
+    /* The folders of other groups are no sign of a loss. */
+    const char *group = subscriber->server.group;
+    const bool had_backup =
+        group[0] != '\0' ? catalog_has_label(catalog, group) : catalog->history_count > 0;
+    if (timeline == NULL && had_backup)
         log_write(&subscriber->job->options->log, VARVE_LOG_WARNING,
                   "the server has another store than the bucket, with the history " HISTORY_FORMAT
                   ". Unless you have restored or replaced it, it has lost its data",
                   store);
     if (timeline == NULL)
         return timeline_begin_window(subscriber, catalog, store, ret_error);
+    if (timeline->group != NULL && !subscriber->client->follows_physically)
+        return node_refuse(subscriber, "runs an older version than this backup needs", ret_error);
     if (server_lacks_commits(subscriber, timeline))
         return timeline_fork(subscriber, catalog, timeline, ret_error);
 
@@ -391,7 +498,8 @@ static enum varve_status bucket_and_server_read(struct subscriber *subscriber, b
 
     /* A listing is expensive, so make none while the server is down. */
     subscriber->has_listed_s3 = false;
-    RETURN_UNLESS_OK(server_ask(subscriber->client, &subscriber->server, ret_error));
+    job_update_client(subscriber->job, subscriber->client);
+    RETURN_UNLESS_OK(server_read(subscriber, ret_error));
     RETURN_UNLESS_OK(catalog_read(catalog, bucket, ret_error));
     subscriber->has_listed_s3 = bucket->s3 != NULL;
 
@@ -416,7 +524,7 @@ static enum varve_status bucket_and_server_read(struct subscriber *subscriber, b
     RETURN_UNLESS_OK(bucket_check_disk(bucket, ret_error));
 
     /* Ask again, because a second command may have sent later commits before the listing. */
-    return server_ask(subscriber->client, &subscriber->server, ret_error);
+    return server_read(subscriber, ret_error);
 }
 
 /* Prepares a new connection to the feed: drops the buffer, and chooses where the backup
@@ -427,6 +535,7 @@ static enum varve_status window_begin(struct subscriber *subscriber, bool is_fir
     struct catalog catalog = {0};
     subscriber->whole_bytes = subscriber->lines.size = 0;
     subscriber->idle_until_ms = 0;
+    subscriber->was_filtered = false;
     enum varve_status status = bucket_and_server_read(subscriber, is_first, &catalog, ret_error);
     if (status == VARVE_OK)
         status = position_choose(subscriber, &catalog, ret_error);
@@ -506,13 +615,16 @@ static void window_end_at_gap(struct subscriber *subscriber, enum varve_status s
     const char *reason = "it cannot continue after";
     if (has_other_commits)
         reason = "the store was rolled back, and has other commits up to";
+    else if (subscriber->was_filtered)
+        reason = "an older version has left out the moves of slots up to";
     else if (subscriber->idle_until_ms != 0) /* the server has the later ones; see change_buffer */
         reason = "the server may have been rolled back, because no commit can be compared at";
     (void)error_set(ret_error, status, "%s " HISTORY_FORMAT ".%" PRIu64, reason, next->history,
                     next->last);
     job_warn(subscriber->job, "changes were missed, so a new base is needed", ret_error);
 
-    subscriber->refusal = (struct refusal){next->history, next->last, status, has_other_commits};
+    subscriber->refusal = (struct refusal){next->history, next->last, status, has_other_commits,
+                                           subscriber->was_filtered};
     job_set_window(subscriber->job, (struct window_id){0});
 }
 
@@ -546,13 +658,13 @@ static enum varve_status window_follow(struct subscriber *subscriber, struct var
 }
 
 /* Follows the server's changes and uploads them, with a new connection after each failure, until
- * the job ends. Fails if the first attempt to begin does, or if commits stay unsent at the end. */
-static enum varve_status subscriber_run(struct subscriber *subscriber,
+ * the job ends. `has_begun`: window_begin has just succeeded. Fails only if commits stay unsent at
+ * the end. */
+static enum varve_status subscriber_run(struct subscriber *subscriber, bool has_begun,
                                         struct varve_error *ret_error)
 {
-    RETURN_UNLESS_OK(window_begin(subscriber, /* is_first */ true, ret_error));
-
-    bool has_begun = true;
+    if (!has_begun)
+        has_begun = window_begin(subscriber, /* is_first */ false, ret_error) == VARVE_OK;
     for (uint64_t pause_ms = 0;;) {
         const uint64_t begun_ms = monotonic_ms();
         if (has_begun)
@@ -572,94 +684,63 @@ static enum varve_status subscriber_run(struct subscriber *subscriber,
     }
 }
 
-/* The reporter. It tells every node, so that each one's console knows the age. */
+/* The threads */
 
-/* Whether the server's response to a report says that the report is about its own store. */
-static bool is_for_own_store(const struct varve_client *client)
-{
-    json_t *response = request_parse_response(client, 0);
-    const bool is_accepted = json_is_true(json_object_get(response, "accepted"));
-    json_decref(response);
-    return is_accepted;
-}
-
-/* Tells each node how old the newest restorable state in the bucket is, and whether bases or
- * pruning keep failing. Returns false, with the reason in `ret_error`, if a node refuses the report
- * (VARVE_INVALID). A node that is down is ignored. */
-static bool age_report(struct varve_client *client, const struct job_state *state, bool is_failing,
-                       struct varve_error *ret_error)
-{
-    bool is_accepted = true;
-    for (size_t i = 0; i < client->named.count; i++) {
-        /* Each request goes to the next node in turn. */
-        char target[96];
-        const char *url = nodes_url(&client->named);
-        snprintf(target, sizeof target, "/offsite?history=" HISTORY_FORMAT "&age_ms=%" PRIu64 "%s",
-                 state->window.history, monotonic_ms() - state->sent_ms,
-                 is_failing ? "&failing=true" : "");
-        enum varve_status status = target_begin(client, target);
-        if (status == VARVE_OK)
-            status = request_perform_in_turn(
-                client,
-                &(struct request){.method = "POST", .has_body = true, .headers = {"Accept: */*"}});
-
-        if (status == VARVE_OK && !is_for_own_store(client))
-            status = request_fail(client, VARVE_INVALID,
-                                  "it serves another store; run a separate backup for each store");
-        if (status == VARVE_INVALID) {
-            is_accepted = false;
-            (void)error_set_path(ret_error, status, url, "%s", client->failure.text);
-        }
-    }
-    return is_accepted;
-}
-
-/* A thread beside the subscriber. */
-struct helper {
-    struct job *job;
-    struct varve_client *client;
-    struct bucket bucket; /* only the maintainer opens it */
-    pthread_t thread;
+struct thread {
+    pthread_t id;
     bool is_started;
 };
 
-/* The reporter's thread: tells the nodes the backup's age at regular intervals. It is silent while
- * the bucket cannot be restored, so that their alerts fire. Warns once when they begin to
- * refuse. */
-static void *reporter_main(void *context)
-{
-    struct helper *helper = context;
-    struct job *job = helper->job;
-    bool was_accepted = true;
-    for (uint64_t wait_ms = 0; job_wait(job, wait_ms);) {
-        const struct job_state state = job_read(job);
-        wait_ms = JOB_TICK_MS;
-        if (!state.is_restorable || state.sent_ms == 0)
-            continue;
+struct sender {
+    const struct job_options *command; /* those of the whole command */
+    struct job_options options;        /* the same, but its log names the group */
+    struct job job;
 
-        struct varve_error error = {0};
-        const bool is_accepted = age_report(helper->client, &state, job_is_failing(job), &error);
-        if (was_accepted && !is_accepted)
-            job_warn(job, "cannot report the backup's age to a node, so its alert may fire",
-                     &error);
-        was_accepted = is_accepted;
-        wait_ms = min_u64(job->options->interval_ms, REPORT_MS_MAX);
-    }
+    struct subscriber subscriber;
+    bool has_begun;           /* sender_check has prepared the first connection */
+    enum varve_status status; /* of the subscriber's thread, with `error` */
+    struct varve_error error;
+
+    struct varve_client *maintainer_client, *reporter_client;
+    struct bucket maintainer_bucket;
+    struct thread subscriber_thread, maintainer_thread, reporter_thread;
+};
+
+static void log_with_group(void *context, enum varve_log_level level, const char *text)
+{
+    struct sender *sender = context;
+    char group[SLOT_NAME_BYTES];
+    job_read_group(&sender->job, group);
+    if (group[0] != '\0')
+        log_write(&sender->command->log, level, "group %s: %s", group, text);
+    else
+        log_write(&sender->command->log, level, "%s", text);
+}
+
+static void *subscriber_main(void *context)
+{
+    struct sender *sender = context;
+    sender->status = subscriber_run(&sender->subscriber, sender->has_begun, &sender->error);
     return NULL;
 }
 
 static void *maintainer_main(void *context)
 {
-    struct helper *helper = context;
-    maintainer_run(helper->job, helper->client, &helper->bucket);
+    struct sender *sender = context;
+    maintainer_run(&sender->job, sender->maintainer_client, &sender->maintainer_bucket);
     return NULL;
 }
 
-/* Copies the client for one thread. Each thread makes its own pauses, so the copy does not
- * retry. */
-static enum varve_status client_clone(struct varve_client *model, const struct job_options *options,
-                                      struct varve_client **ret_client,
-                                      struct varve_error *ret_error)
+static void *reporter_main(void *context)
+{
+    struct sender *sender = context;
+    reporter_run(&sender->job, sender->reporter_client, sender->subscriber.bucket.address);
+    return NULL;
+}
+
+enum varve_status sender_copy_client(struct varve_client *model, const struct job_options *options,
+                                     struct varve_client **ret_client,
+                                     struct varve_error *ret_error)
 {
     if (client_copy(model, ret_client) != VARVE_OK)
         return error_no_memory(ret_error);
@@ -668,70 +749,101 @@ static enum varve_status client_clone(struct varve_client *model, const struct j
     return VARVE_OK;
 }
 
-static enum varve_status helper_start(struct helper *helper, void *(*run)(void *context),
-                                      struct varve_error *ret_error)
+/* Opens the buckets and the clients of the three threads. */
+static enum varve_status sender_open(struct sender *sender, struct varve_client *client,
+                                     struct varve_error *ret_error)
 {
-    const enum varve_status status = thread_start(&helper->thread, run, helper);
-    helper->is_started = status == VARVE_OK;
-    if (status != VARVE_OK)
-        return error_set(ret_error, status, "%s", status_reason(status));
+    /* The subscriber's bucket ignores `stop_requested`, because it still sends its last commits. */
+    const struct job_options *options = &sender->options;
+    struct bucket_options place = {.address = options->address, .key_file = options->key_file};
+    RETURN_UNLESS_OK(bucket_open(&sender->subscriber.bucket, &place, ret_error));
+    place.retry.stop_requested = options->stop_requested;
+    RETURN_UNLESS_OK(bucket_open(&sender->maintainer_bucket, &place, ret_error));
+
+    RETURN_UNLESS_OK(sender_copy_client(client, options, &sender->subscriber.client, ret_error));
+    RETURN_UNLESS_OK(sender_copy_client(client, options, &sender->maintainer_client, ret_error));
+    return sender_copy_client(client, options, &sender->reporter_client, ret_error);
+}
+
+enum varve_status sender_new(struct varve_client *client, const struct job_options *options,
+                             struct sender **ret_sender, struct varve_error *ret_error)
+{
+    struct sender *sender = calloc(1, sizeof *sender);
+    if (sender == NULL)
+        return error_no_memory(ret_error);
+    sender->command = options;
+    sender->options = *options;
+    sender->options.log = (struct log){.write = log_with_group, .context = sender};
+    sender->job.options = &sender->options;
+    sender->subscriber = (struct subscriber){.job = &sender->job, .next.kind = OBJECT_CHANGES};
+    mutex_init(&sender->job.mu.lock);
+
+    const enum varve_status status = sender_open(sender, client, ret_error);
+    if (status == VARVE_OK)
+        *ret_sender = sender;
+    else
+        (void)!sender_finish(sender, NULL); /* it has sent nothing */
+    return status;
+}
+
+struct job *sender_job(struct sender *sender)
+{
+    return &sender->job;
+}
+
+enum varve_status sender_check(struct sender *sender, struct varve_error *ret_error)
+{
+    /* Remove what an earlier run has left on the server. This also fails early on a wrong token. */
+    job_update_client(&sender->job, sender->maintainer_client);
+    RETURN_UNLESS_OK(
+        base_backup_clear(sender->maintainer_client, &sender->maintainer_bucket, ret_error));
+    RETURN_UNLESS_OK(bucket_create(&sender->subscriber.bucket, ret_error));
+    RETURN_UNLESS_OK(window_begin(&sender->subscriber, /* is_first */ true, ret_error));
+    sender->has_begun = true;
     return VARVE_OK;
 }
 
-static void helper_join(struct helper *helper)
+static enum varve_status thread_begin(struct thread *thread, void *(*run)(void *context),
+                                      struct sender *sender, struct varve_error *ret_error)
 {
-    if (helper->is_started)
-        pthread_join(helper->thread, NULL);
-    varve_client_close(helper->client);
-    bucket_close(&helper->bucket);
-}
-
-/* Opens the buckets and clients of the backup's three threads, and starts two of them. The calling
- * thread (the subscriber) uploads changes, the maintainer sends full backups and prunes, and the
- * reporter tells the server the backup's age. The caller releases all of that, also after a
- * failure. */
-static enum varve_status sender_start(struct varve_client *client, struct subscriber *subscriber,
-                                      struct helper *maintainer, struct helper *reporter,
-                                      struct varve_error *ret_error)
-{
-    /* The subscriber's bucket ignores `stop_requested`, because it still sends its last commits. */
-    const struct job_options *options = subscriber->job->options;
-    struct bucket_options place = {.address = options->address, .key_file = options->key_file};
-    RETURN_UNLESS_OK(bucket_open(&subscriber->bucket, &place, ret_error));
-    place.retry.stop_requested = options->stop_requested;
-    RETURN_UNLESS_OK(bucket_open(&maintainer->bucket, &place, ret_error));
-
-    RETURN_UNLESS_OK(client_clone(client, options, &subscriber->client, ret_error));
-    RETURN_UNLESS_OK(client_clone(client, options, &maintainer->client, ret_error));
-    RETURN_UNLESS_OK(client_clone(client, options, &reporter->client, ret_error));
-
-    /* Remove what an earlier run has left on the server. This also fails early on a wrong token. */
-    RETURN_UNLESS_OK(base_backup_clear(maintainer->client, &maintainer->bucket, ret_error));
-    RETURN_UNLESS_OK(bucket_create(&subscriber->bucket, ret_error));
-    RETURN_UNLESS_OK(helper_start(maintainer, maintainer_main, ret_error));
-    return helper_start(reporter, reporter_main, ret_error);
-}
-
-enum varve_status sender_run(struct varve_client *client, const struct job_options *options,
-                             struct varve_error *ret_error)
-{
-    struct job job = {.options = options};
-    struct subscriber subscriber = {.job = &job, .next.kind = OBJECT_CHANGES};
-    struct helper maintainer = {.job = &job}, reporter = {.job = &job};
-    mutex_init(&job.mu.lock);
-
-    enum varve_status status = sender_start(client, &subscriber, &maintainer, &reporter, ret_error);
+    const enum varve_status status = thread_start(&thread->id, run, sender);
+    thread->is_started = status == VARVE_OK;
     if (status == VARVE_OK)
-        status = subscriber_run(&subscriber, ret_error);
+        return VARVE_OK;
+    atomic_store(&sender->job.is_retired, true); /* this ends the threads that have begun */
+    return error_set(ret_error, status, "%s", status_reason(status));
+}
 
-    atomic_store(options->stop_requested, true); /* after a failure, this ends the other threads */
-    helper_join(&maintainer);
-    helper_join(&reporter);
-    varve_client_close(subscriber.client);
-    bucket_close(&subscriber.bucket);
-    buf_deinit(&subscriber.lines);
-    mutex_deinit(&job.mu.lock);
+enum varve_status sender_start(struct sender *sender, struct varve_error *ret_error)
+{
+    RETURN_UNLESS_OK(thread_begin(&sender->maintainer_thread, maintainer_main, sender, ret_error));
+    RETURN_UNLESS_OK(thread_begin(&sender->reporter_thread, reporter_main, sender, ret_error));
+    return thread_begin(&sender->subscriber_thread, subscriber_main, sender, ret_error);
+}
 
-    /* A stop during the start is no failure. */
-    return status == VARVE_CANCELLED ? VARVE_OK : status;
+static void thread_end(const struct thread *thread)
+{
+    if (thread->is_started)
+        pthread_join(thread->id, NULL);
+}
+
+enum varve_status sender_finish(struct sender *sender, struct varve_error *ret_error)
+{
+    thread_end(&sender->subscriber_thread);
+    thread_end(&sender->maintainer_thread);
+    thread_end(&sender->reporter_thread);
+    const enum varve_status status = sender->status;
+    if (status != VARVE_OK && ret_error != NULL)
+        *ret_error = sender->error;
+
+    varve_client_close(sender->subscriber.client);
+    varve_client_close(sender->maintainer_client);
+    varve_client_close(sender->reporter_client);
+    bucket_close(&sender->subscriber.bucket);
+    bucket_close(&sender->maintainer_bucket);
+    buf_deinit(&sender->subscriber.lines);
+    buf_deinit(&sender->job.mu.nodes.urls);
+    mutex_deinit(&sender->job.mu.lock);
+    free(sender);
+    return status;
 }

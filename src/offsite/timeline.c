@@ -213,7 +213,7 @@ enum varve_status timeline_select(const struct catalog *catalog, const struct hi
      * array is filled from its end, so that it is sorted, with the bases before the changes. */
     struct object *first = (struct object *)(void *)memory->data + room;
     uint64_t begin = end;
-    *ret_timeline = (struct history){.id = history->id, .highest = end};
+    *ret_timeline = (struct history){.id = history->id, .group = history->group, .highest = end};
     for (size_t i = history->changes_count; i-- > 0;) {
         if (history->changes[i].last == begin && history->changes[i].since < begin) {
             *--first = history->changes[i];

@@ -418,7 +418,7 @@ class Settings(OffsiteCase):
         no_keys = {"AWS_ACCESS_KEY_ID": "", "HOME": str(self.dir)}
         without_backup_dir = start_daemon(self)
         self.folder.mkdir()
-        (self.folder / "varve-bucket-2").touch()  # the mark of a future layout
+        (self.folder / "varve-bucket-3").touch()  # the mark of a future layout
 
         fails("to", self.dir / "no/where", code=other, says="cannot be created")
         fails("ls", self.dir / "nowhere", code=other, says="cannot be listed")

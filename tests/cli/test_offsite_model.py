@@ -12,8 +12,6 @@ import random
 import re
 import shutil
 import signal
-import socket
-import subprocess
 import sys
 import threading
 import time
@@ -22,8 +20,6 @@ import pytest
 
 import harness
 from buckets import (
-    AWS_KEYS,
-    BadLink,
     BucketCase,
     FolderAsS3,
     Lifecycle,
@@ -187,45 +183,10 @@ class ModelCase(BucketCase):
         self.link = None
         if os.environ.get("OFFSITE_S3"):
             self.use_encryption()
-            self.start_s3(os.environ["OFFSITE_S3"])
+            self.link = self.start_s3(os.environ["OFFSITE_S3"])
+            self.check_that_a_wrong_secret_is_refused()
 
-    def start_s3(self, program):
-        port = harness.free_port()
-        self.folder = self.dir / "s3/bucket/shop"
-        self.folder.parent.mkdir(parents=True)
-        if program == "minio":
-            args = ["server", "--address=127.0.0.1:%d" % port, "--certs-dir", self.dir / "certs"]
-        else:
-            args = [
-                "serve",
-                "s3",
-                "--addr=127.0.0.1:%d" % port,
-                "--auth-key",
-                ",".join(AWS_KEYS.values()),
-            ]
-            (self.folder / "0").mkdir(parents=True)
-            for number in range(1001):  # so varve's objects are on the second page of a listing
-                (self.folder / "0" / ("other %d" % number)).touch()
-        env = dict(
-            zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), AWS_KEYS.values()),
-            MINIO_BROWSER="off",
-            MINIO_UPDATE="off",
-        )
-        server = subprocess.Popen(
-            [program, *args, "--quiet", self.dir / "s3"],
-            env=harness.clean_env(env),
-            stderr=subprocess.DEVNULL,
-        )
-        self.addCleanup(server.wait)
-        self.addCleanup(server.kill)
-
-        def listens():
-            with socket.socket() as probe:
-                return probe.connect_ex(("127.0.0.1", port)) == 0
-
-        harness.until(listens)
-        self.link = self.serve_as_s3(BadLink(port))
-
+    def check_that_a_wrong_secret_is_refused(self):
         right, self.env = self.env, self.env | {"AWS_SECRET_ACCESS_KEY": "wrong"}
         self.assertIn(
             "SignatureDoesNotMatch", self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)

@@ -1,108 +1,453 @@
-"""Continuous backups of a sharded store, in which each group has a sender and a bucket of its own.
+"""Continuous backups of a sharded store: one command and one bucket, with a folder for each group.
 offsite_case.py explains the words."""
 
-from buckets import export, launcher_of, url_of
-from cluster import LONG_TIMEOUTS, open_site, shard, start_groups, varve
-from offsite_case import OffsiteCase
+import json
+import os
+import random
+import re
+import shutil
+import signal
+import time
+
+import pytest
+
+from buckets import export, format_utc, launcher_of, url_of
+from cluster import (
+    LONG_TIMEOUTS,
+    SLOTS,
+    node_tool,
+    open_site,
+    read_map,
+    replace_map,
+    settled_claims,
+    shard,
+    slot_of,
+    start_groups,
+    start_varve,
+    varve,
+)
+from exit_status import ToolExit, VarveExit
+from harness import Daemon, b64, until
+from offsite_case import HUGE_REVISION, OffsiteCase, revision_of_next_write, wait_until_later_than
 from programs import run_varve
 
+pytestmark = pytest.mark.integration
 
-class Shards(OffsiteCase):
-    """The groups east and west have one node each. Sharding gives east the slots 0 to 8191."""
+HALF = SLOTS // 2
+UPPER_HALF = "%d-%d" % (HALF, SLOTS - 1)
+KEYS = [
+    "k%02d" % number for number in range(40)
+]  # enough for each quarter of the slots to get some
+KEY_THAT_MOVES = next(key for key in KEYS if slot_of(key) >= HALF)
+
+
+def now():
+    """A time for --until that lies after all earlier writes, and before all later ones."""
+    time_ms = int(time.time() * 1000) + 50  # a node's clock may be slightly ahead of the system's
+    wait_until_later_than(time_ms + 50)
+    return format_utc(time_ms)
+
+
+class ShardedCase(OffsiteCase):
+    """The clusters east and west have one node each, and are not sharded yet."""
+
+    settings = {}
 
     def setUp(self):
         super().setUp()
-        site = open_site(self)
-        self.nodes = {
-            name: self.add_backup_dir(site.group(name, 1, **LONG_TIMEOUTS).nodes[0])
+        self.site = open_site(self)
+        self.east, self.west = (
+            self.add_backup_dir(self.site.group(name, 1, **LONG_TIMEOUTS, **self.settings).nodes[0])
             for name in ("east", "west")
-        }
-        self.east = self.nodes["east"]
-        self.backed_up_revisions = {}  # by group, as of restore_group
-        start_groups(site.groups)
+        )
+        start_groups(self.site.groups)
 
+    def write_all(self, value, keys=KEYS):
+        lines = [json.dumps({"key": key, "value": b64(value)}) + "\n" for key in keys]
+        varve(self.east, "import", given="".join(lines) + '{"count":%d}\n' % len(lines))
+
+    def shard_with_all_keys_in_east(self):
+        self.write_all(b"old")
+        varve(self.east, "cluster", "shard", self.east.url, self.west.url)
+
+    def move(self, slots, to):
+        varve(self.east, "cluster", "move", slots, "--to", to)
+
+    def folder_of(self, group):
+        (label,) = self.folder.glob("*/group/" + group)
+        return label.parent.parent
+
+    def wait_until_backed_up(self, sender, *nodes):
+        """Waits until the folder of each node's group can restore its present revision."""
+        for node in nodes or (self.east, self.west):
+            view = node.request("GET", "/cluster").json()
+
+            def can_restore(view=view):
+                return any(
+                    (span["history"], span.get("group", view["cluster"]))
+                    == (view["history"], view["cluster"])
+                    and span["last_revision"] >= view["revision"]
+                    for span in self.spans()
+                )
+
+            sender.until(can_restore)
+
+    def back_up(self, *args):
+        sender = self.start_backup([self.east], *args)
+        self.wait_until_backed_up(sender)
+        return sender
+
+    def run_backup_command(self, *args, code=VarveExit.OK):
+        """Runs `varve backup` at east. Returns its output and its messages."""
+        done = run_varve(
+            url_of(self.east), "backup", *map(str, args), launcher=launcher_of(self.east)
+        )
+        self.assertEqual(done.returncode, code, done.stderr)
+        return done.stdout.decode(), done.stderr.decode()
+
+    def values(self):
+        return {key: value for key, (value, _, _) in export(self.east).items()}
+
+
+class WholeStore(ShardedCase):
+    def test_one_command_backs_up_a_cluster_that_is_sharded_and_rebalanced(self):
+        """The sender is never restarted. The steps build on each other."""
+        self.write_all(b"old")
+        sender = self.start_backup([self.east])
+        self.wait_until_backed_up(sender, self.east)
+        self.assertFalse((self.folder / "varve-bucket-2").exists())
+        before_sharding, old_content = now(), export(self.east)
+
+        varve(self.east, "cluster", "shard", self.east.url, self.west.url)
+        self.wait_until_backed_up(sender)
+        before_moves = now()
+        for slots, to in (UPPER_HALF, "west"), ("0-4095", "west"), ("0-4095", "east"):
+            self.write_all(b"before " + slots.encode() + to.encode())
+            self.move(slots, to)
+        self.write_all(b"new")
+        varve(self.east, "del", KEYS[0])
+        self.wait_until_backed_up(sender)
+
+        self.check_that_no_group_has_a_gap_or_a_second_base(sender)
+        self.check_that_a_restore_joins_the_groups_into_a_plain_store()
+        for moment in before_sharding, before_moves:
+            self.assertEqual(self.restored_content("--until", moment), old_content)
+        self.check_that_one_group_is_restored_with_its_map_and_says_so()
+        self.check_that_versions_hides_what_moves_have_written()
+        self.check_that_undo_finds_the_keys_in_the_groups_that_have_them_now(before_moves)
+
+    def check_that_no_group_has_a_gap_or_a_second_base(self, sender):
+        self.assertNotIn("warning", sender.log())
+        self.assertCountEqual([span["group"] for span in self.spans()], ["east", "west"])
+        self.assertEqual(len(self.objects("base")), 2)
+        self.assertTrue((self.folder / "varve-bucket-2").exists())
+
+    def check_that_a_restore_joins_the_groups_into_a_plain_store(self):
+        self.assertIn("%d keys" % (len(KEYS) - 1), self.run_tool("drill"))
+        self.assertIn("--group", self.assert_restore_fails("--until=5", code=ToolExit.USAGE))
+
+        store = self.dir / "joined"
+        self.run_tool("restore", store, "--above", HUGE_REVISION)
+
+        self.assertEqual(export(store), export(self.east))
+        self.assertGreater(revision_of_next_write(store), HUGE_REVISION)
+        self.assertNotIn(
+            b'"slots"', b"".join(path.read_bytes() for path in store.glob("manifest*"))
+        )
+
+    def check_that_one_group_is_restored_with_its_map_and_says_so(self):
+        store = self.dir / "west"
+        output = self.run_tool("restore", store, "--group=west")
+
+        self.assertIn("only the group west, with %d slots" % HALF, output)
+        of_west = {
+            key: item for key, item in export(self.east).items() if slot_of(key.decode()) >= HALF
+        }
+        self.assertEqual(export(store), of_west)
+        self.assertIn(
+            "no backup of", self.assert_restore_fails("--group=north", code=ToolExit.USAGE)
+        )
+
+    def check_that_versions_hides_what_moves_have_written(self):
+        def list_versions(*args):
+            output, notes = self.run_backup_command("versions", self.bucket, KEY_THAT_MOVES, *args)
+            return [line.split(maxsplit=2)[2] for line in output.splitlines()], notes
+
+        def values_of(rows):
+            self.assertEqual({row.split()[0] for row in rows}, {"put"}, rows)  # never a delete
+            return [row.split(maxsplit=1)[1] for row in rows]
+
+        moved_value = "before %swest" % UPPER_HALF
+        rows, notes = list_versions()  # in west, which has the key now
+        self.assertEqual(
+            values_of(rows), [moved_value, "before 0-4095west", "before 0-4095east", "new"]
+        )
+        self.assertIn("--group east lists its earlier", notes)
+
+        rows, notes = list_versions("--group=east")
+        self.assertEqual(values_of(rows), ["old", moved_value])
+        self.assertIn("--group west lists its later", notes)
+
+    def check_that_undo_finds_the_keys_in_the_groups_that_have_them_now(self, before_moves):
+        self.run_backup_command(
+            "undo", self.bucket, "k", "--until", before_moves, "--overwrite", "--yes"
+        )
+
+        self.assertEqual(self.values(), {key.encode(): b"old" for key in KEYS})
+
+    def test_a_folder_that_ends_before_a_handover_fails_and_names_a_time_that_works(self):
+        """Only east is backed up during the moves, so the folder of west stays as it was."""
+        self.shard_with_all_keys_in_east()
+        self.move(UPPER_HALF, "west")
+        self.back_up().stop()
+        sender = self.start_backup([self.east], "--group=east")
+        self.wait_until_backed_up(sender, self.east)
+
+        # An old folder still covers its slots, so the drill has to show how old each group is.
+        self.assertRegex(self.run_tool("drill"), r"group west has 8192 slots, at revision \d+ of 2")
+
+        content = export(self.east)
+        for slots, to, flaw in ("0-99", "west", "no group has"), ("9000-9099", "east", "slot 0"):
+            self.move(slots, to)
+            self.wait_until_backed_up(sender, self.east)
+
+            self.run_tool("drill", code=ToolExit.OTHER_FAILURE)
+            message = self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
+            self.assertIn(flaw, message)
+            earlier = re.search(r"--until (\S+)", message)[1]
+            self.assertEqual(self.restored_content("--until", earlier), content)
+
+    def test_a_bucket_without_one_of_the_groups_is_no_backup_of_the_store(self):
+        self.shard_with_all_keys_in_east()
+        self.move(UPPER_HALF, "west")
+        self.back_up().stop()
+        moment = now()
+
+        shutil.rmtree(self.folder_of("west"))
+
+        self.assertIn(
+            "no group has slot %d" % HALF, self.run_tool("drill", code=ToolExit.OTHER_FAILURE)
+        )
+        self.run_tool("drill", "--group=east")
+        varve(self.east, "del", "--prefix=k", "--yes")
+        _, message = self.run_backup_command(
+            "undo", self.bucket, "k", "--until", moment, "--yes", code=VarveExit.NO_SUCH_KEY
+        )
+        self.assertIn("no group has slot", message)
+        self.assertEqual(self.values(), {})
+
+    def test_each_group_is_restored_from_its_own_folder_and_then_has_two_histories(self):
+        self.shard_with_all_keys_in_east()
+        sender = self.back_up()
+        self.move(UPPER_HALF, "west")
+        self.wait_until_backed_up(sender)
+        sender.stop()
+        content, old_folders = export(self.east), [self.folder_of("east"), self.folder_of("west")]
+
+        for node in self.east, self.west:
+            node.machine.kill()
+            node_tool(node, "init", "--again", "--from", str(self.bucket))
+        for node in self.east, self.west:
+            node.start()
+        for group in self.site.groups:
+            until(lambda group=group: "unconfirmed" not in read_map(group), "confirmed slots")
+
+        self.assertEqual(export(self.east), content)
+        self.assertEqual(settled_claims(self.site.groups)["east"], set(range(HALF)))
+
+        self.write_all(b"later")
+        self.back_up().stop()
+        self.assertIn("--history", self.assert_restore_fails(code=ToolExit.USAGE))
+        options = ["--history=" + folder.name for folder in old_folders]
+        self.assert_restore_fails(options[0], code=ToolExit.USAGE)
+        self.assertEqual(self.restored_content(*options), content)
+
+    def test_the_sender_of_a_removed_group_sends_its_last_handover_and_ends(self):
+        self.shard_with_all_keys_in_east()
+        sender = self.back_up()
+
+        varve(self.west, "cluster", "rebalance", "--empty=east")
+        varve(self.west, "cluster", "remove", "east")
+
+        sender.until(lambda: "group east: it has left the store" in sender.log())
+        self.wait_until_backed_up(sender, self.west)
+        self.east.machine.kill()
+        sender.stop()
+        self.assertEqual(self.restored_content(), export(self.west))
+
+        # The bucket has the removal too, so a restored group does not wait for the other.
+        self.west.machine.kill()
+        node_tool(self.west, "init", "--again", "--from", str(self.bucket))
+        self.west.start()
+        self.assertEqual(list(read_map(self.site.groups[1])["groups"]), ["west"])
+
+    def test_a_group_that_was_emptied_and_removed_while_no_sender_ran_is_left_out(self):
+        self.shard_with_all_keys_in_east()
+        self.move(UPPER_HALF, "west")
+        self.back_up().stop()
+        moment, content = now(), export(self.east)
+        varve(self.east, "cluster", "rebalance", "--empty=west")
+        varve(self.east, "cluster", "remove", "west")
+        self.write_all(b"new")
+
+        sender = self.start_backup([self.east])
+        self.wait_until_backed_up(sender, self.east)
+
+        self.assertIn("group west is left out", self.run_tool("drill"))
+        self.assertEqual(self.restored_content(), export(self.east))
+        self.assertEqual(self.restored_content("--until", moment), content)
+
+    def test_the_first_move_into_a_new_group_leaves_no_gap_after_a_restart_of_the_sender(self):
+        """That group has no commit yet, by which the sender could recognize it."""
+        self.shard_with_all_keys_in_east()
+        self.back_up().stop()
+        sender = self.start_backup([self.east])
+        sender.until(lambda: sender.log().count("sending the changes after") == 2)
+
+        self.move(UPPER_HALF, "west")
+
+        self.wait_until_backed_up(sender)
+        self.check_that_no_group_has_a_gap_or_a_second_base(sender)
+
+    def test_labels_that_were_swapped_without_the_key_are_refused(self):
+        """Each group would keep only the other's slots, so the store would be whole, and empty."""
+        self.use_encryption()
+        self.shard_with_all_keys_in_east()
+        self.move(UPPER_HALF, "west")
+        self.back_up().stop()
+
+        east, west = (self.folder_of(name) / "group" for name in ("east", "west"))
+        (east / "east").rename(west / "east")
+        (west / "west").rename(east / "west")
+
+        self.assertIn("/group/", self.assert_restore_fails())
+
+    def test_each_base_renews_the_label_so_that_it_does_not_expire_first(self):
+        self.shard_with_all_keys_in_east()
+        sender = self.back_up("--every=1s")
+        label = self.folder_of("east") / "group/east"
+        os.utime(label, (1e9, 1e9))  # the year 2001
+
+        self.write_all(b"new")
+
+        sender.until(lambda: label.stat().st_mtime > 1e9)
+
+
+class OneGroup(ShardedCase):
     def let_east_give_away_slots_0_to_4095_but_keep_their_keys(self):
         """Edits east's slot map. West knows nothing of this move, so east never deletes a key."""
-        before = self.east.request("GET", "/cluster/slots")
-        after = before.json() | {
+        slot_map = read_map(self.site.groups[0]) | {
             "slots": [[0, 4095, "west"], [4096, 8191, "east"], [8192, 16383, "west"]],
             "move": {"id": "m", "slots": [0, 4095], "from": "east", "to": "west", "phase": "given"},
         }
-        response = self.east.request(
-            "PUT", "/admin/cluster/slots", after, [("If-Match", before.header("ETag"))]
-        )
-        self.assertEqual(response.status, 200, response)
+        replace_map(self.east, slot_map)
+
+    def remove_labels(self):
+        """Makes the bucket look as if version 0.5.0 had written it."""
+        for folder in self.folder.glob("*/group"):
+            shutil.rmtree(folder)
+        (self.folder / "varve-bucket-2").unlink()
 
     def test_keys_that_a_group_has_given_away_are_not_restored(self):
         """No later change would update them, so they would pass for the restored state."""
-        shard(**self.nodes)
+        shard(east=self.east, west=self.west)
         given_away, kept = "b", "c"  # in the slots 3300 and 7365
         for key in (given_away, kept):
             varve(self.east, "put", key, "v")
         self.let_east_give_away_slots_0_to_4095_but_keep_their_keys()
+        sender = self.start_backup([self.east], "--group=east")
+        self.wait_until_backed_up(sender, self.east)
+        sender.stop()
 
-        self.start_backup([self.east]).until(lambda: self.reported_backup_time(self.east) > 0)
+        self.assertEqual(self.restored_keys("--group=east"), [kept.encode()])
 
+        self.remove_labels()
         self.assertEqual(self.restored_keys(), [kept.encode()])
+        self.assertIn("only one group", self.run_tool("drill"))
 
-    def start_backup_of_group(self, name):
-        self.bucket = self.dir / name
-        sender = self.start_backup([self.nodes[name]])
-        sender.until(lambda: self.reported_backup_time(self.nodes[name]) > 0)
-        return sender
+    def test_a_group_that_has_become_a_single_server_loses_no_key_to_its_old_map(self):
+        self.shard_with_all_keys_in_east()
+        self.move(UPPER_HALF, "west")
+        self.back_up().stop()
+        single = self.add_backup_dir(Daemon())
+        self.run_tool("restore", single.data_dir, "--group=east")
+        single.start()
 
-    def restore_group(self, name, sender):
-        """Returns the restored content, once the group's bucket has caught up."""
-        self.bucket = self.dir / name
-        revision = self.nodes[name].request("GET", "/stats").json()["store"]["revision"]
-        self.wait_until_restorable(sender, revision)
-        self.backed_up_revisions[name] = revision
-        return self.restored_content()
+        self.bucket = self.folder = self.dir / "single"
+        self.back_up_until(self.put(KEY_THAT_MOVES, daemon=single), daemons=[single]).stop()
 
-    def test_the_buckets_of_all_groups_hold_each_key_once_after_sharding_and_a_move(self):
-        senders = {name: self.start_backup_of_group(name) for name in ("east", "west")}
-        keys = ["k%d" % number for number in range(20)]  # enough for each group to get some
+        self.assertEqual(self.restored_content(), export(single))
+        self.assertIn(KEY_THAT_MOVES.encode(), self.restored_keys())
 
-        # Sharding and a move change the keys of a group, so each sender has to send new bases.
-        shard(**self.nodes)
-        for key in keys:
-            varve(self.east, "put", key, "v")
-        varve(self.east, "cluster", "move", "0-4095", "--to", "west")
-        for key in keys:
-            varve(self.east, "put", key, "w")
+    def test_a_folder_from_a_filtered_feed_continues_with_a_new_base_and_is_never_mixed(self):
+        """Version 0.5.0 has left out the copies of moves, so its changes lead to no handover."""
+        self.shard_with_all_keys_in_east()
+        sender = self.start_backup([self.east], "--group=east")
+        self.wait_until_backed_up(sender, self.east)
+        self.write_all(b"after the old base")
+        self.wait_until_backed_up(sender, self.east)
+        sender.stop()
+        self.remove_labels()
+        (old_base,) = self.objects("base")
 
-        of_east, of_west = (self.restore_group(name, senders[name]) for name in ("east", "west"))
-        self.assertTrue(of_east and of_west, "a group has no keys")
-        self.assertEqual(of_east.keys() & of_west.keys(), set())
-        self.assertEqual(of_east | of_west, export(self.east))  # an export covers all groups
-        for sender in senders.values():
-            self.assertNotIn("lacks commits", sender.log(), "it takes the move for a rollback")
-        self.check_that_undo_needs_a_run_for_each_group_and_says_so()
-        self.check_that_the_backup_of_one_group_does_not_count_for_another()
+        # The store is idle, so no revision is missing between the old changes and the new ones.
+        sender = self.start_backup([self.east])
+        sender.until(lambda: len(list(old_base.parent.iterdir())) == 2)
+        self.wait_until_backed_up(sender)
+        self.move(UPPER_HALF, "west")
+        self.wait_until_backed_up(sender)
+        sender.stop()
 
-    def check_that_undo_needs_a_run_for_each_group_and_says_so(self):
-        content = export(self.east)
-        varve(self.east, "del", "--prefix", "k", "--yes")
+        self.assertIn("an older version has left out the moves", sender.log())
+        self.assertEqual(self.folder_of("east"), old_base.parent.parent)
+        self.assertEqual(self.restored_content(), export(self.east))
+        max(old_base.parent.iterdir()).unlink()
+        self.assertIn("does not continue", self.assert_restore_fails())
 
-        for name, revision in self.backed_up_revisions.items():
-            done = run_varve(
-                url_of(self.east),
-                "backup",
-                "undo",
-                self.dir / name,
-                "k",
-                "-y",
-                "--until=%d" % revision,
-                "--group",
-                name,
-                launcher=launcher_of(self.east),
+    def test_undo_from_the_backup_of_one_group_needs_its_name_and_takes_only_its_slots(self):
+        shard(east=self.east, west=self.west)
+        self.write_all(b"old")
+        self.let_east_give_away_slots_0_to_4095_but_keep_their_keys()
+        varve(self.east, "backup", "create", "monday")
+        varve(self.east, "cluster", "assign", "0-4095", "--to=east")
+        until(lambda: "unconfirmed" not in read_map(self.site.groups[0]), "confirmed slots")
+        self.move("4096-8191", "west")
+        self.write_all(b"new")
+        undo = "undo", "monday", "k", "--overwrite", "--yes"
+
+        self.assertIn("--group east", self.run_backup_command(*undo, code=VarveExit.USAGE)[1])
+        self.run_backup_command(*undo, "--group=west", code=VarveExit.USAGE)
+        _, notes = self.run_backup_command(*undo, "--group=east")
+
+        self.assertIn("\n0 new", notes)  # the keys of other slots are not taken for new ones
+        self.assertEqual(
+            self.values(),
+            {key.encode(): b"old" if 4096 <= slot_of(key) < HALF else b"new" for key in KEYS},
+        )
+
+
+class SlowSender(ShardedCase):
+    settings = {"changes_keep_bytes": "32MiB", "memtable_bytes": "2MiB"}
+
+    def test_a_move_waits_for_a_backup_that_would_otherwise_miss_its_copies(self):
+        """The move copies 48 MB, so the WAL cannot keep all of that."""
+        keys = ["k%03d" % number for number in range(480)]
+        for first in range(0, len(keys), 40):
+            self.write_all(random.randbytes(100000), keys[first : first + 40])
+        varve(self.east, "cluster", "shard", self.east.url, self.west.url)
+        sender = self.back_up()
+        sender.until(lambda: self.reported_backup_time(self.west) > 0)  # its revision comes first
+
+        sender.process.send_signal(signal.SIGSTOP)
+        with start_varve(self.east, "cluster", "move", "0-%d" % (SLOTS - 1), "--to=west") as move:
+            self.addCleanup(move.kill)
+            until(
+                lambda: "waits for the continuous backup" in varve(self.east, "cluster", "status")
             )
-            # The keys of the other group are not taken for new ones.
-            self.assertRegex(done.stderr, b"(?s)only one group.*\n0 new")
+            self.assertIsNone(move.poll())
+            sender.process.send_signal(signal.SIGCONT)
+            self.assertEqual(move.wait(), VarveExit.OK)
 
-        self.assertEqual(export(self.east), content)
-
-    def check_that_the_backup_of_one_group_does_not_count_for_another(self):
-        sender = self.start_backup(list(self.nodes.values()))
-
-        sender.until(lambda: "it serves another store" in sender.log())
+        self.wait_until_backed_up(sender)
+        self.assertEqual(len(self.objects("base")), 2, sender.log())
+        self.assertIn("%d keys" % len(keys), self.run_tool("drill"))

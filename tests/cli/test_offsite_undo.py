@@ -411,6 +411,9 @@ class Shards(UndoCase):
         shard(**self.groups)
         return [self.groups["east"]]
 
+    def start_backup(self, daemons, *args):
+        return super().start_backup(daemons, "--group=east", *args)
+
     def two_keys_of_east(self):
         """Finds them by trial. It leaves the store empty."""
         for number in range(20):
@@ -430,8 +433,8 @@ class Shards(UndoCase):
         until = "--until=%d" % self.back_up()  # of east
         self.request("DELETE", "/kv/" + key)
 
-        self.undo("user/", until, "--yes", code=VarveExit.REFUSED)
-        self.assertIn("group", self.undo_stderr())
+        self.undo("user/", until, "--yes", code=VarveExit.NO_SUCH_KEY)
+        self.assertIn("--group", self.undo_stderr())
         self.undo("user/", until, "--yes", "--group=west", code=VarveExit.USAGE)
         self.assertEqual(self.content(), {})
 

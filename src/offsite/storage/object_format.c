@@ -13,11 +13,12 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/text/hex.h"
-#include "client/item_json.h"
 #include "engine/core/revision_bump.h"
 #include "json/jansson_tree.h"
+#include "json/scanner.h"
 
 #define DIGEST_LINE_BYTES (DIGEST_DIGITS + 1)
+#define LABEL_FOLDER "/group/"
 
 void object_name_write(struct object *object)
 {
@@ -33,6 +34,28 @@ void object_name_write(struct object *object)
         snprintf(object->name, sizeof object->name,
                  HISTORY_FORMAT "/changes/%016" PRIu64 "-%016" PRIu64 "-%013" PRIu64 ".zst",
                  object->history, object->since, object->last, object->time_ms);
+}
+
+void object_label_write(uint64_t history, const char *group, char ret_name[OBJECT_NAME_BYTES])
+{
+    snprintf(ret_name, OBJECT_NAME_BYTES, HISTORY_FORMAT LABEL_FOLDER "%s", history, group);
+}
+
+const char *object_label_group(const struct object *label)
+{
+    return label->name + HEX_DIGITS_ALL + strlen(LABEL_FOLDER);
+}
+
+/* Parses the name HISTORY/group/NAME. Returns false if it is another. */
+static bool label_name_parse(const char *name, struct object *object)
+{
+    char group[SLOT_NAME_BYTES];
+    if (sscanf(name, "%16" SCNx64 LABEL_FOLDER "%32s", &object->history, group) != 2 ||
+        !slot_name_is_valid(varve_slice_str(group)))
+        return false;
+    object->kind = OBJECT_LABEL;
+    object_label_write(object->history, group, object->name);
+    return strcmp(object->name, name) == 0 && object->history != 0;
 }
 
 static bool is_hex(const uint8_t *text, size_t size)
@@ -88,7 +111,7 @@ bool object_name_parse(const char *name, struct object *ret_object)
     else if (name_is(name, OBJECT_TEMPORARY_PREFIX, HEX_DIGITS_ALL))
         ret_object->kind = OBJECT_TEMPORARY;
     else
-        return history_object_name_parse(name, ret_object);
+        return label_name_parse(name, ret_object) || history_object_name_parse(name, ret_object);
 
     return snprintf(ret_object->name, sizeof ret_object->name, "%s", name) < (int)OBJECT_NAME_BYTES;
 }
@@ -218,15 +241,16 @@ struct changes_reader {
     bool in_commit;    /* that line has announced more */
 };
 
-/* True if `change` may be the next line of the object: it is a put with a value, a delete or a
- * range deletion, and its time and revision fit the object's name and the line before it. */
+/* True if `change` may be the next line of the object: it is a put with a value, a delete, a
+ * range deletion or a handover, and its time and revision fit the object's name and the line before
+ * it. */
 static bool is_valid_next_change(const struct changes_reader *reader,
                                  const struct varve_client_change *change)
 {
     const uint64_t revision = change->item.revision;
     const bool is_put = change->kind == VARVE_CLIENT_CHANGE_PUT;
     if (!is_put && change->kind != VARVE_CLIENT_CHANGE_DELETE &&
-        change->kind != VARVE_CLIENT_CHANGE_DELETE_RANGE)
+        change->kind != VARVE_CLIENT_CHANGE_DELETE_RANGE && change->kind != CHANGE_HANDOVER)
         return false;
     if (change->time_ms == 0 || change->time_ms > reader->object->time_ms ||
         (is_put && change->item.value.data == NULL))
@@ -275,4 +299,19 @@ enum varve_status changes_decode(const struct object *object, struct varve_slice
     if (status == VARVE_OK && (content.size > 0 || reader.in_commit))
         return status_raise(VARVE_CORRUPT);
     return status;
+}
+
+enum varve_status change_read_map(const struct varve_client_change *handover,
+                                  struct slot_map *ret_map)
+{
+    return slot_map_parse(scanner_find_member(handover->json, "map"), ret_map, NULL);
+}
+
+void change_read_group(const struct varve_client_change *change, char ret_group[SLOT_NAME_BYTES])
+{
+    const struct varve_slice name =
+        scanner_string_content(scanner_find_member(change->json, "group"));
+    ret_group[0] = '\0';
+    if (slot_name_is_valid(name))
+        *slice_copy((uint8_t *)ret_group, name) = '\0';
 }

@@ -10,11 +10,15 @@
 #include <varve/client.h>
 
 #include "base/buf.h"
+#include "client/item_json.h"
 #include "format/backup_list.h"
+#include "json/slot_map.h"
 
 #define OBJECT_MARK_PREFIX "varve-bucket-"
 #define OBJECT_MARK_NAME OBJECT_MARK_PREFIX "1" /* the number is the version of the layout */
 #define OBJECT_MARK_ENCRYPTED OBJECT_MARK_PREFIX "1-encrypted-" /* the key's id follows */
+/* A second mark, beside one of those: the bucket has labels, which version 1 would overlook. */
+#define OBJECT_MARK_GROUPS OBJECT_MARK_PREFIX "2"
 #define OBJECT_FILE_PREFIX "files/"
 #define OBJECT_TEMPORARY_PREFIX "tmp/"
 #define OBJECT_NAME_BYTES 96u /* with the NUL */
@@ -32,8 +36,9 @@ enum object_kind {
     OBJECT_TEMPORARY, /* an object of a folder that is not written completely */
     OBJECT_BASE,
     OBJECT_CHANGES,
-    OBJECT_FORK, /* a server was at this revision while the bucket had higher ones */
-    OBJECT_IDLE, /* the store stayed at this revision until this time */
+    OBJECT_FORK,  /* a server was at this revision while the bucket had higher ones */
+    OBJECT_IDLE,  /* the store stayed at this revision until this time */
+    OBJECT_LABEL, /* the folder has all commits of this group of a sharded store */
 };
 
 struct object {
@@ -52,6 +57,10 @@ struct object {
 
 /* Sets the name of an object of a history from the other members. */
 void object_name_write(struct object *object);
+/* Writes the name of the label that says that the folder `history` is of this group. */
+void object_label_write(uint64_t history, const char *group, char ret_name[OBJECT_NAME_BYTES]);
+/* Returns the group that a label names. It borrows from the object. */
+const char *object_label_group(const struct object *label);
 /* Fills `ret_object` from an object's name. Returns false for a name that is not varve's. */
 bool object_name_parse(const char *name, struct object *ret_object);
 
@@ -88,11 +97,17 @@ MUST_CHECK enum varve_status base_decode(struct varve_slice content, struct base
 /* Writes the name of the object that has the file with this index. Returns `ret_name`. */
 const char *base_file_name(const struct base *base, size_t index, char ret_name[OBJECT_NAME_BYTES]);
 
-/* Calls `each` for every put, delete and range deletion in the content of `object`, and returns the
- * first status that is not VARVE_OK. VARVE_CORRUPT: a line is malformed, a revision is out of order
- * or outside the object's range, a time is later than the object's, or the last commit is not
- * whole. VARVE_NO_MEMORY. */
+/* Calls `each` for every put, delete, range deletion and handover in the content of `object`, and
+ * returns the first status that is not VARVE_OK. VARVE_CORRUPT: a line is malformed, a revision is
+ * out of order or outside the object's range, a time is later than the object's, or the last commit
+ * is not whole. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status changes_decode(const struct object *object, struct varve_slice content,
                                             varve_client_change_fn each, void *context);
+
+/* Parses the map in a line of the kind CHANGE_HANDOVER. Fails like slot_map_parse. */
+MUST_CHECK enum varve_status change_read_map(const struct varve_client_change *handover,
+                                             struct slot_map *ret_map);
+/* Copies the member "group" of a line, such as a handover. It is empty if there is no valid one. */
+void change_read_group(const struct varve_client_change *change, char ret_group[SLOT_NAME_BYTES]);
 
 #endif

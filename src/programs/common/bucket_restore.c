@@ -2,10 +2,12 @@
 #include "programs/common/bucket_restore.h"
 
 #include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
 
-#include "base/command_line_flags.h"
 #include "base/minmax.h"
 #include "base/text/decimal.h"
+#include "engine/core/store_dir.h"
 #include "offsite/recovery_target.h"
 #include "offsite/recovery_window.h"
 #include "offsite/timeline.h"
@@ -13,6 +15,7 @@
 #include "os/utc.h"
 #include "programs/common/print_line.h"
 #include "programs/common/progress.h"
+#include "programs/common/scratch_dir.h"
 
 static void log_line(void *context, enum varve_log_level level, const char *text)
 {
@@ -72,29 +75,11 @@ static bool print_diverged_timelines(const struct bucket_restore *job)
     return has_timelines;
 }
 
-/* Tells the user why no history (the id of a store) could be chosen, and lists the periods that the
- * bucket can restore. `matches` is the number of histories that may be meant. Returns VARVE_END,
- * which callers treat as wrong usage, unless the listing fails. */
-static enum varve_status ask_for_history(const struct bucket_restore *job, size_t matches,
-                                         struct varve_error *ret_error)
+/* Lists the periods that the bucket can restore, after the user has been told to choose. Returns
+ * VARVE_END, which callers treat as wrong usage, unless the listing fails. */
+static enum varve_status list_choices(const struct bucket_restore *job,
+                                      struct varve_error *ret_error)
 {
-    if (job->history != NULL)
-        SAY(job, "%s has no history %s", job->address, job->history);
-    else if (matches == 0)
-        SAY(job,
-            "%s is not a backup of this server, whose history is " HISTORY_FORMAT
-            ". If you do want the values of another store, name it with --history",
-            job->address, job->store);
-    else if (print_diverged_timelines(job))
-        SAY(job,
-            "the store was rolled back, or has lost writes; choose one of these timelines with "
-            "--history. The newest may be an old snapshot of the machine");
-    else
-        SAY(job,
-            "%s has %zu stores; choose one with --history. The newest may be an "
-            "empty one that has started in place of the lost one",
-            job->address, matches);
-
     char line[RECOVERY_WINDOW_TEXT_BYTES];
     struct recovery_windows windows = {0};
     const enum varve_status status =
@@ -106,12 +91,62 @@ static enum varve_status ask_for_history(const struct bucket_restore *job, size_
     return status == VARVE_OK ? VARVE_END : status;
 }
 
+/* Asks the user to choose among `matches` histories of one store, or of `group` if that is not
+ * NULL. */
+static enum varve_status ask_for_history(const struct bucket_restore *job, size_t matches,
+                                         const char *group, struct varve_error *ret_error)
+{
+    if (print_diverged_timelines(job))
+        SAY(job,
+            "the store was rolled back, or has lost writes; choose one of these timelines with "
+            "--history. The newest may be an old snapshot of the machine");
+    else if (group != NULL)
+        SAY(job,
+            "%s has %zu stores that may be the group %s; choose one with --history, which you can "
+            "repeat for other groups",
+            job->address, matches, group);
+    else
+        SAY(job,
+            "%s has %zu stores; choose one with --history. The newest may be an "
+            "empty one that has started in place of the lost one",
+            job->address, matches);
+    return list_choices(job, ret_error);
+}
+
+/* Choosing folders */
+
+/* Whether the two folders cannot both be restored: they are of the same group, or one is of a whole
+ * store. */
+static bool are_rivals(const struct history *a, const struct history *b)
+{
+    return a->group == NULL || b->group == NULL || strcmp(a->group, b->group) == 0;
+}
+
+static bool rival_is_chosen(const struct bucket_restore *job, const struct history *history)
+{
+    for (size_t i = 0; i < job->folder_count; i++) {
+        if (are_rivals(&job->folders[i].timeline, history))
+            return true;
+    }
+    return false;
+}
+
+/* Whether --group rules the folder out. */
+static bool is_of_other_group(const struct bucket_restore *job, const struct history *history)
+{
+    if (job->group == NULL)
+        return false;
+    if (history->group == NULL)
+        return !job->group_may_be_unlabeled;
+    return strcmp(history->group, job->group) != 0;
+}
+
 /* Selects a whole history for the restore. If a server and its clone have both written to it, asks
  * the user to choose one of those timelines instead, and returns VARVE_END. */
 static enum varve_status use_history(struct bucket_restore *job, const struct history *history,
                                      struct varve_error *ret_error)
 {
-    job->timeline = *history;
+    job->folders[job->folder_count++].timeline = *history;
     const enum varve_status status =
         timeline_check(&job->catalog, history, &job->request.log, ret_error);
     if (status != VARVE_CONFLICT)
@@ -123,57 +158,118 @@ static enum varve_status use_history(struct bucket_restore *job, const struct hi
     return VARVE_END;
 }
 
-/* Selects what the user has named with --history. That is a history's id in hexadecimal, or
+/* Selects what the user has named with one --history. That is a history's id in hexadecimal, or
  * ID.REVISION for the timeline within that history which ends at this revision. */
-static enum varve_status choose_named_history(struct bucket_restore *job,
+static enum varve_status choose_named_history(struct bucket_restore *job, const char *name,
                                               struct varve_error *ret_error)
 {
     char *rest = NULL;
     int64_t end = 0;
-    const struct history *history =
-        catalog_find_history(&job->catalog, strtoull(job->history, &rest, 16));
-    if (history != NULL && *rest == '\0')
-        return use_history(job, history, ret_error);
-    if (history != NULL && *rest == '.' && digits_read_signed(varve_slice_str(rest + 1), &end))
-        return timeline_select(&job->catalog, history, (uint64_t)end, &job->timeline_memory,
-                               &job->timeline, ret_error);
-    return ask_for_history(job, /* matches */ 0, ret_error);
-}
-
-/* Selects the history if the user has named none: the only one in the bucket, or the only one of
- * job->store if that is set. If there is not exactly one, asks the user and returns VARVE_END. */
-static enum varve_status choose_only_history(struct bucket_restore *job,
-                                             struct varve_error *ret_error)
-{
-    const struct history *match = NULL;
-    size_t matches = 0;
-    for (size_t i = 0; i < job->catalog.history_count; i++) {
-        if (job->store == 0 || timeline_share_store(job->catalog.histories[i].id, job->store)) {
-            match = &job->catalog.histories[i];
-            matches++;
-        }
+    const struct history *history = catalog_find_history(&job->catalog, strtoull(name, &rest, 16));
+    const bool has_end = *rest == '.' && digits_read_signed(varve_slice_str(rest + 1), &end);
+    if (history == NULL || (*rest != '\0' && !has_end)) {
+        SAY(job, "%s has no history %s", job->address, name);
+        return list_choices(job, ret_error);
     }
-    if (matches != 1)
-        return ask_for_history(job, matches, ret_error);
-    return use_history(job, match, ret_error);
+
+    /* The same options may serve to restore one group after the other. */
+    if (history->group != NULL && is_of_other_group(job, history))
+        return VARVE_OK;
+    if (is_of_other_group(job, history) || rival_is_chosen(job, history)) {
+        SAY(job, "--history %s does not fit the other options: name at most one for each group",
+            name);
+        return list_choices(job, ret_error);
+    }
+
+    if (!has_end)
+        return use_history(job, history, ret_error);
+    struct restored_folder *folder = &job->folders[job->folder_count++];
+    return timeline_select(&job->catalog, history, (uint64_t)end, &folder->memory,
+                           &folder->timeline, ret_error);
 }
 
-/* Whether the time lies in the future, both by this machine's clock and by all that the bucket has
- * of the history. A server's clock may have been ahead. */
-static bool is_future(const struct history *history, uint64_t time_ms)
+static bool is_of_a_server(const struct bucket_restore *job, const struct history *history)
 {
-    uint64_t latest_ms = env_wall_ms(env_posix());
-    for (size_t i = 0; i < history->base_count + history->changes_count; i++)
-        latest_ms =
-            max_u64(latest_ms, history->bases[i].time_ms); /* the changes follow the bases */
-    return time_ms != RESTORE_NO_LIMIT && time_ms > latest_ms + RECOVERY_TARGET_SKEW_MS;
+    for (size_t i = 0; i < job->server_count; i++) {
+        if (timeline_share_store(history->id, job->servers[i].history))
+            return true;
+    }
+    return false;
+}
+
+/* Whether the folder is of a group that has left the store of the servers. No server can vouch for
+ * it, so another labeled folder must be known to be meant. */
+static bool is_of_former_group(const struct bucket_restore *job, const struct history *history)
+{
+    if (history->group == NULL)
+        return false;
+    for (size_t i = 0; i < job->server_count; i++) {
+        if (strcmp(job->servers[i].group, history->group) == 0)
+            return false;
+    }
+    for (size_t i = 0; i < job->catalog.history_count; i++) {
+        if (job->catalog.histories[i].group != NULL &&
+            is_of_a_server(job, &job->catalog.histories[i]))
+            return true;
+    }
+    return job->histories->given;
+}
+
+/* Whether the folder may be meant, beside those that are chosen already. */
+static bool is_candidate(const struct bucket_restore *job, const struct history *history)
+{
+    return !is_of_other_group(job, history) && !rival_is_chosen(job, history) &&
+           (job->server_count == 0 || is_of_a_server(job, history) ||
+            is_of_former_group(job, history));
+}
+
+/* Selects each folder that the user has not named, but that is the only one of its store or group.
+ * If there are several, asks the user and returns VARVE_END. */
+static enum varve_status choose_remaining_histories(struct bucket_restore *job,
+                                                    struct varve_error *ret_error)
+{
+    const struct history *const first = job->catalog.histories;
+    const struct history *const end = first + job->catalog.history_count;
+    for (const struct history *history = first; history < end; history++) {
+        if (!is_candidate(job, history))
+            continue;
+        size_t matches = 0; /* this one counts too */
+        for (const struct history *other = first; other < end; other++)
+            matches += are_rivals(history, other) && is_candidate(job, other);
+        if (matches > 1)
+            return ask_for_history(job, matches, history->group, ret_error);
+        RETURN_UNLESS_OK(use_history(job, history, ret_error));
+    }
+    return VARVE_OK;
+}
+
+/* Fills job->folders. VARVE_END: the user has been told to choose. */
+static enum varve_status choose_folders(struct bucket_restore *job, struct varve_error *ret_error)
+{
+    job->folders = calloc(job->catalog.history_count, sizeof *job->folders);
+    if (job->folders == NULL)
+        return error_no_memory(ret_error);
+    for (size_t i = 0; i < job->histories->number; i++)
+        RETURN_UNLESS_OK(choose_named_history(job, job->histories->texts[i], ret_error));
+    RETURN_UNLESS_OK(choose_remaining_histories(job, ret_error));
+    if (job->folder_count > 0)
+        return VARVE_OK;
+
+    if (job->server_count == 0 || (job->group != NULL && catalog_has_label(&job->catalog, NULL) &&
+                                   !catalog_has_label(&job->catalog, job->group)))
+        SAY(job, "%s has no backup of the group %s", job->address, job->group);
+    else
+        SAY(job,
+            "%s is not a backup of this server, whose history is " HISTORY_FORMAT
+            ". If you do want the values of another store, name it with --history",
+            job->address, job->servers[0].history);
+    return list_choices(job, ret_error);
 }
 
 enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_error *ret_error)
 {
     job->request.log = (struct log){.write = log_line, .context = job};
     job->request.catalog = &job->catalog;
-    job->request.history = &job->timeline;
     job->request.until_revision = job->request.until_ms = RESTORE_NO_LIMIT;
     if (job->until != NULL && !parse_until(job->until, &job->request)) {
         SAY(job,
@@ -192,14 +288,21 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
     if (job->catalog.history_count == 0)
         return bucket_fail(&job->bucket, NULL, VARVE_NOT_FOUND, ret_error,
                            "there is no backup here");
-    if (job->history != NULL)
-        RETURN_UNLESS_OK(choose_named_history(job, ret_error));
-    else
-        RETURN_UNLESS_OK(choose_only_history(job, ret_error));
+    RETURN_UNLESS_OK(choose_folders(job, ret_error));
 
-    /* A local time with a Z would give the newest state, with the very mistake to be undone. */
+    const uint64_t end_ms = groups_sort_latest_first(job->folders, job->folder_count);
+    job->joins_groups = job->folders[0].timeline.group != NULL && job->group == NULL;
+    if (job->folder_count > 1 && job->request.until_revision != RESTORE_NO_LIMIT) {
+        SAY(job, "each group has revisions of its own, so give %s a time, or add --group",
+            job->until_option);
+        return VARVE_END;
+    }
+
+    /* A local time with a Z would give the newest state, with the very mistake to be undone.
+     * The bucket's own times count too, because a server's clock may have been ahead. */
     char now[UTC_TEXT_BYTES];
-    if (!is_future(&job->timeline, job->request.until_ms))
+    const uint64_t latest_ms = max_u64(env_wall_ms(env_posix()), end_ms) + RECOVERY_TARGET_SKEW_MS;
+    if (job->request.until_ms == RESTORE_NO_LIMIT || job->request.until_ms <= latest_ms)
         return VARVE_OK;
     SAY(job, "%s %s is in the future; it is now %s. Check the date and the time zone",
         job->until_option, job->until, utc_format(env_wall_ms(env_posix()), now));
@@ -208,30 +311,143 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
 
 void bucket_restore_close(struct bucket_restore *job)
 {
-    buf_deinit(&job->timeline_memory);
+    for (size_t i = 0; i < job->folder_count; i++)
+        buf_deinit(&job->folders[i].memory);
+    free(job->folders);
     catalog_deinit(&job->catalog);
     bucket_close(&job->bucket);
+}
+
+/* Restoring */
+
+enum varve_status bucket_restore_folder(struct bucket_restore *job, struct restore_request request,
+                                        struct restored_folder *folder, const char *store_path,
+                                        struct varve_error *ret_error)
+{
+    struct progress progress = {0};
+    request.history = &folder->timeline;
+    request.map = &folder->map;
+    request.progress = show_progress;
+    request.context = &progress;
+
+    const enum varve_status status =
+        restore_from_bucket(&request, store_path, &folder->result, ret_error);
+    progress_end(&progress);
+    if (status != VARVE_OK)
+        return status;
+    restore_find_slots(&folder->map, folder->timeline.group, &folder->slots);
+
+    if (folder->result.passed_future)
+        SAY(job, "warning: a clock was ahead, and was set back before that time. The restore "
+                 "includes the commits of that period; to stop before them, give a revision");
+    if (folder->result.is_ambiguous)
+        SAY(job, "warning: a clock was set back, so that time has occurred twice. "
+                 "The restore stops at the first; for the second, give a revision");
+    return VARVE_OK;
+}
+
+/* Restores a folder like bucket_restore_folder, and says how far a group has got. A sender may have
+ * stopped long ago, and its folder would still fit the others. */
+static enum varve_status restore_and_report(struct bucket_restore *job, struct env *env,
+                                            struct restored_folder *folder, const char *path,
+                                            struct varve_error *ret_error)
+{
+    struct restore_request request = job->request;
+    request.env = env;
+    const enum varve_status status = bucket_restore_folder(job, request, folder, path, ret_error);
+    if (!job->joins_groups)
+        return status;
+
+    char time[UTC_TEXT_BYTES];
+    const char *group = folder->timeline.group;
+    if (status == VARVE_OK)
+        SAY(job, "group %s has %u slots, at revision %" PRIu64 " of %s", group,
+            slot_set_count(&folder->slots), folder->result.revision,
+            utc_format(folder->result.time_ms, time));
+    else if (folder->result.lacks_base)
+        SAY(job, "group %s is left out: %s", group, ret_error->text);
+    else
+        SAY(job, "group %s cannot be restored", group);
+    return status;
+}
+
+enum varve_status bucket_restore_each(struct bucket_restore *job, const char *path, struct env *env,
+                                      restored_folder_fn use, void *context,
+                                      struct varve_error *ret_error)
+{
+    const bool keeps_dir = access(path, F_OK) == 0;
+    for (size_t i = 0; i < job->folder_count; i++) {
+        struct restored_folder *folder = &job->folders[i];
+        enum varve_status status = restore_and_report(job, env, folder, path, ret_error);
+
+        /* A group may have joined the store later. If it had slots, they are missed below. */
+        if (status != VARVE_OK && job->joins_groups && folder->result.lacks_base)
+            continue;
+        if (status != VARVE_OK)
+            return status;
+
+        /* No sender follows a removed group, so its folder may keep its slots for ever. */
+        if (groups_supersede(job->folders, i, folder)) {
+            SAY(job, "group %s is left out: other groups have taken all its slots since",
+                folder->timeline.group);
+            folder->slots = (struct slot_set){0};
+        } else {
+            status = use(context, path, folder, ret_error);
+        }
+        const enum varve_status removed =
+            store_dir_destroy(path, env_posix(), keeps_dir, status == VARVE_OK ? ret_error : NULL);
+        RETURN_UNLESS_OK(status);
+        RETURN_UNLESS_OK(removed);
+    }
+
+    if (!job->joins_groups)
+        return VARVE_OK;
+    return groups_check_coverage(job->folders, job->folder_count, &job->bucket, ret_error);
+}
+
+/* The plain store into which the groups are copied. */
+struct joining {
+    struct bucket_restore *job;
+    struct scratch scratch; /* for one group at a time */
+    struct varve_db *db;
+};
+
+static enum varve_status copy_group(void *context, const char *path,
+                                    const struct restored_folder *folder,
+                                    struct varve_error *ret_error)
+{
+    struct joining *joining = context;
+    struct restore_request request = joining->job->request;
+    request.history = &folder->timeline;
+    request.env = &joining->scratch.disk.env;
+    return group_copy_keys(&request, path, &folder->slots, joining->db,
+                           joining->job->stop_requested, ret_error);
+}
+
+/* The callback of staged_dir_build_store: leaves a store with the keys of all groups in `path`. */
+static enum varve_status join_groups(void *context, const char *path, struct varve_error *ret_error)
+{
+    struct joining *joining = context;
+    struct bucket_restore *job = joining->job;
+    enum varve_status status =
+        restore_open_store(&job->request, path, /* creates */ true, &joining->db, ret_error);
+    if (status == VARVE_OK)
+        status = bucket_restore_each(job, joining->scratch.path, &joining->scratch.disk.env,
+                                     copy_group, joining, ret_error);
+    return restore_close_store(path, joining->db, status, ret_error);
 }
 
 enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
                                      struct varve_error *ret_error)
 {
-    struct progress progress = {0};
-    struct restore_request request = job->request;
-    request.progress = show_progress;
-    request.context = &progress;
+    if (!job->joins_groups)
+        return bucket_restore_folder(job, job->request, job->folders, store_path, ret_error);
 
+    struct joining joining = {.job = job};
+    RETURN_UNLESS_OK(scratch_create(&joining.scratch, "group", ret_error));
     const enum varve_status status =
-        restore_from_bucket(&request, store_path, &job->result, ret_error);
-    progress_end(&progress);
-    if (status != VARVE_OK)
-        return status;
-
-    if (job->result.passed_future)
-        SAY(job, "warning: a clock was ahead, and was set back before that time. The restore "
-                 "includes the commits of that period; to stop before them, give a revision");
-    if (job->result.is_ambiguous)
-        SAY(job, "warning: a clock was set back, so that time has occurred twice. "
-                 "The restore stops at the first; for the second, give a revision");
-    return VARVE_OK;
+        staged_dir_build_store(env_posix(), store_path, join_groups, &joining, ret_error);
+    const enum varve_status removed =
+        scratch_remove(&joining.scratch, status == VARVE_OK ? ret_error : NULL);
+    return status != VARVE_OK ? status : removed;
 }

@@ -1,42 +1,72 @@
 /*
  * programs/common/bucket_restore.h: a restore from a bucket, as the commands offer it. It reads
- * --until and --history, lists the choices if there are several, and prints progress and warnings
- * to stderr. Not thread safe.
+ * --until, --history and --group, lists the choices if there are several, and prints progress and
+ * warnings to stderr. Not thread safe.
  */
 #ifndef PROGRAMS_COMMON_BUCKET_RESTORE_H
 #define PROGRAMS_COMMON_BUCKET_RESTORE_H
 
-#include "offsite/restore.h"
+#include "base/command_line_flags.h"
+#include "offsite/base_backup.h"
+#include "offsite/group_restore.h"
 
 struct bucket_restore {
     const char *program; /* begins each message */
     const char *address;
-    const char *key_file, *until, *history; /* as the user gave them, or NULL */
-    const char *until_option;               /* the name under which the user gave `until` */
-    uint64_t store; /* without `history`, the history id of the store that is meant; 0: any */
+    const char *key_file, *until, *group; /* as the user gave them, or NULL */
+    const struct flag_value *histories;   /* --history, of the kind FLAG_TEXTS */
+    const char *until_option;             /* the name under which the user gave `until` */
+    bool group_may_be_unlabeled; /* a folder without a label may be meant, despite `group` */
+    /* Unless `histories` names others, only backups of these servers or groups are meant. Without
+     * any, all are. */
+    const struct server_position *servers;
+    size_t server_count;
     const atomic_bool *stop_requested; /* may be NULL */
 
     /* The caller may set `above`, `salvage`, `env` and the keys. bucket_restore_open sets the
-     * others. */
+     * others, except those that differ between the folders. */
     struct restore_request request;
-    struct restore_result result;
+
+    /* The chosen folders: one, or one for each group. */
+    struct restored_folder *folders;
+    size_t folder_count;
+    bool joins_groups; /* they are labeled, and together have to be the whole store */
 
     /* What the request borrows from. */
     struct bucket bucket;
     struct catalog catalog;
-    struct history timeline;
-    struct buf timeline_memory;
 };
 
-/* Prepares a restore: lists the bucket, and chooses which store's history to restore, and up to
+/* Prepares a restore: lists the bucket, and chooses which folders to restore, and up to
  * where. VARVE_END: an option is wrong or missing, and the user has been told. Fails like
  * bucket_open and catalog_read. Call bucket_restore_close after any status. */
 MUST_CHECK enum varve_status bucket_restore_open(struct bucket_restore *job,
                                                  struct varve_error *ret_error);
 void bucket_restore_close(struct bucket_restore *job);
 
-/* Restores what bucket_restore_open has chosen to the new store `store_path`, and sets `result`.
- * Prints progress and warnings. Fails like restore_from_bucket. */
+/* The next three restore what bucket_restore_open has chosen, set the folders' results, and print
+ * progress and warnings. They fail like restore_from_bucket, and the last two like
+ * groups_check_coverage. */
+
+/* Restores one folder to the new store `store_path`, with `request` in place of the job's. */
+MUST_CHECK enum varve_status bucket_restore_folder(struct bucket_restore *job,
+                                                   struct restore_request request,
+                                                   struct restored_folder *folder,
+                                                   const char *store_path,
+                                                   struct varve_error *ret_error);
+
+/* Does something with the closed store in `path`, to which `folder` has been restored. */
+typedef enum varve_status (*restored_folder_fn)(void *context, const char *path,
+                                                const struct restored_folder *folder,
+                                                struct varve_error *ret_error);
+/* Restores the folders in turn to `path`, calls `use` for each, and removes it again. So there has
+ * to be room for only one group. `env` tells the room. Also fails like `use`. */
+MUST_CHECK enum varve_status bucket_restore_each(struct bucket_restore *job, const char *path,
+                                                 struct env *env, restored_folder_fn use,
+                                                 void *context, struct varve_error *ret_error);
+
+/* Creates the new store `store_path`. Groups are joined into a plain store without a map, each by
+ * way of a temporary store. */
 MUST_CHECK enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
                                                 struct varve_error *ret_error);
 

@@ -31,7 +31,7 @@ static const struct flag flags[CLUSTER_FLAG_COUNT] = {
     [CLUSTER_FLAG_FROM] = {"from", FLAG_TEXT, "BACKUP",
                            "with --again: restore this backup or bucket"},
     [CLUSTER_FLAG_UNTIL] = {"until", FLAG_TEXT, "WHEN", "with --from: stop at a time or revision"},
-    [CLUSTER_FLAG_HISTORY] = {"history", FLAG_TEXT, "ID", "with --from: which store to restore"},
+    [CLUSTER_FLAG_HISTORY] = {"history", FLAG_TEXTS, "ID", "with --from: which store to restore"},
     [CLUSTER_FLAG_ABOVE] = {"above", FLAG_COUNT, "REVISION",
                             "with --from: skip far past this revision", 0, (UINT64_C(1) << 52) - 1},
     [CLUSTER_FLAG_KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "with --from: the bucket's key"},

@@ -9,6 +9,7 @@
 
 #include <varve/iterator.h>
 
+#include "base/minmax.h"
 #include "engine/core/store_dir.h"
 #include "engine/db.h"
 #include "os/utc.h"
@@ -19,16 +20,18 @@
 #include "programs/tool/replace_check.h"
 #include "programs/tool/tool.h"
 
-/* Both commands begin with the same flags, which `cluster init` passes in this order. */
-enum { UNTIL, HISTORY, ABOVE, KEY_FILE, SALVAGE, REPLACE, MAX_AGE = SALVAGE };
+/* Both commands begin with the same flags. `cluster init` passes the first four, in this order. */
+enum { UNTIL, HISTORY, ABOVE, KEY_FILE, GROUP, SALVAGE, REPLACE, MAX_AGE = SALVAGE };
 #define COMMON_FLAGS                                                                               \
     [UNTIL] = {"until", FLAG_TEXT, "WHEN",                                                         \
                "stop at a time (2026-03-01T14:05Z), an age (1h) or a revision"},                   \
-    [HISTORY] = {"history", FLAG_TEXT, "ID", "which store to restore, if the bucket has several"}, \
+    [HISTORY] = {"history", FLAG_TEXTS, "ID",                                                      \
+                 "which store or group to take, if there are several"},                            \
     [ABOVE] = {"above",    FLAG_COUNT,                                                             \
                "REVISION", "let new revisions continue far above this one",                        \
                0,          REPLACE_ABOVE_MAX},                                                     \
-    [KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "the key of an encrypted bucket"}
+    [KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "the key of an encrypted bucket"},                \
+    [GROUP] = {"group", FLAG_TEXT, "NAME", "of a sharded store: only this group, with its map"}
 
 static const struct flag restore_flags[] = {
     COMMON_FLAGS,
@@ -44,6 +47,7 @@ struct restoration {
     const struct tool_command *command;
     const char *source, *store;
     const struct flag_value *values;
+    const char *cluster; /* for `cluster init`: the name of the cluster that gets the store */
     bool salvage;
     uint64_t above;          /* new revisions continue far above this one */
     struct env *scratch;     /* of a drill, which must leave room on its disk; otherwise NULL */
@@ -53,7 +57,9 @@ struct restoration {
     char summary[200]; /* such as "revision 42, 3 files, 4711 bytes" */
     bool has_damage;   /* a base was damaged, so the restore has used an older one */
     bool has_loss;     /* only with `salvage` */
-    uint64_t time_ms;  /* of the restored state */
+    uint64_t time_ms;  /* of the restored state; in a sharded store, of the oldest group's */
+    uint64_t keys;     /* that a drill has counted */
+    bool is_unusable;  /* a drill has restored a store that fails its checks */
 };
 
 static atomic_bool stop_requested;
@@ -103,12 +109,14 @@ static int restore_backup(struct restoration *job)
 
     /* Some options work only on a bucket. If the source is missing, the restore below says that. */
     const bool needs_bucket = job->values[UNTIL].given || job->values[HISTORY].given ||
-                              job->values[KEY_FILE].given || job->salvage;
+                              job->values[KEY_FILE].given || job->values[GROUP].given ||
+                              job->salvage;
     if (needs_bucket && access(job->source, F_OK) == 0)
         return tool_refuse(
-            job->command, "--until, --history, --key-file and --salvage need a bucket to which "
-                          "`varve backup to` has sent its first base, not a single backup. If this "
-                          "used to be a bucket, somebody has replaced it, so do not trust it");
+            job->command,
+            "--until, --history, --group, --key-file and --salvage need a bucket to which "
+            "`varve backup to` has sent its first base, not a single backup. If this "
+            "used to be a bucket, somebody has replaced it, so do not trust it");
 
     /* Check the size first. If the backup cannot be read, the restore below says why. */
     if (job->scratch != NULL && varve_backup_read(job->source, &info, NULL) == VARVE_OK &&
@@ -131,8 +139,9 @@ static int restore_backup(struct restoration *job)
 
 /* Prints a warning for each gap in the bucket's changes before the restored base (the full backup
  * at `base_revision`). Usually a gap only means that the backup was interrupted. But a server that
- * was reset to a snapshot of its machine can leave the same trace, and has lost writes. */
-static void warn_of_gaps(const struct history *history, uint64_t base_revision)
+ * was reset to a snapshot of its machine can leave the same trace, and has lost writes.
+ * `where` names the folder. */
+static void warn_of_gaps(const struct history *history, uint64_t base_revision, const char *where)
 {
     /* Follow the changes from the oldest base on. */
     struct chain chain = chain_begin(history, &history->bases[0]);
@@ -145,62 +154,143 @@ static void warn_of_gaps(const struct history *history, uint64_t base_revision)
 
         char from[UTC_TEXT_BYTES], to[UTC_TEXT_BYTES];
         print_line(stderr,
-                   "varve-tool: warning: the bucket has a gap from revision %" PRIu64
-                   " (%s) to %" PRIu64 " (%s). If the server was reset to a snapshot then, "
+                   "varve-tool: warning: %s has a gap from revision %" PRIu64 " (%s) to %" PRIu64
+                   " (%s). If the server was reset to a snapshot then, "
                    "--until %" PRIu64 " gives the state that it has lost",
-                   before.revision, utc_format(before.time_ms, from), chain.revision,
+                   where, before.revision, utc_format(before.time_ms, from), chain.revision,
                    utc_format(chain.time_ms, to), before.revision);
     }
 }
 
-/* After a successful restore, prints warnings about commits that the bucket may lack. */
-static void warn_of_missing_commits(const struct bucket_restore *restore)
+/* After a successful restore of a folder, prints warnings about commits that it may lack. */
+static void warn_of_missing_commits(const struct bucket_restore *restore,
+                                    const struct restored_folder *folder)
 {
-    char time[UTC_TEXT_BYTES];
-    warn_of_gaps(restore->request.history, restore->result.base_revision);
-    if (restore->result.is_at_end && restore->request.until_ms != RESTORE_NO_LIMIT)
+    char time[UTC_TEXT_BYTES], where[32 + SLOT_NAME_BYTES] = "the bucket";
+    if (folder->timeline.group != NULL)
+        snprintf(where, sizeof where, "the backup of group %s", folder->timeline.group);
+    warn_of_gaps(&folder->timeline, folder->result.base_revision, where);
+    if (folder->result.is_at_end && restore->request.until_ms != RESTORE_NO_LIMIT)
         print_line(stderr,
-                   "varve-tool: warning: the bucket has no commit after %s; if there were any "
+                   "varve-tool: warning: %s has no commit after %s; if there were any "
                    "before the time that you gave, they were not sent. A running backup sends "
                    "them within its --interval, so then try again",
-                   utc_format(restore->result.time_ms, time));
+                   where, utc_format(folder->result.time_ms, time));
 }
 
-/* Restores from the bucket job->source to job->store, and sets the results in `job`. Prints any
- * failure, and returns the exit code. */
+/* Writes job->summary for a successful restore from a bucket. */
+static void summarize(struct restoration *job, const struct bucket_restore *restore)
+{
+    char time[UTC_TEXT_BYTES], part[64 + SLOT_NAME_BYTES] = "";
+    const struct restored_folder *folder = restore->folders;
+    (void)utc_format(job->time_ms, time);
+    if (restore->joins_groups) {
+        snprintf(job->summary, sizeof job->summary, "all groups, the oldest as of %s", time);
+        return;
+    }
+
+    /* Version 0.5.0 has kept each group in a bucket of its own, without a label. */
+    if (folder->timeline.group != NULL)
+        snprintf(part, sizeof part, "only the group %s, with %u slots, at ", folder->timeline.group,
+                 slot_set_count(&folder->slots));
+    else if (folder->result.has_own_map)
+        snprintf(part, sizeof part, "only one group of a sharded store, at ");
+    snprintf(job->summary, sizeof job->summary, "%srevision %" PRIu64 " of %s", part,
+             folder->result.revision, time);
+}
+
+/* Sets the results in `job` from those of the restored folders, and prints their warnings. */
+static void collect_results(struct restoration *job, const struct bucket_restore *restore)
+{
+    job->time_ms = UINT64_MAX;
+    for (size_t i = 0; i < restore->folder_count; i++) {
+        const struct restored_folder *folder = &restore->folders[i];
+        job->has_damage |= folder->result.damaged_bases > 0;
+        job->has_loss |= folder->result.has_loss;
+
+        /* A group without slots adds nothing to the store. It may have been removed long ago. */
+        if (restore->joins_groups && slot_set_count(&folder->slots) == 0)
+            continue;
+        job->time_ms = min_u64(job->time_ms, folder->result.time_ms);
+        warn_of_missing_commits(restore, folder);
+    }
+    summarize(job, restore);
+}
+
+/* Verifies the restored store, opens it with the default options, and adds its keys to `*keys`. The
+ * count shows the user whether this is the store that was meant. VARVE_CANCELLED: a signal has
+ * arrived. */
+static enum varve_status verify_and_count_keys(const char *path, struct env *env, uint64_t *keys,
+                                               struct varve_error *ret_error)
+{
+    struct varve_db *db = NULL;
+    struct varve_verify_report report = {0};
+    RETURN_UNLESS_OK(varve_verify(path, NULL, NULL, &report, ret_error));
+    RETURN_UNLESS_OK(db_open(path, NULL, env, /* stepped */ false, &db, ret_error));
+
+    const struct varve_iterator_options options = {.keys_only = true};
+    struct varve_iterator *iterator = NULL;
+    enum varve_status status = varve_iterator_new(db, &options, &iterator);
+    if (status == VARVE_OK)
+        status = varve_iterator_seek_first(iterator);
+    for (; status == VARVE_OK; ++*keys) {
+        if (atomic_load(&stop_requested))
+            status = VARVE_CANCELLED;
+        else
+            status = varve_iterator_next(iterator);
+    }
+    varve_iterator_free(iterator);
+
+    const enum varve_status closed = varve_close(db);
+    return status == VARVE_END ? closed : status; /* VARVE_END: all keys are counted */
+}
+
+/* The callback of a drill for each restored folder. */
+static enum varve_status drill_folder(void *context, const char *path,
+                                      const struct restored_folder *folder,
+                                      struct varve_error *ret_error)
+{
+    struct restoration *job = context;
+    const enum varve_status status =
+        verify_and_count_keys(path, job->scratch, &job->keys, ret_error);
+    job->is_unusable = status != VARVE_OK;
+    return status;
+}
+
+/* Restores from the bucket job->source to job->store, and sets the results in `job`. A drill also
+ * verifies and removes what it has restored. Prints any failure, and returns the exit code. */
 static int restore_bucket(struct restoration *job)
 {
-    char time[UTC_TEXT_BYTES];
     struct varve_error error = {0};
-    struct bucket_restore restore = {
-        .program = "varve-tool",
-        .address = job->source,
-        .key_file = job->values[KEY_FILE].text,
-        .until = job->values[UNTIL].text,
-        .until_option = "--until",
-        .history = job->values[HISTORY].text,
-        .stop_requested = &stop_requested,
-        .request = {.above = job->above, .env = job->scratch, .salvage = job->salvage}};
+    struct bucket_restore restore = {.program = "varve-tool",
+                                     .address = job->source,
+                                     .key_file = job->values[KEY_FILE].text,
+                                     .until = job->values[UNTIL].text,
+                                     .until_option = "--until",
+                                     .histories = &job->values[HISTORY],
+                                     .group = job->cluster != NULL ? job->cluster
+                                                                   : job->values[GROUP].text,
+                                     .group_may_be_unlabeled = job->cluster != NULL,
+                                     .stop_requested = &stop_requested,
+                                     .request = {.above = job->above, .salvage = job->salvage}};
     enum varve_status status = bucket_restore_open(&restore, &error);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && job->command == &tool_drill)
+        status = bucket_restore_each(&restore, job->store, job->scratch, drill_folder, job, &error);
+    else if (status == VARVE_OK)
         status = bucket_restore_run(&restore, job->store, &error);
     if (status == VARVE_OK)
-        warn_of_missing_commits(&restore);
+        collect_results(job, &restore);
     bucket_restore_close(&restore);
 
     if (status == VARVE_END) /* an option is wrong or missing, and the user has been told */
         return TOOL_USAGE;
+    if (job->is_unusable)
+        return report_failure("the restored store cannot be used", status, &error);
     if (status == VARVE_CORRUPT && !job->salvage)
         print_line(stderr, "varve-tool: the bucket is incomplete or damaged; restore --salvage "
                            "gives all that is intact");
     if (status != VARVE_OK)
         return report_failure("the restore failed", status, &error);
-
-    job->has_damage = restore.result.damaged_bases > 0;
-    job->has_loss = restore.result.has_loss;
-    job->time_ms = restore.result.time_ms;
-    snprintf(job->summary, sizeof job->summary, "revision %" PRIu64 " of %s",
-             restore.result.revision, utc_format(job->time_ms, time));
     return TOOL_OK;
 }
 
@@ -308,13 +398,13 @@ static int refuse_store_as_source(const struct restoration *job)
     return TOOL_CANNOT;
 }
 
-/* Restores the backup or bucket operands[0] to the store operands[1]. Returns the exit code. */
-static int run_restore(char **operands, const struct flag_value *values)
+int tool_restore_for_cluster(char **operands, const struct flag_value *values, const char *cluster)
 {
     struct restoration job = {&tool_restore,
                               operands[0],
                               operands[1],
                               values,
+                              .cluster = cluster,
                               .salvage = values[SALVAGE].given,
                               .above = values[ABOVE].number};
     if (is_store(job.source))
@@ -338,32 +428,10 @@ static int run_restore(char **operands, const struct flag_value *values)
     return result;
 }
 
-/* Verifies the restored store, opens it with the default options, and counts its keys. The count
- * shows the user whether this is the store that was meant. VARVE_CANCELLED: a signal has
- * arrived. */
-static enum varve_status verify_and_count_keys(const char *path, struct env *env,
-                                               uint64_t *ret_keys, struct varve_error *ret_error)
+/* Restores the backup or bucket operands[0] to the store operands[1]. Returns the exit code. */
+static int run_restore(char **operands, const struct flag_value *values)
 {
-    struct varve_db *db = NULL;
-    struct varve_verify_report report = {0};
-    RETURN_UNLESS_OK(varve_verify(path, NULL, NULL, &report, ret_error));
-    RETURN_UNLESS_OK(db_open(path, NULL, env, /* stepped */ false, &db, ret_error));
-
-    const struct varve_iterator_options options = {.keys_only = true};
-    struct varve_iterator *iterator = NULL;
-    enum varve_status status = varve_iterator_new(db, &options, &iterator);
-    if (status == VARVE_OK)
-        status = varve_iterator_seek_first(iterator);
-    for (*ret_keys = 0; status == VARVE_OK; ++*ret_keys) {
-        if (atomic_load(&stop_requested))
-            status = VARVE_CANCELLED;
-        else
-            status = varve_iterator_next(iterator);
-    }
-    varve_iterator_free(iterator);
-
-    const enum varve_status closed = varve_close(db);
-    return status == VARVE_END ? closed : status; /* VARVE_END: all keys are counted */
+    return tool_restore_for_cluster(operands, values, NULL);
 }
 
 /* Checks the time of the restored state against --max-age, and returns the exit code. A time far in
@@ -382,14 +450,30 @@ static int check_age(uint64_t time_ms, const struct flag_value *max_age)
     return TOOL_DAMAGED;
 }
 
+/* Restores the single backup job->source, verifies the store, and removes it again. `keeps_dir`:
+ * its folder was there before. Prints any failure, and returns the exit code. */
+static int drill_backup(struct restoration *job, bool keeps_dir)
+{
+    struct varve_error error = {0}, remove_error = {0};
+    const int result = restore_backup(job);
+    if (result != TOOL_OK)
+        return result;
+    const enum varve_status status =
+        verify_and_count_keys(job->store, job->scratch, &job->keys, &error);
+    const enum varve_status removed =
+        store_dir_destroy(job->store, env_posix(), keeps_dir, &remove_error);
+    if (status != VARVE_OK)
+        return report_failure("the restored store cannot be used", status, &error);
+    if (removed != VARVE_OK)
+        return tool_fail("the restored store cannot be removed", removed, &remove_error);
+    return TOOL_OK;
+}
+
 /* Tests a backup or bucket: restores it to `store`, verifies and opens that, and removes it again.
  * Returns the exit code. */
 static int drill(const char *source, const char *store, const struct flag_value *values)
 {
-    struct varve_error error = {0}, remove_error = {0};
-    uint64_t keys = 0;
     const bool keeps_dir = access(store, F_OK) == 0; /* the drill has not created it */
-
     char path[FILENAME_BYTES_MAX];
     struct scratch_env disk;
     snprintf(path, sizeof path, "%s", store);
@@ -403,19 +487,13 @@ static int drill(const char *source, const char *store, const struct flag_value 
                               .scratch = &disk.env,
                               .scratch_dir = dir};
 
-    const int result = restore(&job);
+    const int result = bucket_is_at(source) ? restore_bucket(&job) : drill_backup(&job, keeps_dir);
     if (result != TOOL_OK)
         return result;
-    enum varve_status status = verify_and_count_keys(store, &disk.env, &keys, &error);
-    enum varve_status removed = store_dir_destroy(store, env_posix(), keeps_dir, &remove_error);
-    if (status != VARVE_OK)
-        return report_failure("the restored store cannot be used", status, &error);
-    if (removed != VARVE_OK)
-        return tool_fail("the restored store cannot be removed", removed, &remove_error);
 
     /* Even damage that the restore has worked around fails the drill, so that it gets fixed. */
     print_line(stdout, "%s can be restored%s: %s, %" PRIu64 " keys", source,
-               job.has_damage ? ", but only from an older base" : "", job.summary, keys);
+               job.has_damage ? ", but only from an older base" : "", job.summary, job.keys);
     if (job.has_damage)
         return TOOL_DAMAGED;
     return check_age(job.time_ms, &values[MAX_AGE]);

@@ -130,14 +130,15 @@ static enum varve_status restore_store(struct setup_job *job)
                        "that do not respond must stay off until they have joined it.");
 
     /* Run `varve-tool restore`. Our last four flags, from --until on, are its first four. Its other
-     * two, --salvage and --replace, fall on the unused values behind ours, and so are unset. */
-    _Static_assert(CLUSTER_FLAG_COUNT + 2 <= TOOL_FLAGS_MAX, "restore reads two more values");
+     * three fall on the unused values behind ours, and so are unset. */
+    _Static_assert(CLUSTER_FLAG_COUNT + 3 <= TOOL_FLAGS_MAX, "restore reads three more values");
     char *operands[] = {(char *)TEXT_OF(job, FROM), path, NULL};
     struct flag_value values[TOOL_FLAGS_MAX];
     memcpy(values, job->values, sizeof values);
     struct flag_value *above = &values[CLUSTER_FLAG_ABOVE];
     above->number = replace_choose_above(job->service.config.data_dir, above->number);
-    if (tool_restore.run(operands, &values[CLUSTER_FLAG_UNTIL]) != TOOL_OK) {
+    if (tool_restore_for_cluster(operands, &values[CLUSTER_FLAG_UNTIL], job->settings.cluster) !=
+        TOOL_OK) {
         (void)rmdir(path); /* a restore that fails leaves it empty */
         return REFUSE(job, "nothing was changed");
     }

@@ -369,6 +369,44 @@ class BucketCase(unittest.TestCase):
         }
         return server
 
+    def start_s3(self, program):
+        """Runs "minio" or "rclone" as the endpoint of S3. Returns the BadLink in front of it."""
+        port = harness.free_port()
+        self.folder = self.dir / "s3/bucket/shop"
+        self.folder.parent.mkdir(parents=True)
+        if program == "minio":
+            args = ["server", "--address=127.0.0.1:%d" % port, "--certs-dir", self.dir / "certs"]
+        else:
+            args = [
+                "serve",
+                "s3",
+                "--addr=127.0.0.1:%d" % port,
+                "--auth-key",
+                ",".join(AWS_KEYS.values()),
+            ]
+            (self.folder / "0").mkdir(parents=True)
+            for number in range(1001):  # so varve's objects are on the second page of a listing
+                (self.folder / "0" / ("other %d" % number)).touch()
+        env = dict(
+            zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), AWS_KEYS.values()),
+            MINIO_BROWSER="off",
+            MINIO_UPDATE="off",
+        )
+        server = subprocess.Popen(
+            [program, *args, "--quiet", self.dir / "s3"],
+            env=harness.clean_env(env),
+            stderr=subprocess.DEVNULL,
+        )
+        self.addCleanup(server.wait)
+        self.addCleanup(server.kill)
+
+        def listens():
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", port)) == 0
+
+        harness.until(listens)
+        return self.serve_as_s3(BadLink(port))
+
 
 class ServerCase(BucketCase):
     """A BucketCase with one running daemon."""

@@ -495,7 +495,7 @@ static const struct subcommand subcommands[] = {
     [RM] = {"rm", "NAME", "remove a backup from the server", "monday", 1, 1},
     [TO] = {"to", "BUCKET --keep TIME", "back up continuously: copy the store and each change",
             "s3://my-bucket/shop --keep 14d", 1, 1,
-            WITH(keep) | WITH(interval) | WITH(every) | WITH(key_file),
+            WITH(keep) | WITH(interval) | WITH(every) | WITH(group) | WITH(key_file),
             .required_options = WITH(keep), .details = bucket_help},
     [KEY] = {"key", "", "print a new key for encrypting a bucket", "",
              .details = "To save it: (umask 077 && set -C && varve backup key > backup.key)\n"},
@@ -507,7 +507,8 @@ static const struct subcommand subcommands[] = {
               .details = bucket_help},
     [VERSIONS] = {"versions", "BUCKET KEY", "list the values that a key has had",
                   "s3://my-bucket/shop user/2 --since 1h", 2, 2,
-                  WITH(since) | WITH(history) | WITH(key_file), .details = bucket_help},
+                  WITH(since) | WITH(history) | WITH(group) | WITH(key_file),
+                  .details = bucket_help},
     {NULL},
 };
 

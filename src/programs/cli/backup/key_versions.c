@@ -3,11 +3,16 @@
  * bucket. It walks over the changes as a restore does. A base is a full backup, and large. So it is
  * read only if the changes do not tell the key's value: at the beginning, and after a gap. Even
  * then, only the tables that may have the key are downloaded.
+ *
+ * The folder of a group also has what a move writes while the key is another group's: its copies
+ * before a handover, and its deletion after one. Those changes are followed, but get no rows.
  */
+#include <stdlib.h>
 #include <string.h>
 
 #include "base/text/log_escape.h"
 #include "client/item_json.h"
+#include "client/shard_groups.h"
 #include "engine/db.h"
 #include "offsite/recovery_target.h"
 #include "offsite/storage/prefetch.h"
@@ -48,7 +53,9 @@ struct row {
 struct lister {
     struct cli *cli;
     struct varve_slice key;
-    struct bucket_restore source; /* its limit is the moment of --since */
+    struct bucket_restore source;        /* its limit is the moment of --since */
+    const struct history *history;       /* the chosen folder */
+    struct restored_folder *base_folder; /* for restoring one base at a time */
     struct varve_error error;
     bool has_damage;
     struct prefetch *prefetch; /* of the changes */
@@ -59,6 +66,7 @@ struct lister {
     uint64_t revision;     /* of the last commit that was read */
     size_t base;           /* index of the base that tells the value, while that is unknown */
     struct row current;    /* the key's state after that commit */
+    bool is_foreign;       /* after that commit, the key belongs to another group */
     bool is_printed;       /* `current` has been printed, or needs no row */
     enum row_kind printed_kind; /* of the last row that is no gap */
     uint64_t printed_revision;  /* of that row */
@@ -130,7 +138,7 @@ static enum varve_status print_row(struct lister *lister, const struct row *row)
 static enum varve_status print_current(struct lister *lister)
 {
     struct row *current = &lister->current;
-    if (lister->is_printed || current->kind == ROW_UNKNOWN)
+    if (lister->is_printed || current->kind == ROW_UNKNOWN || lister->is_foreign)
         return VARVE_OK;
     lister->is_printed = true;
 
@@ -189,10 +197,10 @@ static enum varve_status read_key_from_store(struct lister *lister, const struct
     return VARVE_OK;
 }
 
-/* Restores the full backup `base` into a temporary store, and sets lister->current to the key's
- * state there. That store's clock stands at the time of the base, so that it still has a key which
- * has expired since. */
-static enum varve_status read_key_from_base(struct lister *lister, const struct object *base)
+/* Restores the full backup `base` into a temporary store, and sets lister->base_folder. With
+ * `reads_key`, sets lister->current to the key's state there. That store's clock stands at the time
+ * of the base, so that it still has a key which has expired since. */
+static enum varve_status read_base(struct lister *lister, const struct object *base, bool reads_key)
 {
     struct scratch scratch;
     RETURN_UNLESS_OK(scratch_create(&scratch, "versions", &lister->error));
@@ -202,36 +210,68 @@ static enum varve_status read_key_from_base(struct lister *lister, const struct 
 
     /* Restore a history that consists of only this base. Otherwise the restore might apply changes
      * to an older base, which gives keys new revisions. */
-    const struct history only = {
-        .id = base->history, .bases = base, .base_count = 1, .highest = base->last};
-    const struct restore_request saved = lister->source.request;
-    lister->source.request.history = &only;
-    lister->source.request.until_revision = lister->source.request.until_ms = RESTORE_NO_LIMIT;
-    lister->source.request.start = lister->key;
-    lister->source.request.end = key_bound_slice(&end);
-    lister->source.request.env = &scratch.disk.env;
+    lister->base_folder->timeline = (struct history){.id = base->history,
+                                                     .group = lister->history->group,
+                                                     .bases = base,
+                                                     .base_count = 1,
+                                                     .highest = base->last};
+    struct restore_request request = lister->source.request;
+    request.until_revision = request.until_ms = RESTORE_NO_LIMIT;
+    request.start = lister->key;
+    request.end = key_bound_slice(&end);
+    request.env = &scratch.disk.env;
 
     progress_erase(&lister->progress); /* the restore shows its own */
-    enum varve_status status = bucket_restore_run(&lister->source, scratch.path, &lister->error);
-    if (status == VARVE_OK)
+    enum varve_status status = bucket_restore_folder(&lister->source, request, lister->base_folder,
+                                                     scratch.path, &lister->error);
+    if (status == VARVE_OK && reads_key)
         status = read_key_from_store(lister, base, scratch.path, &scratch.disk.env);
     if (scratch_remove(&scratch, &lister->error) != VARVE_OK)
         status = VARVE_IO;
-    lister->source.request = saved;
     return status;
+}
+
+/* Whether a group with this map, which may have no groups, lacks the key's slot. */
+static bool is_foreign_in(const struct lister *lister, const struct slot_map *map)
+{
+    struct slot_set slots = {0};
+    restore_find_slots(map, lister->history->group, &slots);
+    return !slot_set_has(&slots, slot_of_key(lister->key));
+}
+
+/* Sets lister->is_foreign for lister->revision, where the changes begin or continue after a gap. It
+ * takes the map of the next base, and undoes the handovers in between. */
+static enum varve_status read_owner(struct lister *lister)
+{
+    const struct history *history = lister->history;
+    if (history->group == NULL || lister->base == history->base_count)
+        return VARVE_OK;
+    const enum varve_status status =
+        read_base(lister, &history->bases[lister->base], /* reads_key */ false);
+    lister->has_damage |= status == VARVE_CORRUPT;
+    if (status != VARVE_OK)
+        return status == VARVE_CORRUPT ? VARVE_OK : status;
+
+    struct slot_map *map = &lister->base_folder->map;
+    const int self = slot_map_find(map, varve_slice_str(history->group));
+    while (self >= 0 && map->handovers.count > 0 &&
+           map->handovers.at[map->handovers.count - 1].revision > lister->revision)
+        slot_map_undo_handover(map, (unsigned)self);
+    lister->is_foreign = is_foreign_in(lister, map);
+    return VARVE_OK;
 }
 
 /* Prints the value that the key has at `revision`, unless that has been printed. If no change has
  * told the value, reads it from a base (a full backup) that is not later than `revision`. */
 static enum varve_status print_value_at(struct lister *lister, uint64_t revision)
 {
-    const struct history *history = lister->source.request.history;
+    const struct history *history = lister->history;
     while (lister->current.kind == ROW_UNKNOWN && lister->base < history->base_count &&
            history->bases[lister->base].last <= revision) {
         /* If a base is damaged, the restore has printed that. The next base will do, because no
          * change has touched the key up to `revision`. */
         const enum varve_status status =
-            read_key_from_base(lister, &history->bases[lister->base++]);
+            read_base(lister, &history->bases[lister->base++], /* reads_key */ true);
         if (status == VARVE_CORRUPT)
             lister->has_damage = true;
         else if (status != VARVE_OK)
@@ -279,6 +319,38 @@ static enum varve_status apply_change(struct lister *lister,
     return VARVE_OK;
 }
 
+/* Follows a handover. If the key leaves the group or arrives in it, says so. */
+static enum varve_status apply_handover(struct lister *lister,
+                                        const struct varve_client_change *handover)
+{
+    struct slot_map *map = &lister->base_folder->map;
+    const enum varve_status status = change_read_map(handover, map);
+    if (status != VARVE_OK)
+        return error_set(&lister->error, status, "a map of slots in the bucket cannot be read");
+    const bool is_foreign = is_foreign_in(lister, map);
+    const uint64_t revision = handover->item.revision;
+    if (is_foreign == lister->is_foreign)
+        return VARVE_OK;
+
+    /* The last value of a key that leaves needs its row. That of one that arrives is a copy, which
+     * counts from the handover on. */
+    const char *other =
+        map->handovers.count > 0 ? map->handovers.at[map->handovers.count - 1].other_group : "NAME";
+    if (revision >= lister->first_listed) {
+        char time[UTC_TEXT_BYTES];
+        RETURN_UNLESS_OK(print_value_at(lister, revision - 1));
+        progress_erase(&lister->progress);
+        cli_note("at %s the key has moved %s group %s; --group %s lists its %s values",
+                 utc_format(handover->time_ms, time), is_foreign ? "to" : "here from", other, other,
+                 is_foreign ? "later" : "earlier");
+    }
+    lister->is_foreign = is_foreign;
+    lister->is_printed = false;
+    lister->current.revision = revision;
+    lister->current.time_ms = handover->time_ms;
+    return VARVE_OK;
+}
+
 /* Takes the next change from the bucket, and applies it if it affects the key. VARVE_END: that has
  * failed, and lister->error says why. */
 static enum varve_status handle_change(void *context, const struct varve_client_change *change)
@@ -288,7 +360,12 @@ static enum varve_status handle_change(void *context, const struct varve_client_
     /* The base, or an object that overlaps this one, had the commit already. */
     if (change->item.revision <= lister->revision)
         return VARVE_OK;
-    if (change_affects_key(change, lister->key) && apply_change(lister, change) != VARVE_OK)
+    enum varve_status status = VARVE_OK;
+    if (change->kind == CHANGE_HANDOVER)
+        status = apply_handover(lister, change);
+    else if (change_affects_key(change, lister->key))
+        status = apply_change(lister, change);
+    if (status != VARVE_OK)
         return VARVE_END;
     if (!change->more)
         lister->revision = change->item.revision;
@@ -310,6 +387,7 @@ static enum varve_status print_gap(struct lister *lister, const struct chain *fr
     lister->revision = to->revision;
     while (lister->base < history->base_count && history->bases[lister->base].last < to->revision)
         lister->base++;
+    RETURN_UNLESS_OK(read_owner(lister));
 
     /* If the store is known to have been idle after its last commit, the gap begins that much
      * later. */
@@ -359,9 +437,10 @@ static enum varve_status read_changes(struct lister *lister, const struct object
  * time. Prints a row for each value of the key, and for each gap. */
 static enum varve_status list_changes(struct lister *lister)
 {
-    const struct history *history = lister->source.request.history;
+    const struct history *history = lister->history;
     struct chain chain = chain_begin(history, &history->bases[lister->base]);
     lister->revision = chain.revision;
+    RETURN_UNLESS_OK(read_owner(lister));
     RETURN_UNLESS_OK(prefetch_changes(lister, chain));
     for (;;) {
         const struct chain before = chain;
@@ -388,7 +467,7 @@ static enum varve_status list_changes(struct lister *lister)
 static enum varve_status choose_start(struct lister *lister)
 {
     const struct restore_request *request = &lister->source.request;
-    const struct history *history = request->history;
+    const struct history *history = lister->history;
     if (history->base_count == 0)
         return bucket_fail(&lister->source.bucket, NULL, VARVE_NOT_FOUND, &lister->error,
                            "has no base of the history " HISTORY_FORMAT, history->id);
@@ -413,11 +492,42 @@ static enum varve_status choose_start(struct lister *lister)
     return VARVE_OK;
 }
 
+/* Chooses the folder to list. Of several groups, that is the one that has the key at present, which
+ * only the server knows. VARVE_END: the user has been told to choose. */
+static enum varve_status choose_folder(struct lister *lister)
+{
+    const struct bucket_restore *source = &lister->source;
+    lister->history = &source->folders[0].timeline;
+    lister->base_folder = calloc(1, sizeof *lister->base_folder);
+    if (lister->base_folder == NULL)
+        return error_no_memory(&lister->error);
+    if (source->folder_count == 1)
+        return VARVE_OK;
+
+    struct varve_client *client = lister->cli->store->client;
+    if (client != NULL && groups_refresh(client, /* asks_all */ false) == VARVE_OK) {
+        const struct group *owner =
+            &client->groups->at[client->groups->owners[slot_of_key(lister->key)]];
+        for (size_t i = 0; i < source->folder_count; i++) {
+            lister->history = &source->folders[i].timeline;
+            if (strcmp(lister->history->group, owner->listed.name) == 0)
+                return VARVE_OK;
+        }
+        cli_note("the key belongs to group %s, which has no backup here", owner->listed.name);
+    } else if (client != NULL) {
+        cli_note("cannot ask which group has the key: %s", client->failure.text);
+    }
+    cli_note("the bucket has several groups; choose one with --group");
+    return VARVE_END;
+}
+
 /* Opens the bucket, prints the versions of the key, and says where the bucket ends. Returns the
  * exit status. */
 static enum cli_exit list_versions(struct lister *lister)
 {
     enum varve_status status = bucket_restore_open(&lister->source, &lister->error);
+    if (status == VARVE_OK)
+        status = choose_folder(lister);
     if (status == VARVE_END) /* an option is wrong, and that has been printed */
         return CLI_USAGE;
     if (status == VARVE_OK)
@@ -437,7 +547,9 @@ static enum cli_exit list_versions(struct lister *lister)
 
     /* The server may have later changes, so say how far the list goes, also after a success. */
     char time[UTC_TEXT_BYTES];
-    const struct history *history = lister->source.request.history;
+    const struct history *history = lister->history;
+    if (lister->printed_kind == ROW_UNKNOWN && lister->is_foreign)
+        cli_note("the key has not belonged to group %s in this period", history->group);
     const enum cli_exit result = output_end(lister->has_damage ? CLI_OTHER : CLI_OK);
     if (result == CLI_PIPE_CLOSED)
         return result;
@@ -456,7 +568,8 @@ enum cli_exit cli_backup_versions(struct cli *cli, const char *address, char *ke
                                        .key_file = TEXT_OF(cli, key_file),
                                        .until = TEXT_OF(cli, since),
                                        .until_option = "--since",
-                                       .history = TEXT_OF(cli, history),
+                                       .histories = VALUE_OF(cli, history),
+                                       .group = TEXT_OF(cli, group),
                                        .stop_requested = cli_defer_stop()}};
     if (!cli_read_key(cli, key, &lister.key))
         return CLI_USAGE;
@@ -465,6 +578,7 @@ enum cli_exit cli_backup_versions(struct cli *cli, const char *address, char *ke
 
     const enum cli_exit result = list_versions(&lister);
     prefetch_free(lister.prefetch);
+    free(lister.base_folder);
     buf_deinit(&lister.download);
     bucket_restore_close(&lister.source);
     buf_deinit(&lister.current.value);

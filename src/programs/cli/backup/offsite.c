@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "offsite/recovery_window.h"
-#include "offsite/sender.h"
+#include "offsite/store_sender.h"
 #include "offsite/timeline.h"
 #include "os/memory/heap.h"
 #include "programs/cli/backup/subcommands.h"
@@ -54,6 +54,7 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
 {
     const struct job_options options = {.address = address,
                                         .key_file = TEXT_OF(cli, key_file),
+                                        .group = TEXT_OF(cli, group),
                                         .interval_ms = NUMBER_OF(cli, interval),
                                         .every_ms = NUMBER_OF(cli, every),
                                         .keep_ms = NUMBER_OF(cli, keep),
@@ -83,7 +84,7 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
 
-    if (sender_run(cli->store->client, &options, &error) != VARVE_OK)
+    if (store_sender_run(cli->store->client, &options, &error) != VARVE_OK)
         return cli_fail_error(&error);
     return CLI_OK;
 }
@@ -105,6 +106,8 @@ static enum varve_status print_windows_json(const struct recovery_windows *windo
     for (size_t i = 0; i < windows->count; i++) {
         const struct recovery_window *window = &windows->at[i];
         json_t *entry = json_pack("{s:o}", "history", tree_id(window->history));
+        if (window->group != NULL)
+            tree_set(&entry, "group", tree_text(window->group));
         tree_set(&entry, "first_revision", tree_uint(window->first_revision));
         tree_set(&entry, "first_time_ms", tree_uint(window->first_ms));
         tree_set(&entry, "last_revision", tree_uint(window->last_revision));

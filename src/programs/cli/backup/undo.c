@@ -13,7 +13,6 @@
 #include "base/slice.h"
 #include "base/text/log_escape.h"
 #include "engine/db.h"
-#include "engine/replica/api.h"
 #include "os/env.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/backup/undo_source.h"
@@ -64,6 +63,11 @@ static enum cli_exit fail_scratch(enum varve_status status)
 static void record_difference(struct undo *undo, enum difference kind, struct varve_slice key,
                               uint64_t revision)
 {
+    /* The backup of one group says nothing about other slots, even if it has leftovers of a
+     * move. */
+    if (!slot_set_has(&undo->source.slots, slot_of_key(key)))
+        return;
+
     if (undo->found[kind].count < EXAMPLES)
         (void)escape_short(key, undo->found[kind].examples[undo->found[kind].count]);
     undo->found[kind].count++;
@@ -299,11 +303,6 @@ static enum cli_exit undo_from(struct undo *undo, const char *path)
     if (db_open(path, NULL, undo->source.env, /* stepped */ false, &db, &error) != VARVE_OK)
         return cli_fail_error(&error);
 
-    /* Only a group of a sharded store has metadata, which is its map of slots. */
-    if (varve_metadata_revision(db) != 0)
-        cli_note("warning: this backup holds only one group of a sharded store; run "
-                 "undo for the backup of each group, with --group");
-
     const struct varve_iterator_options options = {
         .start = undo->source.prefix, .end = undo->source.end, .fill_cache = true};
     undo->plan = create_plan_file(path);
@@ -337,6 +336,7 @@ enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix
         return cli_fail(CLI_USAGE, "give either a prefix, or --all for all keys");
     if (!cli_read_range(cli, prefix != NULL ? 1 : 0, &prefix, &undo.range))
         return CLI_USAGE;
+    undo.range.group = NULL; /* --group names that of the backup; its keys may be anywhere now */
     if (undo.range.prefix.size > VARVE_KEY_BYTES_MAX)
         return cli_fail(CLI_USAGE, "the prefix is too long: a key has at most %u bytes",
                         (unsigned)VARVE_KEY_BYTES_MAX);

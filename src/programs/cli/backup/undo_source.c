@@ -3,24 +3,94 @@
 #include "programs/cli/backup/undo_source.h"
 
 #include <errno.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 #include <varve/backup.h>
 
 #include "client/file_download.h"
+#include "client/shard_groups.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/partial_restore.h"
+#include "engine/db.h"
 #include "offsite/timeline.h"
 #include "programs/common/bucket_restore.h"
 
 #define BACKUPS_ROUTE "/admin/backups"
 
-static enum varve_status read_server_position(const struct undo_source *source,
+/* Asks for the history and the revision of the group with this name, or with "" of the server. */
+static enum varve_status read_server_position(const struct undo_source *source, const char *group,
                                               struct server_position *ret_position)
 {
-    return server_ask_about(source->cli->store->client, source->prefix, TEXT_OF(source->cli, group),
-                            ret_position);
+    RETURN_UNLESS_OK(server_ask_about(source->cli->store->client, source->prefix,
+                                      group[0] != '\0' ? group : NULL, ret_position));
+    snprintf(ret_position->group, sizeof ret_position->group, "%s", group);
+    return VARVE_OK;
+}
+
+/* Fills source->servers. */
+static enum varve_status read_servers(struct undo_source *source)
+{
+    struct varve_client *client = source->cli->store->client;
+    struct group *asked = NULL;
+    const enum varve_status status = groups_read(client, &client->named, &asked);
+    if (status != VARVE_OK && client->failure.http_status == 404) /* the store is not sharded */
+        return read_server_position(source, "", &source->servers[source->server_count++]);
+    if (status != VARVE_OK)
+        return status;
+
+    /* A group without slots may have been turned off already. */
+    for (unsigned i = 0; i < asked->map->group_count; i++) {
+        const enum varve_status read = read_server_position(source, asked->map->groups[i].name,
+                                                            &source->servers[source->server_count]);
+        if (read == VARVE_OK)
+            source->server_count++;
+        else if (memchr(asked->map->owners, (int)i, SLOT_COUNT) != NULL)
+            return read;
+    }
+    return VARVE_OK;
+}
+
+/* Returns the server or group whose store has this history, or NULL. */
+static const struct server_position *find_server(const struct undo_source *source, uint64_t history)
+{
+    for (size_t i = 0; i < source->server_count; i++) {
+        if (timeline_share_store(source->servers[i].history, history))
+            return &source->servers[i];
+    }
+    return NULL;
+}
+
+/* Sets source->slots for a backup of the store `history` that does not name its group: a single
+ * backup, or a folder without a label. If `has_own_map`, it is of a group, and `map` is that map.
+ * Fails if it has only a part of the prefix, unless --group asks for that. */
+static enum cli_exit choose_slots(struct undo_source *source, uint64_t history,
+                                  const struct slot_map *map, bool has_own_map)
+{
+    const char *named = TEXT_OF(source->cli, group);
+    const struct server_position *server = find_server(source, history);
+    const char *group = server != NULL && server->group[0] != '\0' ? server->group : named;
+    if (named != NULL && strcmp(named, group) != 0)
+        return cli_fail(CLI_USAGE, "%s is a backup of the group %s, not %s", source->address, group,
+                        named);
+    if (!has_own_map) {
+        restore_find_slots(map, NULL, &source->slots);
+        return CLI_OK;
+    }
+
+    unsigned slot = 0;
+    if (group != NULL && slot_map_find(map, varve_slice_str(group)) < 0)
+        return cli_fail(CLI_USAGE, "the map in %s has no group %s", source->address, group);
+    if (group != NULL)
+        restore_find_slots(map, group, &source->slots);
+    if (named != NULL || slot_set_count(&source->slots) == SLOT_COUNT ||
+        (slot_of_prefix(source->prefix, &slot) && slot_set_has(&source->slots, slot)))
+        return CLI_OK;
+    return cli_fail(CLI_USAGE,
+                    "nothing was written: %s has only one group of a sharded store. Run undo for "
+                    "the backup of each group, with --group %s",
+                    source->address, group != NULL ? group : "NAME");
 }
 
 static void print_backup_state(uint64_t revision, uint64_t time_ms)
@@ -66,9 +136,10 @@ static enum varve_status check_first_commit(void *context, const struct varve_cl
 static bool is_unchanged_since_end(const struct undo_source *source, const struct history *history,
                                    uint64_t until_ms)
 {
-    /* source->server may be from before the moment, as with --until 0s, so read it again. */
+    /* source->servers may be from before the moment, as with --until 0s, so ask again. */
+    const struct server_position *earlier = find_server(source, history->id);
     struct server_position server = {0};
-    if (read_server_position(source, &server) != VARVE_OK ||
+    if (earlier == NULL || read_server_position(source, earlier->group, &server) != VARVE_OK ||
         !timeline_share_store(history->id, server.history))
         return false;
 
@@ -80,11 +151,32 @@ static bool is_unchanged_since_end(const struct undo_source *source, const struc
                                              .since = since,
                                              .keys_only = true,
                                              .heartbeat_s = 1,
-                                             .group = TEXT_OF(source->cli, group)};
+                                             .group =
+                                                 server.group[0] != '\0' ? server.group : NULL};
     struct unsent_search search = {.until_ms = until_ms, .last_revision = server.revision};
     const enum varve_status status =
         varve_client_follow(source->cli->store->client, &what, check_first_commit, &search);
     return status == VARVE_END && search.is_unchanged;
+}
+
+/* Fails if the restored folder may lack writes from before the moment in --until. If it ends before
+ * that, either it lags behind, or nothing was written since. Only the server can tell which. */
+static enum cli_exit check_folder_reaches(const struct undo_source *source,
+                                          const struct bucket_restore *restore,
+                                          const struct restored_folder *folder)
+{
+    char time[UTC_TEXT_BYTES];
+    if (!folder->result.is_at_end || slot_set_count(&folder->slots) == 0 ||
+        is_unchanged_since_end(source, &folder->timeline, restore->request.until_ms))
+        return CLI_OK;
+
+    const char *group = folder->timeline.group;
+    return cli_fail(CLI_OTHER,
+                    "nothing was written: the bucket ends at %s, and may lack later writes. "
+                    "If a backup of this history still runs, let it catch up; or accept that "
+                    "state with --until %" PRIu64 "%s%s",
+                    utc_format(folder->result.time_ms, time), folder->result.revision,
+                    group != NULL ? " --group " : "", group != NULL ? group : "");
 }
 
 /* Restores the open bucket into `path`, as of the moment in --until. Fails if the bucket may lack
@@ -92,25 +184,26 @@ static bool is_unchanged_since_end(const struct undo_source *source, const struc
 static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket_restore *restore,
                                        const char *path)
 {
-    char time[UTC_TEXT_BYTES];
     struct varve_error error = {0};
     const struct restore_request *request = &restore->request;
     const enum varve_status status = bucket_restore_run(restore, path, &error);
-    if (status == VARVE_NOT_FOUND && restore->catalog.history_count > 1)
+    if (status == VARVE_NOT_FOUND && restore->catalog.history_count > restore->folder_count)
         cli_note("for a time before a restore or a rollback, name the earlier "
                  "history with --history; varve backup ls BUCKET lists them");
     if (status != VARVE_OK)
         return cli_fail_error(&error);
 
-    /* If the bucket ends before the moment, either it lags behind, or nothing was written since.
-     * Only the server can tell which. */
-    if (restore->result.is_at_end &&
-        !is_unchanged_since_end(source, request->history, request->until_ms))
-        return cli_fail(CLI_OTHER,
-                        "nothing was written: the bucket ends at %s, and may lack later writes. "
-                        "If a backup of this history still runs, let it catch up; or accept that "
-                        "state with --until %" PRIu64,
-                        utc_format(restore->result.time_ms, time), restore->result.revision);
+    enum cli_exit result = CLI_OK;
+    const struct restored_folder *first = restore->folders;
+    for (size_t i = 0; result == CLI_OK && i < restore->folder_count; i++) {
+        result = check_folder_reaches(source, restore, &restore->folders[i]);
+        if (first->timeline.group != NULL)
+            slot_set_unite(&source->slots, &restore->folders[i].slots);
+    }
+    if (result == CLI_OK && first->timeline.group == NULL)
+        result = choose_slots(source, first->timeline.id, &first->map, first->result.has_own_map);
+    if (result != CLI_OK)
+        return result;
 
     /* A time such as 1h means another moment in each run, so print the absolute one. */
     if (request->until_ms != RESTORE_NO_LIMIT)
@@ -118,7 +211,10 @@ static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket
     else
         snprintf(source->until, sizeof source->until, "%" PRIu64, request->until_revision);
     fprintf(stderr, "To go back to the same time again, use --until %s\n", source->until);
-    print_backup_state(restore->result.revision, restore->result.time_ms);
+    if (restore->joins_groups) /* their revisions have been printed */
+        fprintf(stderr, "Keys compared with these groups:\n");
+    else
+        print_backup_state(first->result.revision, first->result.time_ms);
     return CLI_OK;
 }
 
@@ -132,8 +228,11 @@ static enum cli_exit restore_bucket(struct undo_source *source, const char *path
         .key_file = TEXT_OF(source->cli, key_file),
         .until = TEXT_OF(source->cli, until),
         .until_option = "--until",
-        .history = TEXT_OF(source->cli, history),
-        .store = source->server.history,
+        .histories = VALUE_OF(source->cli, history),
+        .group = TEXT_OF(source->cli, group),
+        .group_may_be_unlabeled = true,
+        .servers = source->servers,
+        .server_count = source->server_count,
         .stop_requested = source->stop_requested,
         .request = {.start = source->prefix, .end = source->end, .env = source->env}};
     const enum varve_status status = bucket_restore_open(&restore, &error);
@@ -150,7 +249,8 @@ static enum cli_exit restore_bucket(struct undo_source *source, const char *path
 
 /* Fails unless the backup in `dir` is of this server's store, or of the one whose id is in
  * --history. Otherwise sets source->until, and prints which state the backup has. */
-static enum cli_exit check_backup_history(struct undo_source *source, const char *dir)
+static enum cli_exit check_backup_history(struct undo_source *source, const char *dir,
+                                          uint64_t *ret_history)
 {
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
@@ -163,12 +263,13 @@ static enum cli_exit check_backup_history(struct undo_source *source, const char
     if (named != NULL && strcmp(named, history) != 0)
         return cli_fail(CLI_USAGE, "%s has the history %s, not %s", source->address, history,
                         named);
-    if (named == NULL && info.history != source->server.history)
+    if (named == NULL && find_server(source, info.history) == NULL)
         return cli_fail(CLI_USAGE,
                         "%s is not a backup of this server, whose history is " HISTORY_FORMAT
                         ". If you do want the values of another store, add --history %s",
-                        source->address, source->server.history, history);
+                        source->address, source->servers[0].history, history);
 
+    *ret_history = info.history;
     snprintf(source->until, sizeof source->until, "%" PRIu64, info.revision);
     print_backup_state(info.revision, info.store_time_ms);
     return CLI_OK;
@@ -179,6 +280,7 @@ struct single {
     struct undo_source *source;
     const char *path; /* of the temporary store */
     bool is_on_server;
+    uint64_t history; /* of the store of which it was made */
     struct download download;
     struct download_list served; /* if it is on the server */
     struct backup_list all, needed;
@@ -237,7 +339,7 @@ static enum cli_exit choose_files(struct single *single)
         return cli_fail_error(&error);
     enum cli_exit result = fetch_file(single, backup_list_manifest(&single->all));
     if (result == CLI_OK)
-        result = check_backup_history(source, dir);
+        result = check_backup_history(source, dir, &single->history);
     if (result != CLI_OK)
         return result;
 
@@ -254,6 +356,31 @@ static enum cli_exit choose_files(struct single *single)
         status = restore_check_room(source->env, single->path, backup_list_bytes(&single->needed),
                                     &error);
     return status == VARVE_OK ? CLI_OK : cli_fail_error(&error);
+}
+
+/* Sets source->slots by the map in the temporary store, if that has one. */
+static enum cli_exit read_slots(const struct single *single)
+{
+    struct varve_db *db = NULL;
+    struct varve_error error = {0};
+    if (db_open(single->path, NULL, single->source->env, /* stepped */ false, &db, &error) !=
+        VARVE_OK)
+        return cli_fail_error(&error);
+
+    bool has_own_map = false;
+    struct slot_map *map = malloc(sizeof *map);
+    enum varve_status status = VARVE_NO_MEMORY;
+    if (map != NULL)
+        status = restore_read_map(db, single->history, map, &has_own_map, NULL);
+    if (status != VARVE_OK)
+        (void)error_set(&error, status, "cannot read the backup's map: %s", status_reason(status));
+    status = restore_close_store(single->path, db, status, &error);
+
+    const enum cli_exit result =
+        status == VARVE_OK ? choose_slots(single->source, single->history, map, has_own_map)
+                           : cli_fail_error(&error);
+    free(map);
+    return result;
 }
 
 /* Makes a store in `path` from the single backup that source->address names. */
@@ -278,6 +405,8 @@ static enum cli_exit restore_single(struct undo_source *source, const char *path
         progress_set(&progress, progress.done + single.needed.files[i].bytes);
     }
     progress_end(&progress);
+    if (result == CLI_OK)
+        result = read_slots(&single);
 
     download_list_deinit(&single.served);
     backup_list_deinit(&single.all);
@@ -304,9 +433,11 @@ enum cli_exit undo_source_restore(struct undo_source *source, const char *path)
                         source->address);
 
     /* Read the server's history id. This also finds a wrong URL or token before a long download. */
-    const enum varve_status status = read_server_position(source, &source->server);
+    const enum varve_status status = read_servers(source);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
+    if (GIVEN(cli, group) && !GIVEN(cli, history) && source->servers[0].group[0] == '\0')
+        return cli_fail(CLI_USAGE, "--group: this store is not sharded");
     cli_warn_of_wildcard(cli, source->prefix);
 
     if (is_bucket)

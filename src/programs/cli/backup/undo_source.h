@@ -21,12 +21,16 @@ struct undo_source {
     const atomic_bool *stop_requested;
 
     /* Results */
-    struct server_position server; /* before the source was read */
-    char until[UTC_TEXT_BYTES];    /* the moment, as an absolute time or a revision */
+    /* The server, or each group of a sharded store, before the source was read. */
+    struct server_position servers[SLOT_GROUPS_MAX];
+    size_t server_count;
+    struct slot_set slots;      /* the temporary store is right only about the keys of these */
+    char until[UTC_TEXT_BYTES]; /* the moment, as an absolute time or a revision */
 };
 
 /* Restores the bucket or backup at source->address into the empty directory `path`, as a store.
- * Only its keys with the prefix are right. Prints which state that is, or why it fails. */
+ * Only its keys with the prefix and in `slots` are right. Prints which state that is, or why it
+ * fails. */
 enum cli_exit undo_source_restore(struct undo_source *source, const char *path);
 
 #endif

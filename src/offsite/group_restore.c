@@ -1,0 +1,183 @@
+/* Each group stops by its own clock and at the end of its own folder, so they may not fit
+ * together. */
+#include "offsite/group_restore.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <varve/iterator.h>
+
+#include "base/minmax.h"
+#include "engine/db.h"
+#include "os/utc.h"
+
+/* Coverage */
+
+/* Returns the time of the folder's newest object. Its changes follow its bases in one array. */
+static uint64_t end_ms(const struct history *history)
+{
+    uint64_t time_ms = 0;
+    for (size_t i = 0; i < history->base_count + history->changes_count; i++)
+        time_ms = max_u64(time_ms, history->bases[i].time_ms);
+    return time_ms;
+}
+
+static int compare_ends(const void *a, const void *b)
+{
+    const uint64_t of_a = end_ms(&((const struct restored_folder *)a)->timeline);
+    const uint64_t of_b = end_ms(&((const struct restored_folder *)b)->timeline);
+    return (of_a < of_b) - (of_a > of_b);
+}
+
+uint64_t groups_sort_latest_first(struct restored_folder *folders, size_t count)
+{
+    qsort(folders, count, sizeof *folders, compare_ends);
+    return end_ms(&folders[0].timeline);
+}
+
+bool groups_supersede(const struct restored_folder *folders, size_t count,
+                      const struct restored_folder *folder)
+{
+    struct slot_set left = folder->slots;
+    for (size_t i = 0; i < count; i++) {
+        if (folders[i].result.time_ms > folder->result.time_ms)
+            slot_set_subtract(&left, &folders[i].slots);
+    }
+    return slot_set_count(&folder->slots) > 0 && slot_set_count(&left) == 0;
+}
+
+/* Returns the first slot that is not in exactly one of the folders, or SLOT_COUNT. Sets
+ * `ret_owners` to two that have it, or to NULL. Folders whose oldest base is later than `time_ms`
+ * do not count. */
+static unsigned find_flaw(const struct restored_folder *folders, size_t count, uint64_t time_ms,
+                          const struct restored_folder *ret_owners[2])
+{
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+        size_t owners = 0;
+        ret_owners[0] = ret_owners[1] = NULL;
+        for (size_t i = 0; i < count && owners < 2; i++) {
+            if (slot_set_has(&folders[i].slots, slot) &&
+                folders[i].timeline.bases[0].time_ms <= time_ms)
+                ret_owners[owners++] = &folders[i];
+        }
+        if (owners != 1)
+            return slot;
+    }
+    return SLOT_COUNT;
+}
+
+/* Returns the time of the folder's last handover, or 0 if it has none. */
+static uint64_t last_handover_ms(const struct restored_folder *folder)
+{
+    const struct slot_handovers *handovers = &folder->map.handovers;
+    return handovers->count > 0 ? handovers->at[handovers->count - 1].time_ms : 0;
+}
+
+/* Undoes the folder's handovers from `time_ms` on. */
+static void rewind_to_before(struct restored_folder *folder, uint64_t time_ms)
+{
+    const int self = slot_map_find(&folder->map, varve_slice_str(folder->timeline.group));
+    if (self < 0) { /* the map is another group's, so its handovers are too */
+        folder->map.handovers.count = 0;
+        return;
+    }
+    while (last_handover_ms(folder) >= time_ms)
+        slot_map_undo_handover(&folder->map, (unsigned)self);
+    slot_map_slots_of(&folder->map, (unsigned)self, &folder->slots);
+}
+
+/* Undoes the handovers of all folders, the latest first, until they have each slot once. Returns
+ * the last time at which that was so, or 0 if they do not remember one. */
+static uint64_t find_earlier_time(struct restored_folder *folders, size_t count)
+{
+    for (;;) {
+        uint64_t latest_ms = 0;
+        for (size_t i = 0; i < count; i++)
+            latest_ms = max_u64(latest_ms, last_handover_ms(&folders[i]));
+        if (latest_ms == 0)
+            return 0;
+
+        const struct restored_folder *owners[2];
+        for (size_t i = 0; i < count; i++)
+            rewind_to_before(&folders[i], latest_ms);
+        if (find_flaw(folders, count, latest_ms - 1, owners) == SLOT_COUNT)
+            return latest_ms - 1;
+    }
+}
+
+enum varve_status groups_check_coverage(struct restored_folder *folders, size_t count,
+                                        const struct bucket *bucket, struct varve_error *ret_error)
+{
+    const struct restored_folder *owners[2];
+    const unsigned slot = find_flaw(folders, count, RESTORE_NO_LIMIT, owners);
+    if (slot == SLOT_COUNT)
+        return VARVE_OK;
+
+    char flaw[2 * SLOT_NAME_BYTES + 32] = "no group has";
+    if (owners[1] != NULL)
+        snprintf(flaw, sizeof flaw, "the groups %s and %s both have", owners[0]->timeline.group,
+                 owners[1]->timeline.group);
+
+    char time[UTC_TEXT_BYTES], advice[64] = "No earlier time is known to work";
+    const uint64_t earlier_ms = find_earlier_time(folders, count);
+    if (earlier_ms != 0)
+        snprintf(advice, sizeof advice, "An earlier time works: --until %s",
+                 utc_format(earlier_ms, time));
+    return bucket_fail(
+        bucket, NULL, VARVE_NOT_FOUND, ret_error,
+        "%s slot %u. Either slots were changing hands just then, or the backup of a "
+        "group lags, has ended or begins too late. --group restores a single one. %s",
+        flaw, slot, advice);
+}
+
+/* Copying */
+
+/* Copies the keys of `slots` that the iterator shows. `batch` is empty. */
+static enum varve_status copy_all(struct varve_iterator *iterator, const struct slot_set *slots,
+                                  struct varve_batch *batch, struct varve_db *to,
+                                  const atomic_bool *stop_requested)
+{
+    enum varve_status status = varve_iterator_seek_first(iterator);
+    for (; status == VARVE_OK; status = varve_iterator_next(iterator)) {
+        const struct varve_slice key = varve_iterator_key(iterator);
+        const struct varve_attributes attributes = varve_iterator_attributes(iterator);
+        if (slot_set_has(slots, slot_of_key(key)))
+            RETURN_UNLESS_OK(
+                varve_batch_put_with(batch, key, varve_iterator_value(iterator), &attributes));
+        if (varve_batch_bytes(batch) < RESTORE_BATCH_BYTES)
+            continue;
+
+        if (stop_requested != NULL && atomic_load(stop_requested))
+            return status_raise(VARVE_CANCELLED);
+        RETURN_UNLESS_OK(varve_write(to, batch, VARVE_SYNC_OFF, NULL));
+        varve_batch_clear(batch);
+    }
+
+    if (status != VARVE_END)
+        return status;
+    return varve_batch_count(batch) > 0 ? varve_write(to, batch, VARVE_SYNC_OFF, NULL) : VARVE_OK;
+}
+
+enum varve_status group_copy_keys(const struct restore_request *request, const char *from_path,
+                                  const struct slot_set *slots, struct varve_db *to,
+                                  const atomic_bool *stop_requested, struct varve_error *ret_error)
+{
+    struct varve_db *from = NULL;
+    RETURN_UNLESS_OK(db_open(from_path, NULL, request->env, /* stepped */ false, &from, ret_error));
+
+    const struct varve_iterator_options options = {.start = request->start, .end = request->end};
+    struct varve_iterator *iterator = NULL;
+    struct varve_batch *batch = NULL;
+    enum varve_status status = varve_iterator_new(from, &options, &iterator);
+    if (status == VARVE_OK)
+        status = varve_batch_new(&batch);
+    if (status == VARVE_OK)
+        status = copy_all(iterator, slots, batch, to, stop_requested);
+    if (status != VARVE_OK)
+        (void)error_set(ret_error, status, "cannot copy the keys of group %s: %s",
+                        request->history->group, status_reason(status));
+
+    varve_batch_free(batch);
+    varve_iterator_free(iterator);
+    return restore_close_store(from_path, from, status, ret_error);
+}
