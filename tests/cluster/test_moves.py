@@ -4,11 +4,11 @@ The maps name a relay in front of each node, which sees each request of a move b
 So a fault strikes at an exact step. At each step the test also writes and deletes *quiet* keys in
 the moving slots, which nobody else touches, and an export must show just those. Meanwhile clients
 use a few *busy* keys through any node and on both ports, and the history of each must be
-linearizable.
+linearizable. A continuous backup runs all the time, and is restored to random times at the end.
 
 The node that copies the keys of a move is its *driver*. By default each phase is struck twice.
 MOVES or VARVE_BUDGET=long asks for a number of moves with random faults. MEGABYTES is the size of
-the large move.
+the large move. With OFFSITE_S3=minio or rclone, the backup goes to that real S3 server.
 """
 
 import base64
@@ -31,6 +31,7 @@ import unittest
 
 import pytest
 
+from buckets import BucketCase
 from cluster import (
     COMMAND_TIMEOUT_S,
     SLOTS,
@@ -50,6 +51,7 @@ from history import RAW_FIELD
 from http_client import ProtocolError
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
 from resp import ReplyError
+from sharded_backup import BackedUpWrites
 from workload import (
     LASTING_S,
     REFUSALS,
@@ -64,6 +66,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 MOVES = int(os.environ.get("MOVES") or budget_choose(0, 0, 100))
 MOVES_PER_HISTORY = 10
+# A restore is refused for a time at which slots are changing hands, and faults make that last.
+RESTORES, REFUSED_RESTORES_MAX = (50, 5) if MOVES else (5, 5)
 CLIENTS, BUSY_KEYS, PAUSE_S = 6, 4, 0.03
 MEGABYTES = int(os.environ.get("MEGABYTES") or budget_choose(30, 30, 1000))
 # The requests of a move, by the phase that the source is in when they arrive.
@@ -219,13 +223,17 @@ class Client:
         return UNKNOWN if str(reply) == RESP_UNKNOWN else REFUSED
 
 
+def tags_of_history(first_move):
+    """Few tags, so that each move takes many of the requests with it."""
+    return ["h%d-%d" % (first_move, number) for number in range(2)]
+
+
 class History:
     """Clients that read, write and delete the busy keys, and increment a counter."""
 
-    def __init__(self, groups, name, source):
-        # Few slots, so that each move takes many of the requests with it.
-        self.keys = ["busy/{%s-%d}%d" % (name, i % 2, i) for i in range(BUSY_KEYS)]
-        self.counter = "busy/{%s-0}counter" % name
+    def __init__(self, groups, tags, source):
+        self.keys = ["busy/{%s}%d" % (tags[i % len(tags)], i) for i in range(BUSY_KEYS)]
+        self.counter = "busy/{%s}counter" % tags[0]
         self.ops, self.unknown, self.counts, self.errors = [], [], [], []
         self.values, self.is_over = itertools.count(), False
         self.clients = [Client(groups, source.random()) for _ in range(CLIENTS)]
@@ -348,8 +356,15 @@ def driver_of(group):
     )
 
 
-class Moves(unittest.TestCase):
+def print_figures(figures):
+    print(", ".join("%d %s" % (n, what) for what, n in figures.items()), flush=True)
+
+
+class Moves(BucketCase):
     def setUp(self):
+        super().setUp()
+        if os.environ.get("OFFSITE_S3"):
+            self.start_s3(os.environ["OFFSITE_S3"])
         self.seed = SEED
         self.random = random.Random(self.seed)
         site = open_site(self)
@@ -363,7 +378,7 @@ class Moves(unittest.TestCase):
             )
             for name in ("abc" if MOVES else "ab")
         ]
-        self.nodes = [node for group in self.groups for node in group.nodes]
+        self.nodes = [self.add_backup_dir(node) for group in self.groups for node in group.nodes]
         add_relays(self, self.nodes, self.sees)
         self.lock = threading.Lock()
         self.is_watching, self.errors, self.events, self.late = False, [], [], []
@@ -631,10 +646,21 @@ class Moves(unittest.TestCase):
             for faults in (REQUEST_FAULTS, KILLS)
         ]
 
+    def start_backed_up_writes(self, tags):
+        client = Client(self.groups, self.random.random())
+        self.addCleanup(client.close)
+
+        def send(key, value):
+            result = client.http("PUT" if value else "DELETE", key, value)
+            return None if result is UNKNOWN else 0 if result is REFUSED else client.revisions[key]
+
+        return BackedUpWrites(self, self.groups, send, tags, self.random.random())
+
     def test_moves_under_faults_lose_nothing(self):
         """Slots move between groups while clients use them. At exact steps of each move, programs
         are killed or paused, and requests are lost or late. No key may be lost or come back, no
-        slot may have two owners, and the history of each key must be linearizable."""
+        slot may have two owners, and the history of each key must be linearizable. The backup must
+        have no gap, although its sender is killed too."""
         print("seed %d" % self.seed, flush=True)
         faults_by_move = self.choose_faults()
         try:
@@ -643,8 +669,11 @@ class Moves(unittest.TestCase):
             until(lambda: self.varve_succeeds("cluster", "shard", *urls), "maps")
 
             # A history is checked after a few moves, because the check of a long one is slow.
-            for first in range(0, len(faults_by_move), MOVES_PER_HISTORY):
-                history = History(self.groups, "h%d" % first, self.random)
+            firsts = range(0, len(faults_by_move), MOVES_PER_HISTORY)
+            backup = self.start_backed_up_writes(sum(map(tags_of_history, firsts), []))
+            for first in firsts:
+                backup.busy_tags = tags_of_history(first)
+                history = History(self.groups, backup.busy_tags, self.random)
                 self.addCleanup(history.stop)
                 for number, faults in enumerate(
                     faults_by_move[first : first + MOVES_PER_HISTORY], start=first
@@ -653,9 +682,11 @@ class Moves(unittest.TestCase):
                     self.move_and_check(history, faults, may_abort=number > 0)
 
                 self.figures.update(history.check(self.nodes))
-                print(
-                    ", ".join("%d %s" % (n, what) for what, n in self.figures.items()), flush=True
-                )
+                print_figures(self.figures)
+
+            figures = backup.check(RESTORES)
+            print_figures(figures)
+            self.assertLessEqual(figures["refused"], REFUSED_RESTORES_MAX)
         except Exception:
             print(*self.events[-30:], *(group.log_tails() for group in self.groups), sep="\n")
             raise
