@@ -12,14 +12,14 @@ import pytest
 
 from buckets import BucketCase, export, launcher_of, url_of
 from cluster import open_site, start_varve, varve
-from harness import Daemon, clean_env, run_varved, until, varved_path
+from harness import Daemon, clean_env, run_varved, until
 from tokens import bearer_token
 
 pytestmark = pytest.mark.races_timer
 
 Release = collections.namedtuple("Release", "name sources programs")
 OLD = Release("old", os.environ["OLD_SOURCES"], os.environ["OLD_BUILD"] + "/src/programs")
-NEW = Release("new", str(pathlib.Path(__file__).parents[3]), os.path.dirname(varved_path()))
+NEW = Release("new", str(pathlib.Path(__file__).parents[3]), os.path.dirname(os.environ["VARVED"]))
 ROUNDS_PER_STEP = 20  # of each client
 
 # In its round N, a client puts NAME/N, reads it, raises the counter NAME, and prints N. It retries
@@ -235,7 +235,7 @@ class Access(unittest.TestCase):
             varve(revoker, "token", "revoke", name)
             self.assert_status(401, token, nodes)
 
-    def test_an_old_node_admits_no_token_that_expires_and_works_once_that_is_revoked(self):
+    def test_an_old_node_admits_a_token_that_expires_only_if_it_can_enforce_that(self):
         nodes = open_site(self).group("shop").start().nodes
         new, old = nodes[0], nodes[-1]
         kept, revoked = (
@@ -244,11 +244,13 @@ class Access(unittest.TestCase):
         )
         expiring = varve(new, "token", "create", "guest", "--scopes=write", "--ttl=30d").strip()
 
-        # The old release cannot read the list, whether it finds that at its start or later.
+        # Version 0.4.0 cannot read the list, whether it finds that at its start or later.
+        with programs_of(OLD):
+            knows_expiry = " 0.4." not in run_varved("--version").stdout
         old.stop()
         start_with(OLD, old)
         self.assert_status(200, expiring, [new])
-        self.assert_status(401, expiring, [old])
+        self.assert_status(200 if knows_expiry else 401, expiring, [old])
         varve(new, "token", "revoke", "revoked")
         self.assert_status(401, revoked, nodes)
 
