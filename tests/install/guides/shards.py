@@ -8,17 +8,36 @@ A client writes while groups are added and removed. None of its writes may fail,
 
 from cluster import Guide, run_apart
 
+# The page begins with a cluster that is in use, as cluster.md leaves it.
+FIRST_CLUSTER = r"""
+on a varve-tool cluster init --cluster east
+on a cat /etc/varve/cluster.secret >$MACHINES/secret
+for name in b c; do on $name varve-tool cluster join a.example <$MACHINES/secret; done
+umask 077
+on a varve-tool cluster ca >ca.pem
+on a varve token create admin --scopes read,write,admin >admin.token
+export VARVE_CACERT=$PWD/ca.pem VARVE_CLIENT_TOKEN_FILE=$PWD/admin.token
+export VARVE_URL=https://a.example:7070
+varve backup create unsharded
+start_writer first
+"""
+# east is restored from before the sharding.
+LOSE_THE_MAP = r"""
+varve get before-the-cluster | grep -q kept
+for name in b c; do on $name systemctl stop varved; done
+on a varve-tool cluster init --again --from /var/lib/varve-backups/unsharded
+until varve health 2>&1 | grep -q 'has lost its map'; do sleep 0.2; done
+"""
 BEFORE = {
-    # The page adds the group west once more, and later still uses it.
-    "Add a group": (
-        """start_writer first
-                       varve cluster rebalance --empty west
-                       varve cluster remove west""",
+    "Set up a sharded store": (FIRST_CLUSTER, ""),
+    # The page adds the group west once more, removes it, and later still uses it.
+    "Add or remove a group": (
+        "varve cluster rebalance --empty west; varve cluster remove west",
         "",
     ),
-    "Replace a machine of a group": ("varve cluster add https://d.example:7070", ""),
-    "Back up a sharded store": ("stop_writer", ""),
-    "Troubleshooting": ("check_keys; grep -q before-the-cluster monday.ndjson", ""),
+    "Move slots": ("varve cluster add https://d.example:7070", ""),
+    "Restore groups": ("stop_writer; check_keys", ""),
+    "Troubleshooting": (LOSE_THE_MAP, ""),
 }
 
 if __name__ == "__main__":
