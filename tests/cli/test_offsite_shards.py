@@ -275,10 +275,19 @@ class WholeStore(ShardedCase):
         sender.stop()
         self.assertEqual(self.restored_content(), export(self.west))
 
-        # The bucket has the removal too, so a restored group does not wait for the other.
+    def test_a_restored_group_does_not_wait_for_one_that_was_removed_after_the_last_move(self):
+        self.shard_with_all_keys_in_east()
+        sender = self.back_up()
+        varve(self.west, "cluster", "rebalance", "--empty=east")
+        self.wait_until_backed_up(sender)
+        varve(self.west, "cluster", "remove", "east")
+        self.wait_until_backed_up(sender, self.west)
+        sender.stop()
+
         self.west.machine.kill()
         node_tool(self.west, "init", "--again", "--from", str(self.bucket))
         self.west.start()
+
         self.assertEqual(list(read_map(self.site.groups[1])["groups"]), ["west"])
 
     def test_a_group_that_was_emptied_and_removed_while_no_sender_ran_is_left_out(self):
@@ -366,18 +375,21 @@ class OneGroup(ShardedCase):
         self.assertIn("only one group", self.run_tool("drill"))
 
     def test_a_group_that_has_become_a_single_server_loses_no_key_to_its_old_map(self):
-        self.shard_with_all_keys_in_east()
-        self.move(UPPER_HALF, "west")
-        self.back_up().stop()
+        """That map gives it only a part of the slots, and has a move that gives more away."""
+        shard(east=self.east, west=self.west)
+        self.let_east_give_away_slots_0_to_4095_but_keep_their_keys()
+        varve(self.east, "backup", "create", "monday")
         single = self.add_backup_dir(Daemon())
-        self.run_tool("restore", single.data_dir, "--group=east")
+        self.bucket = self.east.backup_dir + "/monday"
+        self.run_tool("restore", single.data_dir)
         single.start()
+        for key in KEYS:
+            revision = self.put(key, daemon=single)
 
         self.bucket = self.folder = self.dir / "single"
-        self.back_up_until(self.put(KEY_THAT_MOVES, daemon=single), daemons=[single]).stop()
+        self.back_up_until(revision, daemons=[single]).stop()
 
-        self.assertEqual(self.restored_content(), export(single))
-        self.assertIn(KEY_THAT_MOVES.encode(), self.restored_keys())
+        self.assertEqual(self.restored_keys(), [key.encode() for key in KEYS])
 
     def test_a_folder_from_a_filtered_feed_continues_with_a_new_base_and_is_never_mixed(self):
         """Version 0.5.0 has left out the copies of moves, so its changes lead to no handover."""
