@@ -385,6 +385,17 @@ static enum varve_status full_sync_locked(struct wal_set *wal)
     return VARVE_OK;
 }
 
+/* Truncates the previous segment (`full`) behind its frames, if it will be kept for subscribers and
+ * most of its file is unused. That happens when a recycled file is rotated early. Its whole size
+ * would count against changes_keep_bytes, and displace segments that do hold commits. */
+static void full_trim_locked(struct wal_set *wal)
+{
+    struct wal_writer *writer = &wal->full.writer;
+    if (wal->core->gauges.feed_in_use &&
+        writer->written_until > 2 * writer->offset + ZERO_STEP_BYTES_MAX)
+        wal_writer_trim(writer);
+}
+
 /* Seals the previous segment (`full`): syncs it, and then writes a manifest edit that records its
  * length and names the active segment as the last one. */
 static enum varve_status full_seal_locked(struct wal_set *wal)
@@ -395,6 +406,7 @@ static enum varve_status full_seal_locked(struct wal_set *wal)
 
     if (core_state(wal->core) == VARVE_STATE_READ_ONLY)
         return status_raise(VARVE_READ_ONLY);
+    full_trim_locked(wal);
     enum varve_status status = full_sync_locked(wal);
     if (status == VARVE_OK)
         status = version_set_repair(wal->versions); /* resolves an earlier edit that failed */

@@ -4,6 +4,7 @@
  * is a client's copy that a subscriber keeps in step (rig/replica.h).
  */
 #include <stdio.h>
+#include <string.h>
 
 #include "engine/recovery/verify.h"
 #include "engine/repair/repair.h"
@@ -230,6 +231,35 @@ TEST_EACH(space_limit_drops_the_oldest_segments_even_if_a_subscriber_needs_them,
     ck_assert_uint_gt(oldest_position(&f), 0);
     ck_assert_uint_lt(oldest_position(&f), (segments - 1) * COMMITS_PER_SEGMENT);
     ck_status(replica_follow(&never_reads, /* commits */ 1), VARVE_HISTORY_GONE);
+    replica_deinit(&never_reads);
+    fixture_deinit(&f);
+}
+
+/* A flush on request ends a segment early, and so does each change of a group's map of slots. If
+ * its file was recycled from a full segment, that old size must not count against the limit. */
+TEST(short_segments_in_large_recycled_files_do_not_displace_the_history)
+{
+    static char large_value[MIB(2)];
+    const unsigned segments = 8; /* of that size, four fit within the limit */
+    struct fixture f;
+    struct replica never_reads = {0};
+    fixture_open_new_store(&f);
+    fixture_close(&f);
+    f.options.wal_segments_spare = 4;
+    f.options.changes_keep_bytes = MIB(9);
+    fixture_open(&f);
+    ck_ok(replica_attach(&never_reads, f.db));
+
+    memset(large_value, 'v', sizeof large_value - 1);
+    for (unsigned i = 0; i < segments; i++) {
+        rig_put(f.db, "large", large_value, VARVE_SYNC_OFF);
+        rig_flush(f.db);
+    }
+    const struct varve_stats before = rig_stats(f.db);
+    write_and_flush_segments(&f, segments);
+
+    ck_assert_uint_gt(rig_stats(f.db).wal_segments_recycled, before.wal_segments_recycled);
+    ck_ok(try_to_resume(f.db, before.history, before.revision));
     replica_deinit(&never_reads);
     fixture_deinit(&f);
 }
