@@ -6,6 +6,7 @@
 #include "service/reload.h"
 
 #include "base/hash.h"
+#include "cluster/cluster.h"
 #include "os/mutex.h"
 #include "service/tokens/managed_tokens.h"
 

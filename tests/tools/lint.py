@@ -208,7 +208,7 @@ OWNED_CALLS = [
     (
         "service",
         r"\b(?:cluster|transaction)_submit\w*\s*\(",
-        "src/service/state/service.c src/service/transaction/transaction.c "
+        "src/service/state/node.c src/service/transaction/transaction.c "
         "src/service/transaction/transaction.h",
         "writes and barriers leave by service_submit()",
     ),
@@ -234,10 +234,21 @@ SCHEDULER_NAMES = [
         r"SCHEDULER_TO_BARRIER",
         "submits commits and barriers",
     ),
-    (r"shards_hold|routing_forget_waits|SCHEDULER_TO_SLOT", "holds a request for a slot"),
+    (
+        r"shards_hold|service_wait_for_slot|routing_forget_waits|SCHEDULER_TO_SLOT",
+        "holds a request for a slot",
+    ),
     (r"quota_wait", "enqueues a request"),
     (r"thread_pool_submit", "hands a request to another thread"),
 ]
+
+# The request path: what every request for keys runs through. It can be read without the cluster,
+# because it leaves all that a node does differently to src/service/state/node.h.
+REQUEST_PATH = re.compile(
+    r"src/service/(?:(?:transaction|scheduler|net|http|scan|feed)/\w+"
+    r"|routes/(?:kv|batch|range|changes))\.[ch]"
+)
+CLUSTER_HEADERS = {"cluster/cluster.h", "shards/shards.h"}
 
 # The patterns are written so that none matches its own source text.
 WORDS = [
@@ -589,6 +600,38 @@ def check_scheduler(sources):
                 )
 
 
+def find_include_chain(name, wanted, headers, seen):
+    """Returns the headers by which the header `name` includes one of `wanted`, from `name` to that
+    one, or None. Skips the headers in the set `seen`, and adds those that it visits."""
+    if name in wanted:
+        return [name]
+    if name in seen or name not in headers:
+        return None
+    seen.add(name)
+    for _, _, include in headers[name].includes():
+        chain = find_include_chain(include, wanted, headers, seen)
+        if chain:
+            return [name, *chain]
+    return None
+
+
+def check_request_path(sources):
+    """No file of the request path includes the cluster or the shards, not even through another
+    header, and none takes them from struct service."""
+    headers = {s.path.removeprefix("src/"): s for s in sources if s.path.endswith(".h")}
+    advice = "the request path uses service/state/node.h instead"
+    for source in sources:
+        if not REQUEST_PATH.fullmatch(source.path):
+            continue
+        for line, _, include in source.includes():
+            chain = find_include_chain(include, CLUSTER_HEADERS, headers, set())
+            if chain:
+                yield source.path, line, f"includes {', then '.join(chain)}; {advice}", False
+        for match in re.finditer(r"\bservice\s*->\s*(cluster|shards)\b", source.code):
+            line = source.line_of(match.start())
+            yield source.path, line, f"service->{match[1]}: {advice}", False
+
+
 def check_prefixes(sources):
     """No function or macro of ours looks like one of jansson's."""
     definition = re.compile(r"^(?:#define +|\w[\w *]*[ *])?(json_\w+)\(", re.M)
@@ -843,6 +886,7 @@ def run_checks(root):
         ("lines", list(check_lines(sources))),
         ("calls", list(check_calls(sources))),
         ("scheduler", list(check_scheduler(sources))),
+        ("request-path", list(check_request_path(sources))),
         ("prefix", list(check_prefixes(sources))),
         ("goto", list(check_gotos(sources))),
         ("ternary", list(check_ternaries(sources))),

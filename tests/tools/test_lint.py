@@ -311,6 +311,7 @@ class Calls(LintCase):
     def test_the_scheduler_may_make_a_request_wait_but_no_folder_of_a_protocol(self):
         ways_to_wait = (
             "shards_hold(row)",
+            "service_wait_for_slot(row)",
             "service_wait_for_barrier(row)",
             "service_submit(row)",
             "mailbox_gather(row)",
@@ -340,6 +341,46 @@ class Calls(LintCase):
 
                 self.write(f"src/service/{folder}/row.c", c_file_with(statement))
                 self.assert_lint_fails_only("scheduler")
+
+
+class RequestPath(LintCase):
+    def setUp(self):
+        super().setUp()
+        self.write("src/service/meson.build", "files('routes/kv.c', 'routes/tokens.c')\n")
+        self.write("src/service/routes/kv.c", EMPTY_C)
+        self.write("src/service/routes/tokens.c", EMPTY_C)
+
+    def write_header(self, name, includes):
+        guard = name.replace("/", "_").replace(".", "_").upper()
+        self.write(
+            f"src/{name}",
+            f'{EMPTY_C}#ifndef {guard}\n#define {guard}\n\n#include "{includes}"\n\n#endif\n',
+        )
+
+    def test_the_route_of_a_key_may_not_include_the_cluster_but_other_routes_may(self):
+        for header in ("cluster/cluster.h", "shards/shards.h"):
+            with self.subTest(header=header):
+                self.write("src/service/routes/kv.c", EMPTY_C)
+                self.write("src/service/routes/tokens.c", f'{EMPTY_C}#include "{header}"\n')
+                self.assert_lint_passes()
+
+                self.write("src/service/routes/kv.c", f'{EMPTY_C}#include "{header}"\n')
+                self.assert_lint_fails_only("request-path")
+
+    def test_it_may_not_reach_the_cluster_through_other_headers(self):
+        self.write("src/service/routes/kv.c", f'{EMPTY_C}#include "service/state/service.h"\n')
+        self.write_header("service/state/service.h", includes="service/config/settings.h")
+        self.write_header("service/config/settings.h", includes="cluster/common/types.h")
+        self.assert_lint_passes()
+
+        self.write_header("service/config/settings.h", includes="cluster/cluster.h")
+        self.assert_lint_fails_only("request-path")
+
+    def test_it_may_not_take_the_cluster_from_the_service(self):
+        for member in ("cluster", "shards"):
+            with self.subTest(member=member):
+                self.write("src/service/routes/kv.c", c_file_with(f"use(row->service->{member})"))
+                self.assert_lint_fails_only("request-path")
 
 
 class FormOfAFile(LintCase):

@@ -19,6 +19,7 @@
 #include "cluster/replication/served_files.h"
 #include "engine/backup/backup.h"
 #include "os/env.h"
+#include "service/state/node.h"
 #include "service/state/service.h"
 
 #define BASE_DIGITS 16u /* the hexadecimal digits in the name of a base */

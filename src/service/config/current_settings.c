@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/crc32c.h"
+#include "cluster/cluster.h"
 #include "cluster/supervision/hosts.h"
 #include "service/config/limits.h"
 #include "service/config/managed_token_list.h"

@@ -11,7 +11,8 @@
 #include <stddef.h>
 
 #include "base/status.h"
-#include "cluster/cluster.h"
+#include "cluster/common/options.h"
+#include "cluster/common/types.h"
 #include "secret/derived_credentials.h"
 #include "service/config/config.h"
 #include "service/config/tls.h"

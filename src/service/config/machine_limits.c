@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
-#include "cluster/cluster.h"
+#include "cluster/common/types.h"
 #include "cluster/supervision/etcd_program.h"
 #include "os/system_info.h"
 

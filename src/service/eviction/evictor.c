@@ -16,8 +16,10 @@
 #include <varve/stats.h>
 
 #include "base/minmax.h"
+#include "cluster/cluster.h"
 #include "os/env.h"
 #include "service/config/current_settings.h"
+#include "service/state/node.h"
 #include "service/transaction/transaction.h"
 
 #define TICK_MS 50u

@@ -19,6 +19,7 @@
 #include "service/message/access_control.h"
 #include "service/message/body_digest.h"
 #include "service/message/header_fields.h"
+#include "service/state/node.h"
 #include "json/scanner.h"
 
 /* The body. */
@@ -369,7 +370,7 @@ static enum varve_status read_consistency(struct exchange *exchange)
  * would take any key for its own. */
 static enum varve_status check_group(struct exchange *exchange)
 {
-    const struct service *service = exchange->loop->service;
+    struct service *service = exchange->loop->service;
     const struct header *named = fields_find(&exchange->fields, FIELD_GROUP);
     if (named == NULL)
         return VARVE_OK;
@@ -379,9 +380,8 @@ static enum varve_status check_group(struct exchange *exchange)
 
     /* This cluster should have a map. Believe only another node, since this stops all writes. */
     const struct header *peer = fields_find(&exchange->fields, FIELD_PEER);
-    if (names_own_cluster && service->shards != NULL && peer != NULL &&
-        (exchange->access.scopes & TOKEN_PEER) != 0)
-        placements_expect_map(shards_placements(service->shards), slice_trim(peer->value));
+    if (names_own_cluster && peer != NULL && (exchange->access.scopes & TOKEN_PEER) != 0)
+        service_expect_map(service, slice_trim(peer->value));
     return problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
                        "the server at the group's address does not belong to that group");
 }
@@ -395,7 +395,7 @@ static enum varve_status check_store(struct exchange *exchange)
     exchange->db = service_db(exchange->loop->service);
     if (exchange->db == NULL)
         return problem_set(&exchange->problem, PROBLEM_RECOVERING,
-                           exchange->loop->service->cluster != NULL
+                           service_is_node(exchange->loop->service)
                                ? "this node's store is not open; see /health"
                                : "the store is being opened; see /health");
     if (!exchange->work.reads_stale && service_is_joining(exchange->loop->service))
@@ -411,7 +411,7 @@ static enum varve_status read_routing(struct exchange *exchange)
 {
     struct routing *routing = &exchange->work.routing;
     const struct header *forward = fields_find(&exchange->fields, FIELD_FORWARD);
-    if (exchange->loop->service->shards == NULL ||
+    if (!service_is_node(exchange->loop->service) ||
         !(route_is_for_keys(exchange->route) || exchange->route->has_group))
         return VARVE_OK;
 

@@ -14,6 +14,7 @@
 #include "service/http/cors.h"
 #include "service/http/request_log.h"
 #include "service/http/stream.h"
+#include "service/state/node.h"
 
 /* Size of the blocks in which a stream is sent to HTTP/1.0 clients, because HTTP/1.0 has no
  * chunks. */
@@ -228,7 +229,7 @@ static bool closes_connection(const struct exchange *exchange)
 
     /* A node ends its feeds when it is cut off, and it is too late to announce the close then. */
     if (!exchange->has_problem)
-        return exchange->response.is_live && exchange->response.streams && service->cluster != NULL;
+        return exchange->response.is_live && exchange->response.streams && service_is_node(service);
 
     /* The connection of a refused write would otherwise still keep a reader out. */
     if (exchange->work.is_refused_by_stall && service_is_crowded(service))
@@ -532,7 +533,7 @@ static bool is_requested_by_node(const struct exchange *exchange)
 {
     const struct token_list *tokens = exchange->loop->settings->tokens;
     const struct header *field = fields_find(&exchange->fields, FIELD_PEER_TOKEN);
-    if (field == NULL || exchange->loop->service->shards == NULL)
+    if (field == NULL || !service_is_node(exchange->loop->service))
         return false;
     if (tokens == NULL) /* without authentication, everybody has all scopes */
         return true;

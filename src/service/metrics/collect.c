@@ -2,8 +2,10 @@
  * meanwhile. */
 #include <stdlib.h>
 
+#include "cluster/cluster.h"
 #include "os/env.h"
 #include "service/metrics/metrics_export.h"
+#include "shards/shards.h"
 
 /* Copies the metrics of the server itself into `metrics`: its counters, those of the process, and
  * the use of caches and shared resources. */

@@ -7,9 +7,11 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
+#include "cluster/cluster.h"
 #include "os/thread_pool.h"
 #include "service/config/limits.h"
 #include "service/metrics/metrics_export.h"
+#include "service/state/node.h"
 
 static const struct {
     const char *name;

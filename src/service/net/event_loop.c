@@ -28,6 +28,7 @@
 #include "base/minmax.h"
 #include "os/mutex.h"
 #include "service/net/listener.h"
+#include "service/state/node.h"
 
 #define EVENTS_MAX 256
 #define SLEEP_MS 250
@@ -558,7 +559,6 @@ static void check_connection(struct event_loop *loop, struct connection *connect
                              bool *may_cancel_stream)
 {
     const struct service_config *config = &loop->settings->config;
-    struct cluster *cluster = loop->service->cluster;
 
     /* The memory of a forwarded request holds both its body and its response. */
     const bool lacks_forwarded = is_awaited(loop, connection, RESOURCE_FORWARDED);
@@ -571,7 +571,7 @@ static void check_connection(struct event_loop *loop, struct connection *connect
         .of_streams = *may_cancel_stream && is_awaited(loop, connection, RESOURCE_STREAMS),
         .of_feed = is_awaited(loop, connection, RESOURCE_FEED),
         .of_tombstones = quota_has_waiters(&loop->service->quotas, RESOURCE_RANGE_TOMBSTONES),
-        .of_space_ms = cluster != NULL ? cluster_out_of_space_ms(cluster) : 0,
+        .of_space_ms = service_out_of_space_ms(loop->service),
     };
 
     const enum cancel_reason reason =
@@ -641,8 +641,7 @@ static bool drain(struct event_loop *loop, uint64_t until_ms)
         loop->now_ms >= atomic_load_explicit(&loop->interrupt_at_ms, memory_order_relaxed)) {
         /* Interrupt long waits in the store, so that their requests can still respond. Stop the
          * cluster first, or it would take that for a fault. */
-        if (loop->service->cluster != NULL)
-            cluster_stop(loop->service->cluster);
+        service_stop_node(loop->service);
         varve_interrupt(db);
     }
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "cluster/cluster.h"
 #include "os/env.h"
 #include "service/config/current_settings.h"
 #include "service/http/long_poll.h"

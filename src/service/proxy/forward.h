@@ -8,6 +8,7 @@
 
 #include "service/http/exchange.h"
 #include "service/proxy/peer_call.h"
+#include "shards/shards.h"
 
 #define FORWARD_SILENT_MS 1000u /* a part is never given up after a shorter silence */
 

@@ -20,6 +20,7 @@
 #include "service/proxy/forward.h"
 #include "service/proxy/refusal.h"
 #include "service/proxy/response_merge.h"
+#include "shards/shards.h"
 
 #define BACKOFF_STEP_MS 20u /* the pause between two attempts grows by this */
 #define BACKOFF_MS_MAX 200u

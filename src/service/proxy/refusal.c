@@ -1,6 +1,8 @@
 /* The transaction has recorded the reason in the request's routing; this file words it. */
 #include "service/proxy/refusal.h"
 
+#include "service/state/node.h"
+#include "shards/shards.h"
 #include "json/jansson_tree.h"
 
 /* Sends the problem that is set, with further members, which it takes over. NULL: out of memory. */

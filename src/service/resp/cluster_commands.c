@@ -10,6 +10,9 @@
 #include <stdlib.h>
 
 #include "base/text/hex.h"
+#include "cluster/cluster.h"
+#include "service/state/node.h"
+#include "shards/shards.h"
 
 #define ID_BYTES 20u /* of SHA-1 */
 

@@ -6,6 +6,7 @@
 #include <time.h>
 
 #include "base/slice.h"
+#include "service/state/node.h"
 
 #define NAME_BYTES_MAX 4096u
 

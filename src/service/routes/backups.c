@@ -24,6 +24,7 @@
 #include "service/http/exchange.h"
 #include "service/http/stream.h"
 #include "service/message/access_control.h"
+#include "shards/shards.h"
 #include "json/jansson_tree.h"
 
 #define HISTORY_BYTES 17u /* with the NUL */

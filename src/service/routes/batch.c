@@ -22,6 +22,7 @@
 #include "service/config/limits.h"
 #include "service/http/exchange.h"
 #include "service/message/header_values.h"
+#include "service/state/node.h"
 #include "service/transaction/batch_operations.h"
 #include "service/transaction/counter.h"
 
@@ -176,7 +177,7 @@ static enum varve_status set_batch_problem(struct exchange *exchange, enum varve
  * they apply the commit, so it needs no barrier, and cannot conflict. */
 static bool is_increment(const struct exchange *exchange, const struct batch *batch)
 {
-    return exchange->loop->service->cluster != NULL && batch->ops.count == 1 &&
+    return service_is_node(exchange->loop->service) && batch->ops.count == 1 &&
            batch->ops.ops[0].kind == VARVE_CLIENT_ADD;
 }
 
@@ -258,7 +259,7 @@ static enum varve_status execute_batch(struct exchange *exchange)
      * change. Otherwise free the operations now, unless the request log is to name their keys. */
     const bool may_be_repeated = transaction->conditions.size > 0 ||
                                  work_is_rerun(&exchange->work) ||
-                                 exchange->loop->service->cluster != NULL;
+                                 service_is_node(exchange->loop->service);
     if (!may_be_repeated && !exchange->logs_keys)
         batch_ops_deinit(&batch->ops);
     return VARVE_OK;

@@ -8,12 +8,15 @@
 #include <stdlib.h>
 
 #include "base/slice.h"
+#include "cluster/cluster.h"
 #include "cluster/replication/peer_checkpoints.h"
 #include "cluster/supervision/members.h"
 #include "service/config/current_settings.h"
 #include "service/config/managed_token_list.h"
 #include "service/http/exchange.h"
 #include "service/message/header_values.h"
+#include "service/state/node.h"
+#include "shards/shards.h"
 #include "json/jansson_tree.h"
 
 static const char *const no_params[] = {NULL};

@@ -11,6 +11,7 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+#include "service/state/node.h"
 #include "service/state/service.h"
 
 void mailbox_signal(struct mailbox *mailbox)

@@ -6,6 +6,7 @@
 #include "engine/write/commit_turn.h"
 #include "os/mutex.h"
 #include "service/config/limits.h"
+#include "service/state/node.h"
 
 /* An attempt with this much work, such as 120 adds, waits for its rerun among the long ones. */
 #define LONG_ATTEMPT_BYTES (WORK_TURN_BYTES / 16)
@@ -104,7 +105,7 @@ enum varve_status scheduler_admit_attempt(struct scheduler *scheduler)
         return work_pause(scheduler->work, RETRY_BACKOFF);
 
     /* In a cluster etcd sets the order of commits, so a request can only try again. */
-    if (scheduler->service->cluster != NULL)
+    if (service_is_node(scheduler->service))
         return VARVE_OK;
 
     RETURN_UNLESS_OK(scheduler_admit_write(scheduler));
@@ -182,7 +183,7 @@ static enum scheduler_action confirm_refusal(struct scheduler *scheduler, enum v
 static bool priority_has_failed(struct scheduler *scheduler, uint64_t now_ms)
 {
     uint64_t last_win_ms = 0;
-    if (!cluster_gives_priority(scheduler->service->cluster, scheduler->conflicts, &last_win_ms))
+    if (!service_gives_priority(scheduler->service, scheduler->conflicts, &last_win_ms))
         return false;
     if (scheduler->priority_ms == 0)
         scheduler->priority_ms = now_ms;
@@ -215,7 +216,7 @@ static bool count_conflict_and_may_retry(struct scheduler *scheduler)
 {
     scheduler->conflicts++;
     scheduler->is_long |= scheduler->work->spent >= LONG_ATTEMPT_BYTES;
-    if (scheduler->service->cluster == NULL) /* its next attempt cannot lose */
+    if (!service_is_node(scheduler->service)) /* its next attempt cannot lose */
         return true;
 
     const uint64_t now_ms = monotonic_ms();
@@ -335,7 +336,7 @@ static enum scheduler_action decide_conflict(struct scheduler *scheduler, enum v
     const enum scheduler_action action = decide(scheduler, RETRY_CONFLICT, status);
 
     /* In a shared batch the reads of another client may have lost. Plain puts must not pause. */
-    if (action == SCHEDULER_RESTART && scheduler->service->cluster != NULL && !is_shared)
+    if (action == SCHEDULER_RESTART && service_is_node(scheduler->service) && !is_shared)
         plan_backoff(scheduler);
     return action;
 }
@@ -580,7 +581,7 @@ void scheduler_hand_over(struct scheduler *scheduler)
     case SCHEDULER_TO_STORE:
         /* A node compresses a batch when it is submitted. For a large batch that may take longer
          * than a time slice, so a worker does it. */
-        if (service->cluster != NULL &&
+        if (service_is_node(service) &&
             varve_batch_bytes(scheduler->write.batch) > WORK_TIME_SLICE_BYTES / 4)
             submit_job(scheduler, service->workers, THREAD_JOB_HIGH, run_commit);
         else
@@ -608,7 +609,7 @@ void scheduler_hand_over(struct scheduler *scheduler)
         mailbox_gather(scheduler->mailbox, &scheduler->write, scheduler->token_generation);
         break;
     case SCHEDULER_TO_SLOT:
-        shards_hold(service->shards, &scheduler->work->routing, &scheduler->write);
+        service_wait_for_slot(service, scheduler->work, &scheduler->write);
         break;
     case SCHEDULER_TO_WAIT_QUEUE:
         enqueue(scheduler);

@@ -5,8 +5,8 @@
 #include <varve/stats.h>
 
 #include "base/minmax.h"
+#include "engine/write/commit_turn.h"
 #include "service/config/current_settings.h"
-#include "service/transaction/transaction.h"
 
 /* Large commits that subscribers read may take this part of the store's memory budget, and so may
  * large batches that wait for their commit. */
@@ -123,26 +123,6 @@ void service_tick(struct service *service, uint64_t now_ms)
     track_write_stall(service);
     if (service_stall_refuses_waits(service))
         end_waits_of_writes(service);
-}
-
-void service_submit(struct service *service, struct varve_write_request *list,
-                    enum work_place place, uint64_t token_generation)
-{
-    if (service->cluster == NULL) {
-        transaction_submit(service_db(service), list, place);
-        return;
-    }
-    if (place != WORK_ON_LOOP)
-        list->next = NULL; /* only an event loop submits more than one write */
-    cluster_submit(service->cluster, list, token_generation);
-}
-
-enum varve_status service_wait_for_barrier(struct service *service)
-{
-    struct varve_write_request barrier = {0};
-    if (service->cluster == NULL)
-        return VARVE_OK;
-    return cluster_submit_and_wait(service->cluster, &barrier);
 }
 
 /* Derives the limit of each shared resource from the settings, and gives each token its accounts.

@@ -13,7 +13,7 @@
 #include <stdint.h>
 #include <time.h>
 
-#include "cluster/cluster.h"
+#include "cluster/common/types.h"
 #include "os/mutex.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"
@@ -22,13 +22,15 @@
 #include "service/log/logger.h"
 #include "service/transaction/hot_keys.h"
 #include "service/transaction/work_context.h"
-#include "shards/shards.h"
 
+struct cluster;
+struct members;
 struct meter;
 struct proxy_hooks;
 struct router;
 struct scan_cursors;
 struct settings;
+struct shards;
 struct varve_db;
 
 enum service_state {
@@ -76,7 +78,8 @@ struct service {
         atomic_bool is_unsaved; /* a node's mirror lacks the text */
     } managed;                  /* for managed_tokens.c */
 
-    /* These three are NULL on a single server. They outlive the event loops. */
+    /* These three are NULL on a single server, and outlive the event loops. The request path uses
+     * them only through node.h. */
     struct cluster *cluster;
     struct shards *shards;
     struct members *members;
@@ -156,54 +159,5 @@ uint64_t service_stall_ms(struct service *service);
 /* Returns whether writes have been stalled for so long that none may wait for its turn to be
  * submitted. "Write stalls" in service/scheduler/README.md has the rule. */
 bool service_stall_refuses_waits(struct service *service);
-
-/* Returns whether this is a node that has not been ready yet. It serves only stale reads. */
-static inline bool service_is_joining(struct service *service)
-{
-    return service->cluster != NULL && cluster_state(service->cluster) < CLUSTER_READY;
-}
-
-/* Returns whether this is a node that serves only stale reads now: it is joining, or is cut off.
- * When it refuses a request, it also closes the connection, so that a load balancer can send the
- * client to another node. */
-static inline bool service_is_unready_node(struct service *service)
-{
-    return service->cluster != NULL && cluster_state(service->cluster) != CLUSTER_READY;
-}
-
-/* Returns whether this is a node whose `settings` may lack a token that its cluster has. A node
- * takes the newest list before it becomes ready. */
-static inline bool service_may_lack_tokens(struct service *service, const struct settings *settings)
-{
-    if (service->cluster == NULL)
-        return false;
-    return service->failure != NULL || cluster_state(service->cluster) != CLUSTER_READY ||
-           settings != atomic_load(&service->settings_now);
-}
-
-/* Submits writes; all writes of the service pass through here. It works like transaction_submit, or
- * in a cluster like cluster_submit, where a request without a batch is a read barrier. Every
- * request has a receiver. */
-void service_submit(struct service *service, struct varve_write_request *list,
-                    enum work_place place, uint64_t token_generation);
-/* Waits for a barrier, if this is a node. Not for an event loop. Fails like cluster_submit. */
-MUST_CHECK enum varve_status service_wait_for_barrier(struct service *service);
-
-/* Begins an attempt of a request with the group's map, like routing_begin. The store is open. */
-MUST_CHECK static inline enum varve_status service_route(struct service *service, struct work *work)
-{
-    if (service->shards == NULL)
-        return VARVE_OK;
-    return routing_begin(&work->routing, shards_placements(service->shards), service_db(service));
-}
-
-/* Returns whether this is a node of a group that has lost its map of slots. If so, `ret_text` says
- * that. The store must be open. */
-static inline bool service_describe_lost_map(struct service *service,
-                                             char ret_text[PLACEMENT_LOSS_BYTES])
-{
-    return service->shards != NULL && placements_describe_loss(shards_placements(service->shards),
-                                                               service_db(service), ret_text);
-}
 
 #endif
