@@ -12,9 +12,9 @@
 #include "base/slice.h"
 #include "client/request.h"
 #include "cluster/replication/node_shared.h"
-#include "cluster/replication/snapshot_transfer.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
+#include "cluster/transfer/snapshot_transfer.h"
 #include "format/format_version.h"
 #include "os/mutex.h"
 

@@ -89,7 +89,7 @@ bool cluster_gives_priority(struct cluster *cluster, uint32_t conflicts, uint64_
 enum varve_status cluster_submit_and_wait(struct cluster *cluster,
                                           struct varve_write_request *request);
 
-/* Returns the copies of its store that this node offers to peers (replication/peer_checkpoints.h).
+/* Returns the copies of its store that this node offers to peers (transfer/peer_checkpoints.h).
  * Borrowed until cluster_free. */
 struct checkpoints *cluster_checkpoints(struct cluster *cluster);
 

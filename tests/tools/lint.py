@@ -61,7 +61,7 @@ FOLDERS = {
         "backup",
         "repair",
     ],
-    "cluster": ["common", "etcd", "supervision", "replication"],
+    "cluster": ["common", "etcd", "supervision", "transfer", "replication"],
     "shards": [],
     "service": [
         "config",

@@ -6,9 +6,9 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
-#include "cluster/replication/snapshot_transfer.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
+#include "cluster/transfer/snapshot_transfer.h"
 #include "format/format_version.h"
 #include "os/mutex.h"
 

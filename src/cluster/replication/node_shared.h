@@ -12,8 +12,8 @@
 #include "cluster/replication/disk_headroom.h"
 #include "cluster/replication/node_clock.h"
 #include "cluster/replication/node_status.h"
-#include "cluster/replication/peer_checkpoints.h"
 #include "cluster/replication/proposal_queue.h"
+#include "cluster/transfer/peer_checkpoints.h"
 #include "os/mutex.h"
 
 #define NODE_HASHES 65536u /* running hashes that a node remembers */

@@ -10,7 +10,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "cluster/replication/peer_checkpoints.h"
+#include "cluster/transfer/peer_checkpoints.h"
 #include "engine/replica/api.h"
 #include "format/filename.h"
 #include "os/env.h"

@@ -9,8 +9,8 @@
 
 #include "base/slice.h"
 #include "cluster/cluster.h"
-#include "cluster/replication/peer_checkpoints.h"
 #include "cluster/supervision/members.h"
+#include "cluster/transfer/peer_checkpoints.h"
 #include "service/config/current_settings.h"
 #include "service/config/managed_token_list.h"
 #include "service/http/exchange.h"

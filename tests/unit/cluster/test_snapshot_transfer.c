@@ -8,8 +8,8 @@
 
 #include <varve/varve.h>
 
-#include "cluster/replication/peer_checkpoints.h"
-#include "cluster/replication/snapshot_transfer.h"
+#include "cluster/transfer/peer_checkpoints.h"
+#include "cluster/transfer/snapshot_transfer.h"
 #include "engine/replica/api.h"
 #include "must.h"
 #include "os/env.h"

@@ -1,10 +1,10 @@
 /* A slot for a checkpoint is claimed under the lock, and filled or emptied without it. */
-#include "cluster/replication/peer_checkpoints.h"
+#include "cluster/transfer/peer_checkpoints.h"
 
 #include <stdio.h>
 
 #include "base/slice.h"
-#include "cluster/replication/served_files.h"
+#include "cluster/transfer/served_files.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/staged_dir.h"
 #include "engine/replica/api.h"

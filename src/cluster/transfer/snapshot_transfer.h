@@ -1,10 +1,10 @@
 /*
- * cluster/replication/snapshot_transfer.h: gives a node a copy of a peer's store. The peer makes a
+ * cluster/transfer/snapshot_transfer.h: gives a node a copy of a peer's store. The peer makes a
  * checkpoint (peer_checkpoints.h), and the node downloads its files over HTTP. The peer is not
  * trusted.
  */
-#ifndef CLUSTER_REPLICATION_SNAPSHOT_TRANSFER_H
-#define CLUSTER_REPLICATION_SNAPSHOT_TRANSFER_H
+#ifndef CLUSTER_TRANSFER_SNAPSHOT_TRANSFER_H
+#define CLUSTER_TRANSFER_SNAPSHOT_TRANSFER_H
 
 #include <stdatomic.h>
 

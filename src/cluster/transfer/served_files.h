@@ -1,9 +1,9 @@
 /*
- * cluster/replication/served_files.h: the files of a checkpoint or backup, as a server offers them
+ * cluster/transfer/served_files.h: the files of a checkpoint or backup, as a server offers them
  * to client/file_download.h. Only what their list names is served. Thread safe.
  */
-#ifndef CLUSTER_REPLICATION_SERVED_FILES_H
-#define CLUSTER_REPLICATION_SERVED_FILES_H
+#ifndef CLUSTER_TRANSFER_SERVED_FILES_H
+#define CLUSTER_TRANSFER_SERVED_FILES_H
 
 #include "format/backup_list.h"
 #include "json/jansson_tree.h"

@@ -1,5 +1,5 @@
 /* A name from a request is parsed as that of a store's file, so it cannot leave the directory. */
-#include "cluster/replication/served_files.h"
+#include "cluster/transfer/served_files.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -7,7 +7,7 @@
  *    are not read again, so the rounds get shorter.
  * 5. The files must be a whole replica of this cluster. Then the peer's CURRENT takes its place.
  */
-#include "cluster/replication/snapshot_transfer.h"
+#include "cluster/transfer/snapshot_transfer.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,7 +15,7 @@
 
 #include "base/minmax.h"
 #include "client/file_download.h"
-#include "cluster/replication/peer_checkpoints.h"
+#include "cluster/transfer/peer_checkpoints.h"
 #include "engine/recovery/replay.h"
 #include "os/mutex.h"
 
