@@ -11,7 +11,10 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
+#include "cluster/replication/etcd_link.h"
+#include "cluster/replication/maintenance.h"
 #include "cluster/replication/node_shared.h"
+#include "cluster/replication/peer_fetch.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
 #include "cluster/transfer/snapshot_transfer.h"
@@ -350,7 +353,7 @@ static enum varve_status download_and_open(struct cluster *cluster,
     const uint64_t began_ms = monotonic_ms();
     uint32_t wait_ms = 0;
     while (!node_stop_requested(cluster)) {
-        if (node_download_snapshot(cluster, &wait_ms))
+        if (peer_fetch_download(cluster, &wait_ms))
             break;
         if (node_sleep(cluster, TRANSFER_PAUSE_MS) && monotonic_ms() > began_ms + TRANSFER_QUIET_MS)
             node_warn(cluster, "waiting for a ready node that can give this one its store");

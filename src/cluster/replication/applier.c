@@ -15,6 +15,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "cluster/replication/etcd_link.h"
 #include "cluster/replication/node_shared.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"

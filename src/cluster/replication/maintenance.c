@@ -3,8 +3,11 @@
  * compares their hashes with its own, trims the log, and measures the headroom for puts. No
  * request waits for it, so its failures do not move the node to another member.
  */
+#include "cluster/replication/maintenance.h"
+
 #include "base/minmax.h"
 #include "cluster/etcd/admin.h"
+#include "cluster/replication/etcd_link.h"
 #include "cluster/replication/node_shared.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"

@@ -1,6 +1,6 @@
 /*
- * cluster/replication/node_shared.h: what the threads of a node share, and how each of them reaches
- * etcd. Internal to the cluster. `mu.lock` is a leaf lock: no request is delivered, and neither
+ * cluster/replication/node_shared.h: what the threads of a node share: its state, its queue, and what
+ * it knows of the log and of its peers. Internal to the cluster. `mu.lock` is a leaf lock: no request is delivered, and neither
  * etcd nor the store is waited for, while it is held.
  */
 #ifndef CLUSTER_REPLICATION_NODE_SHARED_H
@@ -161,120 +161,11 @@ enum varve_status node_end(struct cluster *cluster, enum varve_status status, co
 /* Logs a warning. If the node has logged one in the last few seconds, uses the level debug. */
 void node_warn(struct cluster *cluster, const char *format, ...) PRINTF_LIKE(2, 3);
 
-/* Waits until the node has the addresses of etcd's members. If etcd is a child, its member has then
- * been found to belong to the cluster. Call it before the first connection. Returns false if the
- * node stops. */
-bool node_wait_for_members(struct cluster *cluster);
-
-/* Makes the node use the nearest member of etcd, the first in its list. Does nothing if its
- * `member_index` is no longer `from_index`. */
-void node_move_to_nearest(struct cluster *cluster, uint64_t from_index);
-
 /* True if the node may begin the log with its store. */
 bool node_may_create(struct cluster *cluster);
 
 /* Makes the node write its entries and files in `format`, which this build knows, unless it uses a
  * newer one. If that fails, the node ends: VARVE_CANCELLED. */
 MUST_CHECK enum varve_status node_raise_format(struct cluster *cluster, uint32_t format);
-
-/* A thread's connection to the member in use. Its calls are interrupted when the node stops or
- * moves to another member. */
-struct link {
-    struct grpc_channel channel;
-    struct cluster *cluster;
-    uint64_t member_index;
-    char url[CLUSTER_URL_BYTES]; /* of the last connection, as in struct node_member */
-    struct grpc_address address; /* the same */
-    bool is_reachable;           /* the member has accepted the last connection */
-    unsigned failures;           /* since link_succeeded */
-    unsigned objectors; /* a bit for each member that has stopped the link's work since then */
-};
-void link_init(struct link *link, struct cluster *cluster);
-/* What interrupts the calls of a link, unless its owner replaces `channel.is_interrupted`. */
-bool link_is_interrupted(void *link);
-/* Connects, unless the link is connected to the member in use, and makes sure that the member has
- * the log that the store follows. Each step gets `wait_ms`. */
-MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);
-/* Opens a new connection to the member of etcd at `index`, modulo their number, and checks that it
- * has the log that the store follows. VARVE_IO: that member cannot be used. VARVE_CORRUPT: it lacks
- * that log. Also fails like grpc_connect. */
-MUST_CHECK enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms);
-/* Checks that the connected member is known to have the same data as the others. If not, closes the
- * connection: VARVE_IO. */
-MUST_CHECK enum varve_status link_check_verified(struct link *link);
-/* Handles a failed call to etcd: closes the connection, warns, and moves the whole node to the next
- * member of etcd. After VARVE_CORRUPT, stops the node instead if a majority of the members has
- * failed in that way. */
-void link_fail_over(struct link *link, enum varve_status status);
-/* Forgets earlier failures and objections, after a member has done the link's work. */
-void link_succeeded(struct link *link);
-
-/* Objections. A member objects if it shows something with which the node cannot continue. One
- * member may be damaged, so the node stops only if a majority of them objects. */
-
-/* Records an objection of the connected member. Returns whether a majority of the members has
- * objected since link_succeeded. */
-bool link_confirm_objection(struct link *link);
-/* Records that the connected member has shown something with which the node cannot continue. If a
- * majority of the members has done so, stops the node with `status` and the text, like node_end.
- * Otherwise moves the node to the next member, and returns VARVE_IO with the text as the channel's
- * error. */
-enum varve_status link_end_if_confirmed(struct link *link, enum varve_status status,
-                                        const char *format, ...) PRINTF_LIKE(3, 4);
-
-/* Like node_raise_format, for a format that the connected member has shown. If this build does not
- * know it, this fails like link_end_if_confirmed. */
-MUST_CHECK enum varve_status link_follow_format(struct link *link, uint32_t format);
-/* The same with the newest format that any node uses. */
-MUST_CHECK enum varve_status link_follow_nodes_format(struct link *link,
-                                                      const struct replicated_log_nodes *nodes);
-
-/* Reads the origin, the record in etcd that creates a cluster, and returns its history (the id of
- * the first store) and its revision. Retries until a member responds. Unless `history` is 0, first
- * creates an origin with it if there is none. VARVE_NOT_FOUND: there is none. VARVE_CANCELLED: the
- * node stops, perhaps because the origin is another cluster's. */
-MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
-                                              uint64_t *ret_history, uint64_t *ret_revision);
-
-/* Reads the newest list of access tokens through a connected link. If that differs from the node's,
- * adopts it, and rejects the queued requests, which the old list has authorized. Returns the list's
- * revision. Fails like replicated_log_read_tokens. */
-MUST_CHECK enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision);
-/* Connects, reads the nodes' records, and then calls link_refresh_tokens. Closes the connection
- * after a failure. */
-MUST_CHECK enum varve_status link_read_nodes_and_tokens(struct link *link,
-                                                        struct replicated_log_nodes *ret_nodes,
-                                                        uint64_t *ret_revision);
-
-/* Both ask the ready peers until one has made a checkpoint, and return false if none has. The first
- * only returns the checkpoint's size, and the second downloads it. `*wait_ms` is as in struct
- * snapshot_transfer. */
-bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
-bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms);
-
-/* Measures this node's headroom, the disk space that further puts may take. Publishes it for the
- * node's record in etcd, and updates how many bytes of puts the node admits. The store must be
- * open. */
-void maintenance_measure_headroom(struct cluster *cluster);
-
-/* Returns the revision up to which etcd's log may be trimmed, or 0 to trim nothing. A node needs
- * the log from the position that it has synced to its disk. `is_too_large`: the log exceeds
- * etcd_keep_bytes, so nodes that lag lose their part. `*synced_by_two` is the revision that two
- * nodes had synced at the previous call, and is updated. */
-uint64_t maintenance_trim_revision(const struct replicated_log_nodes *nodes, bool is_too_large,
-                                   uint64_t *synced_by_two);
-
-/* What the cluster does for the nodes that download a store or catch up, and make progress. */
-struct catch_up {
-    uint64_t revision; /* the oldest of etcd's log that is kept for them; UINT64_MAX: none is */
-    bool slows_writes;
-};
-struct catch_up maintenance_plan_catch_up(const struct replicated_log_nodes *nodes,
-                                          uint64_t trimmed_revision, uint64_t log_bytes,
-                                          uint64_t keep_bytes);
-
-/* True if two nodes other than `own_name` have synced the log up to `revision`. */
-bool resync_has_witnesses(const struct replicated_log_nodes *nodes, const char *own_name,
-                          uint64_t revision);
 
 #endif

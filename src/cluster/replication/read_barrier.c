@@ -8,6 +8,7 @@
  */
 #include "base/minmax.h"
 #include "cluster/etcd/admin.h"
+#include "cluster/replication/etcd_link.h"
 #include "cluster/replication/node_shared.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"

@@ -4,8 +4,12 @@
  * the store and starts again. A peer may take minutes for its checkpoint, so the maintenance thread
  * cannot do this.
  */
+#include "cluster/replication/resync.h"
+
 #include "base/minmax.h"
+#include "cluster/replication/etcd_link.h"
 #include "cluster/replication/node_shared.h"
+#include "cluster/replication/peer_fetch.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "os/env.h"
 
@@ -138,7 +142,7 @@ static const char *check_replacement(struct resync *resync, const struct varve_s
 {
     struct cluster *cluster = resync->cluster;
     uint64_t bytes = 0, free_bytes = 0, total_bytes = 0;
-    if (!node_probe_snapshot(cluster, &resync->checkpoint_wait_ms, &bytes))
+    if (!peer_fetch_probe(cluster, &resync->checkpoint_wait_ms, &bytes))
         return "no ready node has made a checkpoint";
     if (env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) != VARVE_OK)
         return "the free space of its disk cannot be read";

@@ -4,6 +4,7 @@
  */
 #include "cluster/replication/tokens.h"
 
+#include "cluster/replication/etcd_link.h"
 #include "cluster/replication/node_shared.h"
 
 #define POLL_MS 50u

@@ -1,6 +1,6 @@
 /*
- * cluster/replication/tokens.h: changing the list of managed tokens in etcd. Other layers get this
- * through cluster.h. Thread safe.
+ * cluster/replication/tokens.h: reading and changing the list of managed tokens in etcd. Other
+ * layers get this through cluster.h. Thread safe.
  */
 #ifndef CLUSTER_REPLICATION_TOKENS_H
 #define CLUSTER_REPLICATION_TOKENS_H
@@ -9,6 +9,8 @@
 #include "base/status.h"
 
 struct cluster;
+struct link;
+struct replicated_log_nodes;
 
 /* Replaces `text` by an edit of the list that `tokens.take` got last. `may_be_done`: an earlier
  * edit for the same change may have taken effect. Any status but VARVE_OK ends the change. */
@@ -26,5 +28,17 @@ typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done, struc
 MUST_CHECK enum varve_status cluster_change_tokens(struct cluster *cluster, cluster_edit_fn *edit,
                                                    void *context, struct buf *unconfirmed,
                                                    struct varve_error *ret_error);
+
+/* For the node's own threads */
+
+/* Reads the newest list of access tokens through a connected link. If that differs from the node's,
+ * adopts it, and rejects the queued requests, which the old list has authorized. Returns the list's
+ * revision. Fails like replicated_log_read_tokens. */
+MUST_CHECK enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision);
+/* Connects, reads the nodes' records, and then calls link_refresh_tokens. Closes the connection
+ * after a failure. */
+MUST_CHECK enum varve_status link_read_nodes_and_tokens(struct link *link,
+                                                        struct replicated_log_nodes *ret_nodes,
+                                                        uint64_t *ret_revision);
 
 #endif

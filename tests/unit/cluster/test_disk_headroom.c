@@ -1,6 +1,7 @@
 /* How many bytes of puts a node may have in flight, by the free disk space (headroom) of all nodes,
  * and when it may give up its store. */
-#include "cluster/replication/node_shared.h"
+#include "cluster/replication/disk_headroom.h"
+#include "cluster/replication/resync.h"
 #include "sizes.h"
 #include "suite.h"
 

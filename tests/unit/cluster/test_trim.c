@@ -1,5 +1,5 @@
 /* How far etcd's log may be trimmed. */
-#include "cluster/replication/node_shared.h"
+#include "cluster/replication/maintenance.h"
 #include "suite.h"
 
 enum log_size { SMALL_LOG, TOO_LARGE_LOG }; /* compared with etcd_keep_bytes */
