@@ -130,13 +130,13 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         cond_init(&cluster->mu.channels[i].wake);
     cond_init(&cluster->mu.changed);
-    cond_init(&cluster->mu.reader_wake);
+    cond_init(&cluster->mu.barrier_wake);
 
     /* Entries stay small until the node knows the other nodes, and has measured its link. */
     cluster->mu.queue = (struct queue){.node = options->node_name,
                                        .timeout_ms = options->timeout_ms,
                                        .entry_bytes = CLUSTER_ENTRY_BYTES_MIN};
-    cluster->mu.hashes = hashes;
+    cluster->mu.applied.hashes = hashes;
     checkpoints_init(&cluster->checkpoints, options->data_dir, &cluster->options.log);
     *ret_cluster = cluster;
     return VARVE_OK;
@@ -171,7 +171,7 @@ static void *timer_main(void *context)
         /* A ready node is cut off if none of the entries that it has sent within the timeout has
          * come back through the log. */
         if (cluster_state(cluster) == CLUSTER_READY &&
-            now_ms > cluster->mu.applied_sent_ms + cluster->options.timeout_ms)
+            now_ms > cluster->mu.applied.own_sent_ms + cluster->options.timeout_ms)
             node_set_state_locked(cluster, CLUSTER_CUT_OFF);
         mutex_unlock(&cluster->mu.lock);
         requests_deliver(&finished);
@@ -194,7 +194,7 @@ static void start_thread(struct cluster *cluster, enum node_thread which)
         const char *name;
     } threads[NODE_CHANNEL + 1] = {[NODE_PROPOSER] = {proposer_main, "cluster-propose"},
                                    [NODE_APPLIER] = {applier_main, "cluster-apply"},
-                                   [NODE_READER] = {reader_main, "cluster-read"},
+                                   [NODE_READ_BARRIER] = {read_barrier_main, "cluster-read"},
                                    [NODE_SYNCER] = {syncer_main, "cluster-sync"},
                                    [NODE_MAINTENANCE] = {maintenance_main, "cluster-maint"},
                                    [NODE_RESYNC] = {resync_main, "cluster-resync"},
@@ -248,10 +248,10 @@ void cluster_free(struct cluster *cluster)
     for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         cond_deinit(&cluster->mu.channels[i].wake);
     cond_deinit(&cluster->mu.changed);
-    cond_deinit(&cluster->mu.reader_wake);
+    cond_deinit(&cluster->mu.barrier_wake);
     mutex_deinit(&cluster->mu.lock);
     mutex_deinit(&cluster->tokens_lock);
-    free(cluster->mu.hashes);
+    free(cluster->mu.applied.hashes);
     free(cluster);
 }
 
@@ -473,9 +473,10 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
         queue_add(&cluster->mu.queue, request, now_ms, &finished);
     }
 
-    /* Wake the threads that now have work: the reader for barriers, a proposer for the rest. */
+    /* Wake the threads that now have work: the barrier thread for barriers, a proposer for the
+     * rest. */
     if (cluster->mu.queue.reads.first != NULL)
-        cond_signal(&cluster->mu.reader_wake);
+        cond_signal(&cluster->mu.barrier_wake);
     node_wake_channel_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
@@ -723,8 +724,8 @@ static bool is_format_recorded(struct cluster *cluster, uint32_t format)
 {
     bool is_recorded = false;
     mutex_lock(&cluster->mu.lock);
-    for (size_t i = 0; i < cluster->mu.nodes.count; i++)
-        is_recorded |= cluster->mu.nodes.at[i].format_in_use >= format;
+    for (size_t i = 0; i < cluster->mu.peers.nodes.count; i++)
+        is_recorded |= cluster->mu.peers.nodes.at[i].format_in_use >= format;
     mutex_unlock(&cluster->mu.lock);
     return is_recorded;
 }

@@ -264,7 +264,7 @@ static void free_batches(struct applier *applier, size_t count, size_t bytes)
 static void publish_failure(struct cluster *cluster, enum varve_status status)
 {
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.apply_failure = status;
+    cluster->mu.applied.failure = status;
     mutex_unlock(&cluster->mu.lock);
     if (status == VARVE_NO_SPACE && atomic_load(&cluster->out_of_space_ms) == 0)
         atomic_store(&cluster->out_of_space_ms, monotonic_ms());
@@ -276,7 +276,7 @@ static void publish_failure(struct cluster *cluster, enum varve_status status)
 static void update_readiness_locked(struct applier *applier, const Record__Entry *record)
 {
     struct cluster *cluster = applier->cluster;
-    cluster->mu.applied_sent_ms = max_u64(cluster->mu.applied_sent_ms, record->sent_ms);
+    cluster->mu.applied.own_sent_ms = max_u64(cluster->mu.applied.own_sent_ms, record->sent_ms);
 
     const bool is_prompt =
         applier->progress_ms <= record->sent_ms + cluster->options.timeout_ms / 2;
@@ -303,20 +303,20 @@ static void record_progress_locked(struct applier *applier,
     struct cluster *cluster = applier->cluster;
 
     /* The maintenance thread compares these hashes with those of the other nodes. */
-    if (cluster->mu.first_applied == 0)
-        cluster->mu.first_applied = entry->version;
-    cluster->mu.last_applied = entry->version;
-    cluster->mu.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
+    if (cluster->mu.applied.first_version == 0)
+        cluster->mu.applied.first_version = entry->version;
+    cluster->mu.applied.last_version = entry->version;
+    cluster->mu.applied.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
 
     /* Heartbeats are entries that advance the cluster's time, by which keys expire. Any entry with
      * a time delays the next one, unless it only proposes to resume the time after an outage. */
     if (record->time_ms != 0 && record->resumes_from_ms == 0)
-        cluster->mu.time_applied_ms = applier->progress_ms;
+        cluster->mu.applied.timed_ms = applier->progress_ms;
 
     /* An idle cluster needs fewer heartbeats. It is not idle while it has writes, or while a node
      * is starting, which shows in entries without a time. */
     if (record->n_batches > 0 || record->time_ms == 0)
-        cluster->mu.active_ms = applier->progress_ms;
+        cluster->mu.applied.active_ms = applier->progress_ms;
 
     cluster->mu.stats.entries_applied++;
     cluster->mu.stats.batches_applied += record->n_batches;
@@ -350,7 +350,7 @@ static void publish_applied(struct applier *applier, const struct replicated_log
     /* An entry of its own shows that the node keeps up. Any entry ends an earlier failure. */
     if (is_own)
         update_readiness_locked(applier, record);
-    cluster->mu.apply_failure = VARVE_OK;
+    cluster->mu.applied.failure = VARVE_OK;
     atomic_store_explicit(&cluster->out_of_space_ms, 0, memory_order_relaxed);
 
     /* Count the disk space that the entry has used, and admit the puts that still fit. */
@@ -366,12 +366,12 @@ static void publish_applied(struct applier *applier, const struct replicated_log
 
     /* Read barriers may be waiting for this entry to be applied. */
     if (cluster->mu.queue.taken_reads.first != NULL)
-        cond_signal(&cluster->mu.reader_wake);
+        cond_signal(&cluster->mu.barrier_wake);
 
     record_progress_locked(applier, entry, record);
     /* The maintenance thread may have seen a newer revision, which shows how far behind the applier
      * is. */
-    applier->head = max_u64(applier->head, cluster->mu.nodes.revision);
+    applier->head = max_u64(applier->head, cluster->mu.peers.nodes.revision);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
 }
@@ -538,8 +538,8 @@ static bool is_watch_silent(struct applier *applier)
     struct cluster *cluster = applier->cluster;
     const uint64_t active_ms = max_u64(applier->progress_ms, applier->heard_ms);
     mutex_lock(&cluster->mu.lock);
-    bool is_silent = cluster->mu.committed.revision > applied_revision(applier) &&
-                     monotonic_ms() > max_u64(cluster->mu.committed.at_ms, active_ms) +
+    bool is_silent = cluster->mu.proposed.committed.revision > applied_revision(applier) &&
+                     monotonic_ms() > max_u64(cluster->mu.proposed.committed.at_ms, active_ms) +
                                           atomic_load(&cluster->wait_ms);
     mutex_unlock(&cluster->mu.lock);
     return is_silent;

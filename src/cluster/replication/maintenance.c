@@ -49,15 +49,15 @@ static void compare_hashes(struct cluster *cluster)
     mutex_lock(&cluster->mu.lock);
 
     /* This node remembers the hashes of the entries from `first` to `last`. */
-    uint64_t last = cluster->mu.last_applied;
-    uint64_t first = max_u64(cluster->mu.first_applied, left_of(last + 1, NODE_HASHES));
-    for (size_t i = 0; last > 0 && i < cluster->mu.nodes.count; i++) {
-        const struct replicated_log_node *node = &cluster->mu.nodes.at[i];
+    uint64_t last = cluster->mu.applied.last_version;
+    uint64_t first = max_u64(cluster->mu.applied.first_version, left_of(last + 1, NODE_HASHES));
+    for (size_t i = 0; last > 0 && i < cluster->mu.peers.nodes.count; i++) {
+        const struct replicated_log_node *node = &cluster->mu.peers.nodes.at[i];
         uint64_t version = node->listed.version;
         if (version < first || version > last ||
             strcmp(node->listed.name, cluster->options.node_name) == 0)
             continue;
-        if (node->running_hash == cluster->mu.hashes[version % NODE_HASHES]) {
+        if (node->running_hash == cluster->mu.applied.hashes[version % NODE_HASHES]) {
             same++;
         } else {
             differing++;
@@ -123,15 +123,15 @@ static void publish_nodes(struct maintenance *maintenance)
      * whose record stays the same for long is silent: probably down or cut off. */
     for (size_t i = 0; i < maintenance->nodes.count; i++) {
         seen_at_ms[i] = monotonic_ms();
-        for (size_t old = 0; old < cluster->mu.nodes.count; old++) {
-            if (cluster->mu.nodes.at[old].revision == maintenance->nodes.at[i].revision)
-                seen_at_ms[i] = cluster->mu.seen_at_ms[old];
+        for (size_t old = 0; old < cluster->mu.peers.nodes.count; old++) {
+            if (cluster->mu.peers.nodes.at[old].revision == maintenance->nodes.at[i].revision)
+                seen_at_ms[i] = cluster->mu.peers.seen_at_ms[old];
         }
         maintenance->nodes.at[i].is_silent =
             node_is_silent(cluster, monotonic_ms() - seen_at_ms[i]);
     }
-    cluster->mu.nodes = maintenance->nodes;
-    memcpy(cluster->mu.seen_at_ms, seen_at_ms, sizeof seen_at_ms);
+    cluster->mu.peers.nodes = maintenance->nodes;
+    memcpy(cluster->mu.peers.seen_at_ms, seen_at_ms, sizeof seen_at_ms);
     cluster->mu.stats.log_bytes = maintenance->log_bytes;
     cluster->mu.stats.log_bytes_limit = log_bytes_limit(cluster);
     headroom_set_nodes(&cluster->mu.headroom, &maintenance->nodes);
@@ -238,7 +238,7 @@ static size_t choose_entry_bytes_locked(const struct cluster *cluster)
         return cluster->options.entry_bytes;
 
     /* The smallest offer wins, because every member of etcd keeps all entries in memory. */
-    const struct replicated_log_nodes *nodes = &cluster->mu.nodes;
+    const struct replicated_log_nodes *nodes = &cluster->mu.peers.nodes;
     size_t bytes = nodes->count > 0 ? CLUSTER_ENTRY_BYTES_MAX : 0;
     for (size_t i = 0; i < nodes->count; i++)
         bytes = min_u64(bytes, nodes->at[i].entry_bytes);

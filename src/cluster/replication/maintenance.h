@@ -1,6 +1,7 @@
 /*
  * cluster/replication/maintenance.h: the thread that watches the nodes' records, trims etcd's log,
- * and measures the disk space. Its decisions are functions of their own, so that tests can call them.
+ * and measures the disk space. Its decisions are functions of their own, so that tests can call
+ * them.
  */
 #ifndef CLUSTER_REPLICATION_MAINTENANCE_H
 #define CLUSTER_REPLICATION_MAINTENANCE_H

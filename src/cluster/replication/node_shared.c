@@ -25,10 +25,10 @@ enum cluster_state cluster_state(struct cluster *cluster)
 size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUSTER_NODES_MAX])
 {
     mutex_lock(&cluster->mu.lock);
-    size_t count = cluster->mu.nodes.count;
+    size_t count = cluster->mu.peers.nodes.count;
     for (size_t i = 0; i < count; i++) {
-        ret_nodes[i] = cluster->mu.nodes.at[i].listed;
-        ret_nodes[i].seen_ms = monotonic_ms() - cluster->mu.seen_at_ms[i];
+        ret_nodes[i] = cluster->mu.peers.nodes.at[i].listed;
+        ret_nodes[i].seen_ms = monotonic_ms() - cluster->mu.peers.seen_at_ms[i];
         /* This node's own record lags behind its state. */
         if (strcmp(ret_nodes[i].name, cluster->options.node_name) == 0)
             ret_nodes[i].state = cluster_state(cluster);
@@ -41,7 +41,7 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
 static void wake_all_locked(struct cluster *cluster)
 {
     cond_broadcast(&cluster->mu.changed);
-    cond_signal(&cluster->mu.reader_wake);
+    cond_signal(&cluster->mu.barrier_wake);
     for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         cond_signal(&cluster->mu.channels[i].wake);
     if (cluster->options.changed != NULL)

@@ -1,7 +1,7 @@
 /*
- * cluster/replication/node_shared.h: what the threads of a node share: its state, its queue, and what
- * it knows of the log and of its peers. Internal to the cluster. `mu.lock` is a leaf lock: no request is delivered, and neither
- * etcd nor the store is waited for, while it is held.
+ * cluster/replication/node_shared.h: what the threads of a node share: its state, its queue, and
+ * what it knows of the log and of its peers. Internal to the cluster. `mu.lock` is a leaf lock: no
+ * request is delivered, and neither etcd nor the store is waited for, while it is held.
  */
 #ifndef CLUSTER_REPLICATION_NODE_SHARED_H
 #define CLUSTER_REPLICATION_NODE_SHARED_H
@@ -23,7 +23,7 @@
 enum node_thread {
     NODE_PROPOSER,
     NODE_APPLIER,
-    NODE_READER,
+    NODE_READ_BARRIER,
     NODE_SYNCER,
     NODE_MAINTENANCE,
     NODE_RESYNC,
@@ -64,8 +64,8 @@ struct cluster {
             struct cond wake;  /* there may be something to send */
             uint64_t wakes_ms; /* when its thread wakes by itself; 0: it is not waiting */
         } channels[REPLICATED_LOG_PROPOSAL_CHANNELS];
-        struct cond changed;     /* the state has changed, or the node stops */
-        struct cond reader_wake; /* reads have arrived, or an entry has been applied */
+        struct cond changed;      /* the state has changed, or the node stops */
+        struct cond barrier_wake; /* reads have arrived, or an entry has been applied */
         struct queue queue;
         struct varve_error end; /* for cluster_end_reason */
         uint64_t warned_ms;
@@ -75,24 +75,43 @@ struct cluster {
             struct grpc_sockets sockets; /* the last ones that its name stood for */
         } members[CLUSTER_MEMBERS_MAX];
 
-        /* What may keep the node from being ready. */
-        bool is_resending;               /* the last attempt to send an entry has failed */
-        bool is_etcd_full;               /* because etcd has reached its quota */
-        enum varve_status apply_failure; /* why the applier is stuck, or VARVE_OK */
-
         uint64_t history;         /* of the store's log, or of the origin; 0: not known yet */
         uint64_t origin_revision; /* 0 until the origin has been checked */
 
-        uint64_t counted_timeout; /* the `member_index` of the last timeout, plus 1; 0: none */
-
-        uint64_t claim_revision; /* the first fence of all proposal channels */
-        /* This process's latest entry that is known to be in the log. */
+        /* How this process's entries fare in etcd. The threads of the proposal channels write
+         * it. */
         struct {
-            uint64_t number, revision, at_ms;
-        } committed;
-        uint64_t applied_sent_ms; /* when its newest applied entry was sent */
-        uint64_t time_applied_ms; /* when it last applied any node's entry that had a time */
-        uint64_t active_ms; /* when it last applied a batch, or saw a node that was starting */
+            uint64_t claim_revision; /* the first fence of all proposal channels */
+            struct {
+                uint64_t number, revision, at_ms;
+            } committed;              /* its latest entry that is known to be in the log */
+            uint64_t counted_timeout; /* the `member_index` of the last timeout, plus 1; 0: none */
+            bool is_resending;        /* the last attempt to send an entry has failed */
+            bool is_etcd_full;        /* because etcd has reached its quota */
+        } proposed;
+
+        /* How far this process has applied the log. The applier writes it. */
+        struct {
+            uint64_t first_version, last_version; /* 0: it has applied none */
+            uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
+            enum varve_status failure; /* why the applier is stuck, or VARVE_OK */
+            uint64_t own_sent_ms;      /* when its newest applied entry of its own was sent */
+            uint64_t timed_ms;         /* when it last applied any node's entry that had a time */
+            uint64_t active_ms; /* when it last applied a batch, or saw a node that was starting */
+        } applied;
+
+        /* The records of all nodes, as last read from etcd. The maintenance thread writes it. */
+        struct {
+            struct replicated_log_nodes nodes;
+            uint64_t seen_at_ms[CLUSTER_NODES_MAX]; /* when each record was first seen as it is */
+        } peers;
+
+        /* The fetching of a peer's store. The thread in cluster_open writes it, and later the
+         * resync thread. */
+        struct {
+            uint64_t revision; /* the requested checkpoint has the log up to here; or 0 */
+            bool lacks_space;  /* the last attempt has failed for a full disk */
+        } transfer;
 
         /* The list of tokens in use. Written under both locks. */
         struct {
@@ -107,14 +126,7 @@ struct cluster {
         struct { /* the maintenance thread's numbers for this node's record; see record.proto */
             uint64_t headroom_bytes, headroom_version, refused_bytes;
         } space;
-        uint64_t transfer_revision; /* the requested checkpoint has the log up to here; or 0 */
-        bool transfer_lacks_space;  /* the last attempt to fetch has failed for a full disk */
 
-        uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
-        uint64_t first_applied, last_applied; /* versions that this process has applied; or 0 */
-
-        struct replicated_log_nodes nodes;
-        uint64_t seen_at_ms[CLUSTER_NODES_MAX]; /* when each record was first seen as it is */
         struct cluster_stats stats;
     } mu;
 };
@@ -144,7 +156,7 @@ static inline bool node_is_silent(const struct cluster *cluster, uint64_t seen_m
 /* True if nothing has happened lately that the nodes' records would have to report soon. */
 static inline bool node_is_idle_locked(const struct cluster *cluster, uint64_t now_ms)
 {
-    return now_ms > cluster->mu.active_ms + NODE_IDLE_AFTER_MS;
+    return now_ms > cluster->mu.applied.active_ms + NODE_IDLE_AFTER_MS;
 }
 
 /* Sleeps. Returns false, possibly early, if the node stops. */

@@ -12,7 +12,7 @@ static void note_checkpoint_asked(void *context)
 {
     struct cluster *cluster = context;
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.transfer_revision = cluster->mu.committed.revision;
+    cluster->mu.transfer.revision = cluster->mu.proposed.committed.revision;
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -28,7 +28,7 @@ static bool is_checkpoint_too_old(void *context)
 {
     struct cluster *cluster = context;
     mutex_lock(&cluster->mu.lock);
-    const uint64_t revision = cluster->mu.transfer_revision;
+    const uint64_t revision = cluster->mu.transfer.revision;
     mutex_unlock(&cluster->mu.lock);
 
     /* Reading that revision fails with VARVE_HISTORY_GONE if it has been trimmed. */
@@ -97,7 +97,7 @@ static void report_peer_result(struct cluster *cluster, const struct cluster_nod
                                enum varve_status status, const struct varve_error *error)
 {
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.transfer_lacks_space = status == VARVE_NO_SPACE;
+    cluster->mu.transfer.lacks_space = status == VARVE_NO_SPACE;
     mutex_unlock(&cluster->mu.lock);
 
     /* These two errors concern this node's directory, so another peer would not help. */

@@ -138,12 +138,13 @@ static bool is_in_doubt(const struct queue *queue)
     return false;
 }
 
-/* Returns whether the reader thread may serve a barrier, without an entry. A read must not overtake
- * a write of unknown outcome, and only an entry waits for that. If writes are waiting for an entry
- * anyway, the barrier joins them at no cost. */
-static bool goes_to_reader(const struct queue *queue, const struct varve_write_request *barrier)
+/* Returns whether the barrier thread may serve a barrier, without an entry. A read must not
+ * overtake a write of unknown outcome, and only an entry waits for that. If writes are waiting for
+ * an entry anyway, the barrier joins them at no cost. */
+static bool goes_to_barrier_thread(const struct queue *queue,
+                                   const struct varve_write_request *barrier)
 {
-    return barrier->sync == VARVE_SYNC_OFF && queue->has_reader && !is_in_doubt(queue) &&
+    return barrier->sync == VARVE_SYNC_OFF && queue->has_barrier_thread && !is_in_doubt(queue) &&
            queue->writes.first == NULL;
 }
 
@@ -153,7 +154,7 @@ void queue_add(struct queue *queue, struct varve_write_request *request, uint64_
     waiting_of(request)->until_ms = now_ms + queue->timeout_ms;
     if (request->batch != NULL)
         add_write(queue, request, finished);
-    else if (goes_to_reader(queue, request))
+    else if (goes_to_barrier_thread(queue, request))
         push(&queue->reads, request);
     else
         push(&queue->barriers, request);
@@ -210,9 +211,9 @@ static void merge_by_deadline(struct requests *to, struct requests *from)
     }
 }
 
-void queue_stop_using_reader(struct queue *queue)
+void queue_stop_using_barrier_thread(struct queue *queue)
 {
-    queue->has_reader = false;
+    queue->has_barrier_thread = false;
     merge_by_deadline(&queue->barriers, &queue->reads);
     merge_by_deadline(&queue->barriers, &queue->taken_reads);
 }

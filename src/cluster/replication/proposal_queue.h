@@ -82,8 +82,9 @@ struct queue {
     uint64_t refused_bytes;
 
     struct requests writes, barriers, large; /* each in the order of their deadlines */
-    struct requests reads, taken_reads; /* barriers that wait for the reader; that it has taken */
-    bool has_reader;                    /* the reader sets it while it can serve them */
+    struct requests reads,
+        taken_reads;         /* barriers that wait for the barrier thread; that it has taken */
+    bool has_barrier_thread; /* the barrier thread sets it while it can serve them */
     size_t writes_bytes;
     bool writes_go_first; /* a large batch has kept some out of the last entry */
     struct upload uploads[QUEUE_UPLOADS_MAX];
@@ -117,12 +118,12 @@ void queue_add(struct queue *queue, struct varve_write_request *request, uint64_
  * `entry_bytes`, which decides what is a large batch. */
 void queue_refuse_puts(struct queue *queue, struct requests *finished);
 
-/* For the reader (read_barrier.c). It takes the reads that wait, or returns false if there are
- * none. Then it either finishes them, which returns their number, or leaves all reads to the next
- * entry. */
+/* For the barrier thread (read_barrier.c). It takes the reads that wait, or returns false if there
+ * are none. Then it either finishes them, which returns their number, or leaves all reads to the
+ * next entry. */
 bool queue_take_reads(struct queue *queue);
 size_t queue_finish_reads(struct queue *queue, struct requests *finished);
-void queue_stop_using_reader(struct queue *queue);
+void queue_stop_using_barrier_thread(struct queue *queue);
 
 /* Returns whether the starved batch is one of this node's that has lost so many conflicts. */
 bool queue_gives_priority(const struct queue *queue, uint32_t conflicts);

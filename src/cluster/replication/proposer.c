@@ -174,12 +174,12 @@ static void set_entry_time(struct cluster *cluster, const struct varve_position 
                                members_has_vote(cluster->options.members);
     mutex_lock(&cluster->mu.lock);
     const struct node_clock clock = cluster->mu.clock;
-    const bool is_alone = cluster->mu.nodes.count == 1 || is_only_voter;
+    const bool is_alone = cluster->mu.peers.nodes.count == 1 || is_only_voter;
     const bool may_be_outdated = node_clock_may_be_outdated(
-        cluster->mu.applied_sent_ms, cluster->options.timeout_ms, monotonic_ms());
+        cluster->mu.applied.own_sent_ms, cluster->options.timeout_ms, monotonic_ms());
     if (db == NULL)
         entry->estimate_ms =
-            node_clock_estimate_without_store(&cluster->mu.nodes, env_wall_ms(env_posix()));
+            node_clock_estimate_without_store(&cluster->mu.peers.nodes, env_wall_ms(env_posix()));
     mutex_unlock(&cluster->mu.lock);
 
     if (clock.knows_time) {
@@ -255,7 +255,7 @@ static enum varve_status encode_record(struct proposer *proposer,
     mutex_lock(&cluster->mu.lock);
     if (synced->version == 0)
         record.needed_revision =
-            max_u64(cluster->mu.origin_revision, cluster->mu.transfer_revision);
+            max_u64(cluster->mu.origin_revision, cluster->mu.transfer.revision);
     record.headroom_bytes = cluster->mu.space.headroom_bytes;
     record.headroom_version = cluster->mu.space.headroom_version;
     record.refused_bytes = cluster->mu.space.refused_bytes;
@@ -336,16 +336,16 @@ static void handle_failed_attempt(struct proposer *proposer, enum varve_status s
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
     queue_failed(&cluster->mu.queue);
-    cluster->mu.is_resending = true;
+    cluster->mu.proposed.is_resending = true;
     if (status != VARVE_CANCELLED) /* an interrupted call says nothing about etcd */
-        cluster->mu.is_etcd_full = replicated_log_is_over_quota(&proposer->link.channel);
+        cluster->mu.proposed.is_etcd_full = replicated_log_is_over_quota(&proposer->link.channel);
 
     /* VARVE_BUSY is a timeout, after which the next attempts may get more time. If several threads
      * time out at the same member, only the first counts. The index is stored plus 1, so that 0
      * means none. */
-    const bool is_first = proposer->link.member_index + 1 != cluster->mu.counted_timeout;
+    const bool is_first = proposer->link.member_index + 1 != cluster->mu.proposed.counted_timeout;
     if (status == VARVE_BUSY && is_first) {
-        cluster->mu.counted_timeout = proposer->link.member_index + 1;
+        cluster->mu.proposed.counted_timeout = proposer->link.member_index + 1;
         atomic_store(&cluster->wait_ms, queue_wait_after_timeout(&cluster->mu.queue, wait_ms));
     }
     mutex_unlock(&cluster->mu.lock);
@@ -479,7 +479,7 @@ static bool send_entry(struct proposer *proposer, struct replicated_log_fence *r
 static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
 {
     const struct cluster *cluster = proposer->cluster;
-    const uint64_t last_ms = max_u64(cluster->mu.time_applied_ms, proposer->sent_ms);
+    const uint64_t last_ms = max_u64(cluster->mu.applied.timed_ms, proposer->sent_ms);
 
     /* Without jitter, nodes that have once sent at the same time would do so for ever. */
     const uint64_t jitter_ms = hash_mix(cluster->boot + proposer->number) % JITTER_MS;
@@ -572,7 +572,7 @@ static enum varve_status take_requests_if_due(struct proposer *proposer)
 
         /* The entry is a compare-and-set on the channel's record, at the revision `fence`. For a
          * channel's first entry, that record was last written when the node claimed its name. */
-        proposer->fence = max_u64(proposer->fence, cluster->mu.claim_revision);
+        proposer->fence = max_u64(proposer->fence, cluster->mu.proposed.claim_revision);
         node_clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
         node_wake_channel_locked(cluster); /* it is now another channel's turn */
     }
@@ -629,14 +629,14 @@ static void release_channel(struct proposer *proposer, uint64_t revision)
     mutex_lock(&cluster->mu.lock);
 
     /* Channels finish in any order, and `committed` is the newest entry of all of them. */
-    if (revision > cluster->mu.committed.revision) {
-        cluster->mu.committed.number = proposer->number;
-        cluster->mu.committed.revision = revision;
-        cluster->mu.committed.at_ms = monotonic_ms();
+    if (revision > cluster->mu.proposed.committed.revision) {
+        cluster->mu.proposed.committed.number = proposer->number;
+        cluster->mu.proposed.committed.revision = revision;
+        cluster->mu.proposed.committed.at_ms = monotonic_ms();
     }
     if (revision != 0)
         cluster->mu.stats.entries_proposed++;
-    cluster->mu.is_resending = cluster->mu.is_etcd_full = false;
+    cluster->mu.proposed.is_resending = cluster->mu.proposed.is_etcd_full = false;
 
     queue_measure_link(&cluster->mu.queue, proposer->payload.bytes.size,
                        monotonic_ms() - proposer->sent_ms);
@@ -705,7 +705,7 @@ static bool claim_name(struct proposer *proposer)
     }
 
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.claim_revision = proposer->fence;
+    cluster->mu.proposed.claim_revision = proposer->fence;
     node_set_state_locked(cluster, db != NULL ? CLUSTER_CATCHING_UP : CLUSTER_FETCHING);
     mutex_unlock(&cluster->mu.lock);
     return true;

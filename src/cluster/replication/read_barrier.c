@@ -17,7 +17,7 @@
 #define VOTERS_MAX 3u
 #define REMOTE_ROUND_TRIPS 4u /* of a read through the member of another machine */
 
-struct reader {
+struct barrier_thread {
     struct link link;
     struct cluster *cluster;
     /* At least so many of Raft's entries had not raised etcd's revision when the member was found
@@ -25,9 +25,9 @@ struct reader {
     int64_t non_write_entries;
 };
 
-static uint64_t call_deadline_ms(const struct reader *reader)
+static uint64_t call_deadline_ms(const struct barrier_thread *thread)
 {
-    return monotonic_ms() + atomic_load(&reader->cluster->wait_ms);
+    return monotonic_ms() + atomic_load(&thread->cluster->wait_ms);
 }
 
 /* True if the member and its leader are two of at most three voters, and nobody is joining. */
@@ -64,10 +64,10 @@ static bool is_near(struct cluster *cluster, const struct member_status *member,
  * follower that forms a majority with its leader, because a deposed leader could give a stale
  * response. Also records `non_write_entries`. Each election and each change of members raises that
  * count, so read_version can notice that this check is out of date. */
-static bool qualify_member(struct reader *reader)
+static bool qualify_member(struct barrier_thread *thread)
 {
-    struct grpc_channel *channel = &reader->link.channel;
-    const uint64_t until_ms = call_deadline_ms(reader);
+    struct grpc_channel *channel = &thread->link.channel;
+    const uint64_t until_ms = call_deadline_ms(thread);
     struct member_status first, second;
     struct member_list list;
 
@@ -81,22 +81,22 @@ static bool qualify_member(struct reader *reader)
     /* The second call also measures the round trip. */
     const uint64_t began_us = monotonic_us();
     if (admin_status(channel, until_ms, &second) != VARVE_OK ||
-        !is_near(reader->cluster, &second, monotonic_us() - began_us))
+        !is_near(thread->cluster, &second, monotonic_us() - began_us))
         return false;
 
     /* Writes between the two calls make the difference too low. The true count never falls. */
     const int64_t non_write_entries = (int64_t)(first.applied_index - second.revision);
-    if (non_write_entries > reader->non_write_entries)
-        reader->non_write_entries = non_write_entries;
+    if (non_write_entries > thread->non_write_entries)
+        thread->non_write_entries = non_write_entries;
     return admin_list(channel, until_ms, &list) == VARVE_OK &&
            is_majority_with_leader(&second, &list);
 }
 
 /* Connects to a follower of etcd that can tell the newest log entry for read barriers, and returns
  * whether there is one. The node's own member is tried first. */
-static bool find_follower(struct reader *reader)
+static bool find_follower(struct barrier_thread *thread)
 {
-    struct cluster *cluster = reader->cluster;
+    struct cluster *cluster = thread->cluster;
     const size_t count = atomic_load(&cluster->member_count);
 
     /* A follower exists only among two or more voters, and forms a majority with its leader only
@@ -106,11 +106,11 @@ static bool find_follower(struct reader *reader)
 
     /* A link's calls are interrupted if its index differs from that of the member which the node
      * uses. So copy that index, although this link may connect to another member. */
-    reader->link.member_index = atomic_load(&cluster->member_index);
+    thread->link.member_index = atomic_load(&cluster->member_index);
     for (size_t i = 0; i < count; i++) {
-        reader->non_write_entries = INT64_MIN;
-        if (link_connect_to(&reader->link, i, atomic_load(&cluster->wait_ms)) == VARVE_OK &&
-            qualify_member(reader))
+        thread->non_write_entries = INT64_MIN;
+        if (link_connect_to(&thread->link, i, atomic_load(&cluster->wait_ms)) == VARVE_OK &&
+            qualify_member(thread))
             return true;
     }
     return false;
@@ -119,15 +119,15 @@ static bool find_follower(struct reader *reader)
 /* Asks the connected follower of etcd for the version (the number) of the log's newest entry, which
  * includes all acknowledged writes. VARVE_CONFLICT: there may have been an election or a change of
  * members since qualify_member, so the version may be stale. */
-static enum varve_status read_version(struct reader *reader, uint64_t *ret_version)
+static enum varve_status read_version(struct barrier_thread *thread, uint64_t *ret_version)
 {
-    struct grpc_channel *channel = &reader->link.channel;
-    const uint64_t until_ms = call_deadline_ms(reader);
+    struct grpc_channel *channel = &thread->link.channel;
+    const uint64_t until_ms = call_deadline_ms(thread);
     struct member_status after;
-    RETURN_UNLESS_OK(link_check_verified(&reader->link));
-    mutex_lock(&reader->cluster->mu.lock);
-    const uint64_t applied = reader->cluster->mu.last_applied;
-    mutex_unlock(&reader->cluster->mu.lock);
+    RETURN_UNLESS_OK(link_check_verified(&thread->link));
+    mutex_lock(&thread->cluster->mu.lock);
+    const uint64_t applied = thread->cluster->mu.applied.last_version;
+    mutex_unlock(&thread->cluster->mu.lock);
 
     /* A member that has less than the node has applied already is damaged. */
     RETURN_UNLESS_OK(replicated_log_version(channel, until_ms, ret_version));
@@ -137,21 +137,21 @@ static enum varve_status read_version(struct reader *reader, uint64_t *ret_versi
     /* A write raises both Raft's index and etcd's revision. Anything else raises only the index. */
     RETURN_UNLESS_OK(admin_status(channel, until_ms, &after));
     const int64_t non_write_entries = (int64_t)(after.committed_index - after.revision);
-    return non_write_entries <= reader->non_write_entries ? VARVE_OK : VARVE_CONFLICT;
+    return non_write_entries <= thread->non_write_entries ? VARVE_OK : VARVE_CONFLICT;
 }
 
 /* Waits until the node has applied the entry `version`. Returns false if that takes too long or the
  * node stops. The reads then wait for an entry, which also shows whether the applier's watch is
  * broken. */
-static bool await_applier_locked(struct reader *reader, uint64_t version)
+static bool await_applier_locked(struct barrier_thread *thread, uint64_t version)
 {
-    struct cluster *cluster = reader->cluster;
-    const uint64_t until_ms = call_deadline_ms(reader);
-    while (cluster->mu.last_applied < version) {
+    struct cluster *cluster = thread->cluster;
+    const uint64_t until_ms = call_deadline_ms(thread);
+    while (cluster->mu.applied.last_version < version) {
         const uint64_t left_ms = left_of(until_ms, monotonic_ms());
         if (left_ms == 0 || node_stop_requested(cluster))
             return false;
-        cond_wait_for(&cluster->mu.reader_wake, &cluster->mu.lock, left_ms);
+        cond_wait_for(&cluster->mu.barrier_wake, &cluster->mu.lock, left_ms);
     }
     return true;
 }
@@ -160,9 +160,9 @@ static bool await_applier_locked(struct reader *reader, uint64_t version)
 static bool take_reads(struct cluster *cluster)
 {
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.queue.has_reader = true;
+    cluster->mu.queue.has_barrier_thread = true;
     while (!node_stop_requested(cluster) && !queue_take_reads(&cluster->mu.queue))
-        cond_wait(&cluster->mu.reader_wake, &cluster->mu.lock);
+        cond_wait(&cluster->mu.barrier_wake, &cluster->mu.lock);
     mutex_unlock(&cluster->mu.lock);
     return !node_stop_requested(cluster);
 }
@@ -171,27 +171,27 @@ static bool take_reads(struct cluster *cluster)
  * for the newest entry, and waits until the node has applied it. If that fails, puts them back, and
  * the node's next log entry completes them instead. Returns false if the follower is of no further
  * use. */
-static bool serve_reads(struct reader *reader)
+static bool serve_reads(struct barrier_thread *thread)
 {
-    struct cluster *cluster = reader->cluster;
+    struct cluster *cluster = thread->cluster;
     uint64_t version = 0; /* the number of the newest entry */
-    enum varve_status status = read_version(reader, &version);
+    enum varve_status status = read_version(thread, &version);
 
     /* VARVE_CONFLICT: etcd has done something besides writes. After an election the member may no
      * longer be a follower, but usually etcd has only trimmed its log. So check the member, and
      * try once more. */
     if (status == VARVE_CONFLICT) {
         status = VARVE_END; /* the follower must not be asked */
-        if (qualify_member(reader))
-            status = read_version(reader, &version);
+        if (qualify_member(thread))
+            status = read_version(thread, &version);
     }
 
     struct requests finished = {0};
     mutex_lock(&cluster->mu.lock);
-    if (status == VARVE_OK && await_applier_locked(reader, version)) {
+    if (status == VARVE_OK && await_applier_locked(thread, version)) {
         cluster->mu.stats.follower_reads += queue_finish_reads(&cluster->mu.queue, &finished);
     } else {
-        queue_stop_using_reader(&cluster->mu.queue);
+        queue_stop_using_barrier_thread(&cluster->mu.queue);
         node_wake_channel_locked(cluster);
     }
     mutex_unlock(&cluster->mu.lock);
@@ -200,21 +200,21 @@ static bool serve_reads(struct reader *reader)
     return status == VARVE_OK || status == VARVE_CONFLICT;
 }
 
-/* The reader thread: serves read barriers through a follower of etcd, whenever it finds a suitable
+/* The barrier thread: serves read barriers through a follower of etcd, whenever it finds a suitable
  * one. */
-void *reader_main(void *context)
+void *read_barrier_main(void *context)
 {
     struct cluster *cluster = context;
-    struct reader reader = {.cluster = cluster};
-    link_init(&reader.link, cluster);
+    struct barrier_thread thread = {.cluster = cluster};
+    link_init(&thread.link, cluster);
 
     /* This does not work with the operator's etcd: an endpoint may be a proxy, which sends each
      * call to another member. */
     while (cluster->options.runs_etcd && node_sleep(cluster, PAUSE_MS)) {
-        bool has_follower = find_follower(&reader);
+        bool has_follower = find_follower(&thread);
         while (has_follower && take_reads(cluster))
-            has_follower = serve_reads(&reader);
-        grpc_close(&reader.link.channel);
+            has_follower = serve_reads(&thread);
+        grpc_close(&thread.link.channel);
     }
     return NULL;
 }

@@ -50,7 +50,7 @@ static enum fault find_fault(struct resync *resync, struct varve_stats *ret_stat
     const uint64_t now_ms = monotonic_ms();
     varve_stats_read(atomic_load(&cluster->db), ret_stats);
     mutex_lock(&cluster->mu.lock);
-    const enum varve_status failure = cluster->mu.apply_failure;
+    const enum varve_status failure = cluster->mu.applied.failure;
     mutex_unlock(&cluster->mu.lock);
 
     /* A full disk counts only after NO_SPACE_MS, since a compaction often ends it sooner. */
@@ -106,9 +106,9 @@ static const char *await_witnesses(struct resync *resync)
     do {
         mutex_lock(&cluster->mu.lock);
         /* `revision` stays 0 until such an entry is in the log. */
-        if (revision == 0 && cluster->mu.committed.number > last_number)
-            revision = cluster->mu.committed.revision;
-        resync->nodes = cluster->mu.nodes;
+        if (revision == 0 && cluster->mu.proposed.committed.number > last_number)
+            revision = cluster->mu.proposed.committed.revision;
+        resync->nodes = cluster->mu.peers.nodes;
         mutex_unlock(&cluster->mu.lock);
 
         if (resync_has_witnesses(&resync->nodes, name, revision))

@@ -7,7 +7,7 @@
 void *proposer_main(void *cluster);
 void *channel_main(void *cluster);
 void *applier_main(void *cluster);
-void *reader_main(void *cluster);
+void *read_barrier_main(void *cluster);
 void *syncer_main(void *cluster);
 void *maintenance_main(void *cluster);
 void *resync_main(void *cluster);

@@ -26,24 +26,24 @@ static const char *why_stuck(enum varve_status failure)
  * apply at once, and the first one counts. */
 static const char *why_not_ready_locked(struct cluster *cluster, enum cluster_state state)
 {
-    if (cluster->mu.is_etcd_full && cluster->options.runs_etcd)
+    if (cluster->mu.proposed.is_etcd_full && cluster->options.runs_etcd)
         return "etcd has reached its quota, and takes no entry; the nodes defragment it, so wait";
-    if (cluster->mu.is_etcd_full)
+    if (cluster->mu.proposed.is_etcd_full)
         return "etcd has reached its quota, and takes no entry; defragment its members, and disarm "
                "the alarm NOSPACE";
     if (state == CLUSTER_JOINING)
         return "this node waits for etcd and its cluster; its server log says which is missing";
-    if (state == CLUSTER_FETCHING && cluster->mu.transfer_lacks_space)
+    if (state == CLUSTER_FETCHING && cluster->mu.transfer.lacks_space)
         return "this node cannot fetch the store of a peer, because a disk is too full; its server "
                "log says which; make room there, or stop and remove this node";
     if (state == CLUSTER_FETCHING)
         return "this node fetches the store of a peer; wait, or see its server log if "
                "fetched_bytes does not grow; if no node has a store, restore a backup";
-    if (cluster->mu.apply_failure != VARVE_OK)
-        return why_stuck(cluster->mu.apply_failure);
+    if (cluster->mu.applied.failure != VARVE_OK)
+        return why_stuck(cluster->mu.applied.failure);
 
     /* The last attempt to send an entry has failed, so the trouble is in writing to the log. */
-    if (cluster->mu.is_resending)
+    if (cluster->mu.proposed.is_resending)
         return "this node cannot write to the log, and only stale reads work; check its network, "
                "and that most members of etcd are running";
 

@@ -90,7 +90,7 @@ static struct varve_write_request *add_barrier(void)
     return add_request((struct varve_write_request){0}, (struct varve_proposal){0});
 }
 
-/* Adds a barrier that the reader thread may serve without an entry. */
+/* Adds a barrier that the barrier thread may serve without an entry. */
 static struct varve_write_request *add_read(void)
 {
     return add_request((struct varve_write_request){.sync = VARVE_SYNC_OFF},
@@ -175,9 +175,9 @@ static void pass_ms(uint64_t ms)
 /* Reads */
 
 /* A read that arrives later needs a round trip of its own, or it could miss a committed write. */
-TEST(the_reader_finishes_only_the_reads_that_it_has_taken)
+TEST(the_barrier_thread_finishes_only_the_reads_that_it_has_taken)
 {
-    queue.has_reader = true;
+    queue.has_barrier_thread = true;
     struct varve_write_request *early = add_read();
     ck_assert(queue_take_reads(&queue));
     struct varve_write_request *late = add_read();
@@ -193,10 +193,11 @@ TEST(the_reader_finishes_only_the_reads_that_it_has_taken)
     ck_status(status_of(late), VARVE_NO_QUORUM);
 }
 
-/* Without the reader, reads join the barriers, which must stay in the order of their deadlines. */
-TEST(reads_that_lose_the_reader_keep_their_deadlines)
+/* Without the barrier thread, reads join the barriers, which must stay in the order of their
+ * deadlines. */
+TEST(reads_that_lose_the_barrier_thread_keep_their_deadlines)
 {
-    queue.has_reader = true;
+    queue.has_barrier_thread = true;
     struct varve_write_request *taken_read = add_read();
     const uint64_t first_deadline_ms = now_ms + TIMEOUT_MS;
     ck_assert(queue_take_reads(&queue));
@@ -205,7 +206,7 @@ TEST(reads_that_lose_the_reader_keep_their_deadlines)
     pass_ms(1);
     struct varve_write_request *waiting_read = add_read();
 
-    queue_stop_using_reader(&queue);
+    queue_stop_using_barrier_thread(&queue);
 
     pass_ms(first_deadline_ms - now_ms);
     ck_status(status_of(taken_read), VARVE_NO_QUORUM);
@@ -219,7 +220,7 @@ TEST(reads_that_lose_the_reader_keep_their_deadlines)
 TEST(a_read_waits_for_a_write_of_unknown_outcome)
 {
     const size_t channel = 0;
-    queue.has_reader = true;
+    queue.has_barrier_thread = true;
     add_put(SMALL_BYTES);
     send_entry_in_channel(channel);
     pass_ms(TIMEOUT_MS); /* etcd does not respond */
