@@ -11,6 +11,9 @@ add_project_arguments(cc.get_supported_arguments([
     '-Wshadow', '-Wstrict-prototypes', '-Wmissing-prototypes', '-Wpointer-arith',
     '-Wundef', '-Wvla', '-Wformat=2', '-Wno-unused-parameter',
     '-Wno-missing-field-initializers',
+    # clang checks the locks; see src/os/README.md. Without the second flag, it would take a lock
+    # that is reached through a local pointer for another one.
+    '-Wthread-safety', '-Wno-thread-safety-precise',
   ]), language: 'c')
 if get_option('optimization') in ['2', '3']
   add_project_arguments(cc.get_supported_arguments([

@@ -98,7 +98,7 @@ enum varve_status cluster_check(const struct cluster_options *options,
 }
 
 enum varve_status cluster_new(const struct cluster_options *options, struct cluster **ret_cluster,
-                              struct varve_error *ret_error)
+                              struct varve_error *ret_error) LOCKS_UNCHECKED
 {
     RETURN_UNLESS_OK(cluster_check(options, ret_error));
 
@@ -239,7 +239,7 @@ void cluster_join(struct cluster *cluster)
     }
 }
 
-void cluster_free(struct cluster *cluster)
+void cluster_free(struct cluster *cluster) LOCKS_UNCHECKED
 {
     if (cluster == NULL)
         return;
@@ -486,7 +486,7 @@ struct waiter {
     struct varve_write_receiver receiver;
     struct mutex lock;
     struct cond wake;
-    bool is_done;
+    bool is_done GUARDED;
 };
 
 static void wake_waiter(struct varve_write_receiver *receiver, struct varve_write_request *list)

@@ -53,7 +53,7 @@ struct job {
         struct job_state state;
         char group[SLOT_NAME_BYTES]; /* empty until the store is known to be sharded */
         struct nodes nodes;          /* of that group; empty: those that the user has named */
-    } mu;
+    } mu GUARDED;
     atomic_bool is_retired; /* its group has left the store, so the job ends */
 
     /* From the subscriber: up to where the labeled folder of a group has the commits; 0: it follows

@@ -55,7 +55,7 @@ void mutex_deinit(struct mutex *mutex)
         must(pthread_mutex_destroy(&mutex->lock));
 }
 
-void mutex_lock(struct mutex *mutex)
+void mutex_lock(struct mutex *mutex) LOCKS_UNCHECKED
 {
     assert(!mutex_is_held(mutex));
     must(pthread_mutex_lock(&mutex->lock));
@@ -72,7 +72,7 @@ bool mutex_try_lock(struct mutex *mutex)
     return true;
 }
 
-void mutex_unlock(struct mutex *mutex)
+void mutex_unlock(struct mutex *mutex) LOCKS_UNCHECKED
 {
     assert(mutex_is_held(mutex));
     set_holder(mutex, 0);
@@ -169,12 +169,12 @@ void rwlock_deinit(struct rwlock *lock)
         must(pthread_rwlock_destroy(&lock->lock));
 }
 
-void rwlock_read_lock(struct rwlock *lock)
+void rwlock_read_lock(struct rwlock *lock) LOCKS_UNCHECKED
 {
     must(pthread_rwlock_rdlock(&lock->lock));
 }
 
-void rwlock_write_lock(struct rwlock *lock)
+void rwlock_write_lock(struct rwlock *lock) LOCKS_UNCHECKED
 {
     must(pthread_rwlock_wrlock(&lock->lock));
 }
@@ -199,7 +199,7 @@ void rwlock_deinit(struct rwlock *lock)
     must(pthread_rwlock_destroy(&lock->lock));
 }
 
-void rwlock_read_lock(struct rwlock *lock)
+void rwlock_read_lock(struct rwlock *lock) LOCKS_UNCHECKED
 {
     if (atomic_load(&lock->has_waiting_writer)) {
         mutex_lock(&lock->turnstile);
@@ -208,7 +208,7 @@ void rwlock_read_lock(struct rwlock *lock)
     must(pthread_rwlock_rdlock(&lock->lock));
 }
 
-void rwlock_write_lock(struct rwlock *lock)
+void rwlock_write_lock(struct rwlock *lock) LOCKS_UNCHECKED
 {
     mutex_lock(&lock->turnstile);
     atomic_store(&lock->has_waiting_writer, true);
@@ -218,12 +218,12 @@ void rwlock_write_lock(struct rwlock *lock)
 }
 #endif
 
-void rwlock_read_unlock(struct rwlock *lock)
+void rwlock_read_unlock(struct rwlock *lock) LOCKS_UNCHECKED
 {
     must(pthread_rwlock_unlock(&lock->lock));
 }
 
-void rwlock_write_unlock(struct rwlock *lock)
+void rwlock_write_unlock(struct rwlock *lock) LOCKS_UNCHECKED
 {
     must(pthread_rwlock_unlock(&lock->lock));
 }

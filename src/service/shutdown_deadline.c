@@ -20,7 +20,7 @@ struct shutdown_deadline {
         struct mutex lock;
         struct cond wake;
         bool ended;
-    } mu;
+    } mu GUARDED;
 };
 
 /* Waits for shutdown_deadline_end, on a thread of its own. If the time is up first, logs that and

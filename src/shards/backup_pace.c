@@ -17,6 +17,7 @@ void backup_reports_deinit(struct backup_reports *reports)
 /* Returns the entry of `bucket`. If there is none, it takes over the one that is most out of date.
  */
 static struct backup_report *find_entry_locked(struct backup_reports *reports, uint64_t bucket)
+    REQUIRES(reports->mu.lock)
 {
     struct backup_report *oldest = reports->mu.at;
     for (struct backup_report *each = oldest; each < reports->mu.at + BACKUP_SENDERS_MAX; each++) {

@@ -23,7 +23,7 @@ struct backup_reports {
             uint64_t revision; /* all commits up to this one are in the bucket */
             uint64_t risen_ms; /* when that last rose, or was the store's own; 0: an unused entry */
         } at[BACKUP_SENDERS_MAX];
-    } mu;
+    } mu GUARDED;
 };
 void backup_reports_init(struct backup_reports *reports);
 void backup_reports_deinit(struct backup_reports *reports);

@@ -90,7 +90,9 @@ static enum varve_status submit(struct copier *copier)
     copier->filling = NULL;
     copier->filled_bytes = 0;
 
-    copier->mu.is_writing = true; /* nothing is in flight, so no other thread looks */
+    mutex_lock(&copier->mu.lock);
+    copier->mu.is_writing = true;
+    mutex_unlock(&copier->mu.lock);
     cluster_submit(copier->cluster, &copier->write, CLUSTER_NO_TOKEN);
     return VARVE_OK;
 }

@@ -45,7 +45,7 @@ struct copier {
         struct mutex lock;
         struct cond done;
         bool is_writing;
-    } mu;
+    } mu GUARDED;
 };
 
 void copier_init(struct copier *copier);

@@ -113,7 +113,7 @@ void placements_init(struct placements *placements, const char *group)
     mutex_init(&placements->mu.lock);
 }
 
-void placements_deinit(struct placements *placements)
+void placements_deinit(struct placements *placements) LOCKS_UNCHECKED
 {
     placement_unref(placements->mu.newest);
     mutex_deinit(&placements->mu.lock);

@@ -43,7 +43,7 @@ struct placements {
         struct mutex lock;
         struct placement *newest;
         char expecting_peer[PLACEMENT_PEER_BYTES];
-    } mu;
+    } mu GUARDED;
 };
 void placements_init(struct placements *placements, const char *group);
 void placements_deinit(struct placements *placements);

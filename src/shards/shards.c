@@ -77,7 +77,7 @@ struct shards {
         /* The polls of a move's source for its map are numbered. These are the last one that a held
          * request waits for, the last that has begun, and the last that is complete. */
         uint64_t poll_wanted, poll_begun, poll_done;
-    } mu;
+    } mu GUARDED;
 };
 
 /* This module's data in the reserved words of a held request. */
@@ -103,7 +103,7 @@ static bool is_same_group(const struct slot_group *a, const struct slot_group *b
 /* Adapts what this node has learned about the other groups (health, claims, owners of slots) when
  * its own map changes from `old`, which may be NULL, to `next`. */
 static void update_hints_locked(struct shards *shards, const struct placement *old,
-                                const struct placement *next)
+                                const struct placement *next) REQUIRES(shards->mu.lock)
 {
     /* The hints name groups by their index in the map, so they hold only while the indexes do. The
      * health of a group is forgotten if its name or its addresses have changed. */
@@ -132,7 +132,7 @@ static void update_hints_locked(struct shards *shards, const struct placement *o
 
 /* Brings mu.placement up to date with the map in the store. VARVE_NOT_FOUND: there is no map,
  * because the store is not open yet, or is not sharded. */
-static enum varve_status follow_map_locked(struct shards *shards)
+static enum varve_status follow_map_locked(struct shards *shards) REQUIRES(shards->mu.lock)
 {
     assert(mutex_is_held(&shards->mu.lock));
     struct varve_db *db = atomic_load(&shards->db);
@@ -173,7 +173,7 @@ static void record_claims(struct shards *shards, const char *name, const struct 
 
 /* Copies a group with its healthy nodes first, and returns their number. */
 static unsigned copy_group_locked(const struct shards *shards, unsigned index,
-                                  struct slot_group *ret_group)
+                                  struct slot_group *ret_group) REQUIRES(shards->mu.lock)
 {
     const struct slot_group *group = &shards->mu.placement->map.groups[index];
     const uint32_t down = shards->mu.down[index];
@@ -221,6 +221,7 @@ enum varve_status shards_find(struct shards *shards, struct varve_slice name,
 }
 
 static bool is_group_down_locked(const struct shards *shards, unsigned index)
+    REQUIRES(shards->mu.lock)
 {
     return (unsigned)__builtin_popcount(shards->mu.down[index]) ==
            shards->mu.placement->map.groups[index].node_count;
@@ -713,6 +714,7 @@ void shards_hold(struct shards *shards, struct routing *routing,
  * The wait ends when the move's source has been polled, the deadline has passed, or the map has
  * changed. */
 static struct varve_write_request *unlink_released_locked(struct shards *shards)
+    REQUIRES(shards->mu.lock)
 {
     assert(mutex_is_held(&shards->mu.lock));
     const uint64_t now_ms = monotonic_ms();
@@ -857,7 +859,7 @@ void shards_join(struct shards *shards)
     }
 }
 
-void shards_free(struct shards *shards)
+void shards_free(struct shards *shards) LOCKS_UNCHECKED
 {
     if (shards == NULL)
         return;

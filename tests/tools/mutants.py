@@ -482,7 +482,7 @@ MUTANTS = [
      "connection->has_backlog && unread > 0", "false",
      "unit/service/test_service_connection_state"),
     ("token-takes-all", "service/quota/resource_quota.c",
-     "others + amount <= free_for_locked(pool, reservation);", "others > 0;",
+     "others + amount <= free_for_locked(quotas, pool, reservation);", "others > 0;",
      "unit/service/test_service_resource_quota"),
     ("lines-take-no-turns", "service/quota/resource_quota.c",
      "        account->served_at = ++pool->serve_count;\n", "",

@@ -274,6 +274,7 @@ static void publish_failure(struct cluster *cluster, enum varve_status status)
  * keep up with the log. For that it must be the node's newest entry, it must have come back within
  * half the timeout, and the node must know the cluster's time. */
 static void update_readiness_locked(struct applier *applier, const Record__Entry *record)
+    REQUIRES(applier->cluster->mu.lock)
 {
     struct cluster *cluster = applier->cluster;
     cluster->mu.applied.own_sent_ms = max_u64(cluster->mu.applied.own_sent_ms, record->sent_ms);
@@ -298,7 +299,7 @@ static uint64_t sum_written_bytes(const struct varve_applied *results, size_t co
 /* Records the hash and the statistics of an applied entry. */
 static void record_progress_locked(struct applier *applier,
                                    const struct replicated_log_entry *entry,
-                                   const Record__Entry *record)
+                                   const Record__Entry *record) REQUIRES(applier->cluster->mu.lock)
 {
     struct cluster *cluster = applier->cluster;
 

@@ -230,7 +230,7 @@ void maintenance_measure_headroom(struct cluster *cluster)
 }
 
 /* Returns the size of this node's next entries. */
-static size_t choose_entry_bytes_locked(const struct cluster *cluster)
+static size_t choose_entry_bytes_locked(const struct cluster *cluster) REQUIRES(cluster->mu.lock)
 {
     if (!cluster->mu.queue.is_link_fast) /* requests would time out behind large entries */
         return CLUSTER_ENTRY_BYTES_MIN;
@@ -249,7 +249,7 @@ static size_t choose_entry_bytes_locked(const struct cluster *cluster)
  * refused put in this node's record in etcd for REFUSAL_SHOWN_MS, so that the other nodes remove
  * garbage to make room for it. */
 static void refuse_puts_locked(struct maintenance *maintenance, uint64_t now_ms,
-                               struct requests *finished)
+                               struct requests *finished) REQUIRES(maintenance->cluster->mu.lock)
 {
     struct cluster *cluster = maintenance->cluster;
     struct queue *queue = &cluster->mu.queue;

@@ -38,7 +38,7 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
 }
 
 /* Tells all threads and the server that the node's state has changed, or that it stops. */
-static void wake_all_locked(struct cluster *cluster)
+static void wake_all_locked(struct cluster *cluster) REQUIRES(cluster->mu.lock)
 {
     cond_broadcast(&cluster->mu.changed);
     cond_signal(&cluster->mu.barrier_wake);

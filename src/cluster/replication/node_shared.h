@@ -128,7 +128,7 @@ struct cluster {
         } space;
 
         struct cluster_stats stats;
-    } mu;
+    } mu GUARDED;
 };
 
 static inline bool node_stop_requested(struct cluster *cluster)
@@ -136,16 +136,17 @@ static inline bool node_stop_requested(struct cluster *cluster)
     return atomic_load(&cluster->stop_requested);
 }
 
-void node_set_state_locked(struct cluster *cluster, enum cluster_state state);
+void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
+    REQUIRES(cluster->mu.lock);
 
 /* Wakes the proposal channel whose turn it is, if it has work sooner than it would wake by itself.
  * Call it after each change of the queue. */
-void node_wake_channel_locked(struct cluster *cluster);
+void node_wake_channel_locked(struct cluster *cluster) REQUIRES(cluster->mu.lock);
 
 /* Decides how many bytes of puts the node may have in flight (the queue's write quota), or why it
  * refuses all puts (`refusal`). Call it after the free disk space or the size of etcd's log has
  * changed. */
-void node_update_quota_locked(struct cluster *cluster);
+void node_update_quota_locked(struct cluster *cluster) REQUIRES(cluster->mu.lock);
 
 /* True if a node whose record has not changed for `seen_ms` is probably down or cut off. */
 static inline bool node_is_silent(const struct cluster *cluster, uint64_t seen_ms)
@@ -155,6 +156,7 @@ static inline bool node_is_silent(const struct cluster *cluster, uint64_t seen_m
 
 /* True if nothing has happened lately that the nodes' records would have to report soon. */
 static inline bool node_is_idle_locked(const struct cluster *cluster, uint64_t now_ms)
+    REQUIRES(cluster->mu.lock)
 {
     return now_ms > cluster->mu.applied.active_ms + NODE_IDLE_AFTER_MS;
 }

@@ -477,6 +477,7 @@ static bool send_entry(struct proposer *proposer, struct replicated_log_fence *r
  * node's last one, less a head start that grows with the time since this node's own. The nodes
  * thereby take turns. */
 static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
+    REQUIRES(proposer->cluster->mu.lock)
 {
     const struct cluster *cluster = proposer->cluster;
     const uint64_t last_ms = max_u64(cluster->mu.applied.timed_ms, proposer->sent_ms);
@@ -494,6 +495,7 @@ static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
 /* Returns when the next heartbeat is due: an entry that the first proposal channel sends even
  * without requests, to advance the cluster's time and to renew the node's record. */
 static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
+    REQUIRES(proposer->cluster->mu.lock)
 {
     struct cluster *cluster = proposer->cluster;
     const struct proposal_channel *channel = &cluster->mu.queue.channels[0];
@@ -520,6 +522,7 @@ static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_
 
 /* Returns when the channel sends its next entry, or has to look again. */
 static uint64_t due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
+    REQUIRES(proposer->cluster->mu.lock)
 {
     const struct queue *queue = &proposer->cluster->mu.queue;
     if (proposer->is_claim)

@@ -144,6 +144,7 @@ static enum varve_status read_version(struct barrier_thread *thread, uint64_t *r
  * node stops. The reads then wait for an entry, which also shows whether the applier's watch is
  * broken. */
 static bool await_applier_locked(struct barrier_thread *thread, uint64_t version)
+    REQUIRES(thread->cluster->mu.lock)
 {
     struct cluster *cluster = thread->cluster;
     const uint64_t until_ms = call_deadline_ms(thread);

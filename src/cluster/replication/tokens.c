@@ -13,11 +13,11 @@
 /* Taking */
 
 /* Makes the server use `list`, the access tokens as read from etcd, unless it has that list or a
- * newer one. Rejects the waiting requests into `finished`, since the old list has authorized them.
- * The caller holds `tokens_lock`. */
+ * newer one. Rejects the waiting requests into `finished`, since the old list has authorized
+ * them. */
 static enum varve_status adopt_list(struct cluster *cluster,
                                     const struct replicated_log_tokens *list,
-                                    struct requests *finished)
+                                    struct requests *finished) REQUIRES(cluster->tokens_lock)
 {
     /* Another thread may have read the same list, or a newer one. The generation is the revision of
      * etcd as of which the present list was read; 0: there is none yet. */

@@ -25,6 +25,7 @@ static const char *why_stuck(enum varve_status failure)
 /* Returns the text for /health of a node whose `state` is not CLUSTER_READY. Several causes may
  * apply at once, and the first one counts. */
 static const char *why_not_ready_locked(struct cluster *cluster, enum cluster_state state)
+    REQUIRES(cluster->mu.lock)
 {
     if (cluster->mu.proposed.is_etcd_full && cluster->options.runs_etcd)
         return "etcd has reached its quota, and takes no entry; the nodes defragment it, so wait";

@@ -156,8 +156,10 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
                          "node, run `varve-tool cluster join --again`",
                          own->name);
 
+    mutex_lock(&members->mu.lock);
     members->mu.is_member = true;
     members->mu.is_founder = membership->is_founder;
+    mutex_unlock(&members->mu.lock);
     members->view.cluster_id = membership->list.cluster_id;
     members->view.own_id = membership->own_id;
     return VARVE_OK;
@@ -363,6 +365,7 @@ static enum varve_status check_hosts(struct members *members, struct varve_error
  * members_bootstrap. */
 static enum varve_status check_may_create_locked(struct members *members,
                                                  struct varve_error *ret_error)
+    REQUIRES(members->mu.lock)
 {
     if (!members->options.runs_etcd)
         return error_set(ret_error, VARVE_CONFLICT,
@@ -406,7 +409,7 @@ enum varve_status members_bootstrap(struct members *members, struct varve_error 
     return status;
 }
 
-static bool is_shown_locked(const struct members *members, uint64_t id)
+static bool is_shown_locked(const struct members *members, uint64_t id) REQUIRES(members->mu.lock)
 {
     const struct members_view *view = &members->mu.view;
     for (size_t i = 0; i < view->count; i++) {

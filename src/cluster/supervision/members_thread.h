@@ -143,7 +143,7 @@ struct members {
         char endpoints[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
         size_t endpoint_count;
         struct verified_members verified;
-    } mu;
+    } mu GUARDED;
 };
 
 /* member_probe.c: reaching the members. */

@@ -33,7 +33,7 @@ struct checkpoints {
             uint64_t used_ms;             /* monotonic */
             struct backup_list list;
         } all[CHECKPOINTS_MAX];
-    } mu;
+    } mu GUARDED;
 };
 /* Both arguments are borrowed. Deinit removes the checkpoints; no call may be running. */
 void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, const struct log *log);

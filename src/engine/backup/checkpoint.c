@@ -85,6 +85,7 @@ static enum varve_status segments_link_or_copy(struct core *core, const char *di
 static enum varve_status state_capture_locked(const struct checkpoint_source *source,
                                               const char *dir, struct checkpoint *checkpoint,
                                               struct wal_pin *pin)
+    REQUIRES(source->manifest->mu.lock)
 {
     assert(mutex_is_held(&source->manifest->mu.lock));
     struct manifest_state *state = &checkpoint->state;

@@ -61,7 +61,7 @@ struct feed {
         struct chunk *large; /* held chunks above CHUNK_BYTES */
         size_t large_bytes;
         uint64_t used_ms; /* the store time at which the last subscriber left */
-    } mu;
+    } mu GUARDED;
 };
 
 void feed_init(struct feed *feed, struct core *core, struct wal_set *wal);

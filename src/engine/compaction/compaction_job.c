@@ -424,7 +424,7 @@ static enum varve_status plan_suspected(struct compaction *compaction,
 
 /* Fills the picker's policy from the store's options, the task and the running compactions. */
 static void policy_fill(const struct compaction *compaction, const struct compaction_job *task,
-                        struct compaction_policy *policy)
+                        struct compaction_policy *policy) REQUIRES(compaction->all->lock)
 {
     const struct running_compactions *all = compaction->all;
     compaction_policy_fill(&all->core->options, task->mode, policy);
@@ -499,6 +499,7 @@ static enum varve_status plan_choose(struct compaction *compaction,
 
 /* Completes a chosen plan and adds it to the running ones, so that later plans avoid its tables. */
 static void plan_register_locked(struct compaction *compaction, const struct compaction_job *task)
+    REQUIRES(compaction->all->lock)
 {
     struct running_compactions *all = compaction->all;
     struct compaction_plan *plan = &compaction->plan;
@@ -524,7 +525,7 @@ static void plan_register_locked(struct compaction *compaction, const struct com
 }
 
 /* True if a worker is verifying a table in which a read has met damage. */
-static bool is_inspecting_locked(const struct running_compactions *all)
+static bool is_inspecting_locked(const struct running_compactions *all) REQUIRES(all->lock)
 {
     for (size_t i = 0; i < all->running_count; i++)
         if (all->running[i]->inspect)
@@ -537,6 +538,7 @@ static bool is_inspecting_locked(const struct running_compactions *all)
 static enum varve_status compaction_plan_locked(struct compaction *compaction,
                                                 const struct compaction_job *task,
                                                 bool *ret_is_unblocked)
+    REQUIRES(compaction->all->lock)
 {
     struct compaction_policy policy;
     bool blocked = false;

@@ -14,15 +14,19 @@
 /* A waiting caller checks for an interruption at this interval. */
 #define WAIT_CHECK_MS 100u
 
-void manual_unref_locked(struct manual_compaction *request)
+static void manual_free(struct manual_compaction *request)
 {
-    request->references--;
-    if (request->references > 0)
-        return;
     buf_deinit(&request->start);
     buf_deinit(&request->end);
     buf_deinit(&request->losses);
     free(request);
+}
+
+void manual_unref_locked(struct background *background, struct manual_compaction *request)
+{
+    request->references--;
+    if (request->references == 0)
+        manual_free(request);
 }
 
 void manual_end_first_locked(struct background *background, enum varve_status status)
@@ -32,7 +36,7 @@ void manual_end_first_locked(struct background *background, enum varve_status st
     request->next = NULL;
     request->done = true;
     request->status = status;
-    manual_unref_locked(request);
+    manual_unref_locked(background, request);
 }
 
 /* Creates a request with copies of its bounds. The caller owns its one reference. */
@@ -49,7 +53,7 @@ static enum varve_status manual_new(struct varve_slice start, struct varve_slice
     if (status == VARVE_OK)
         *ret_request = request;
     else
-        manual_unref_locked(request); /* not shared yet, so no lock is needed */
+        manual_free(request);
     return status;
 }
 
@@ -75,6 +79,7 @@ static bool manual_can_absorb(const struct manual_compaction *queued,
 static enum varve_status manual_queue_locked(struct background *background,
                                              struct manual_compaction *request,
                                              struct manual_compaction **ret_queued)
+    REQUIRES(background->mu.lock)
 {
     struct manual_compaction **link = &background->mu.manual;
     size_t count = 0;
@@ -197,7 +202,7 @@ static enum varve_status manual_queue(const struct manual *manual, struct varve_
 
     mutex_lock(&background->mu.lock);
     const enum varve_status status = manual_queue_locked(background, request, ret_queued);
-    manual_unref_locked(request); /* frees it, unless the queue has taken it */
+    manual_unref_locked(background, request); /* frees it, unless the queue has taken it */
     mutex_unlock(&background->mu.lock);
     if (status == VARVE_OK)
         background_schedule_compaction(background);
@@ -217,7 +222,7 @@ enum varve_status manual_compact_for_reads(const struct manual *manual, struct v
 
     /* Nobody waits for this compaction, so release the reference. The queue has its own. */
     mutex_lock(&manual->background->mu.lock);
-    manual_unref_locked(queued);
+    manual_unref_locked(manual->background, queued);
     mutex_unlock(&manual->background->mu.lock);
     return VARVE_OK;
 }
@@ -250,7 +255,7 @@ static enum varve_status manual_request(const struct manual *manual, struct varv
         status = status_raise(VARVE_CORRUPT);
 
     mutex_lock(&background->mu.lock);
-    manual_unref_locked(queued);
+    manual_unref_locked(background, queued);
     mutex_unlock(&background->mu.lock);
     return status;
 }
@@ -291,7 +296,7 @@ enum varve_status manual_discard(const struct manual *manual, struct buf *ret_lo
     mutex_lock(&manual->background->mu.lock);
     *ret_losses = queued->losses;
     queued->losses = (struct buf){0};
-    manual_unref_locked(queued);
+    manual_unref_locked(manual->background, queued);
     mutex_unlock(&manual->background->mu.lock);
     return status;
 }

@@ -50,8 +50,10 @@ MUST_CHECK enum varve_status manual_discard(const struct manual *manual, struct 
 
 /* Completes the first request of the queue with `status`, and removes it. No job may still be
  * working on it. */
-void manual_end_first_locked(struct background *background, enum varve_status status);
+void manual_end_first_locked(struct background *background, enum varve_status status)
+    REQUIRES(background->mu.lock);
 /* Releases a reference to the request, and frees it with the last one. */
-void manual_unref_locked(struct manual_compaction *request);
+void manual_unref_locked(struct background *background, struct manual_compaction *request)
+    REQUIRES(background->mu.lock);
 
 #endif

@@ -16,9 +16,10 @@ struct running_compactions {
     /* Held while a compaction is planned and registered. A plan stays registered until its edit is
      * installed, so each new plan sees the results of all finished compactions. */
     struct mutex lock;
-    size_t running_count;
+    size_t running_count GUARDED;
     const struct compaction_plan
-        *running[VARVE_COMPACTION_WORKERS_MAX + 1]; /* one per worker, one for full_disk_sweep.c */
+        *running[VARVE_COMPACTION_WORKERS_MAX +
+                 1] GUARDED; /* one per worker, one for full_disk_sweep.c */
     /* What deeper levels may still compact before it is the turn of level 0 again. Set under the
      * lock, and cleared without it. */
     _Atomic uint64_t tiers_turn_bytes;

@@ -157,6 +157,7 @@ bool background_is_compacting_locked(const struct background *background)
 /* True if memtables that wait for a flush need no further job: one is on its way, or the store is
  * closing or read-only. */
 static bool flush_is_taken_care_of_locked(const struct background *background)
+    REQUIRES(background->mu.lock)
 {
     return background->mu.flush.queued || background->mu.retry_at_us != 0 ||
            background->mu.closing || core_state(background->core) == VARVE_STATE_READ_ONLY;
@@ -165,6 +166,7 @@ static bool flush_is_taken_care_of_locked(const struct background *background)
 /* True if a full level 0 needs no further job. A flush or a sweep is enough, because each requests
  * a compaction when it ends. */
 static bool level0_is_taken_care_of_locked(const struct background *background)
+    REQUIRES(background->mu.lock)
 {
     return background_is_compacting_locked(background) || background->mu.sweep.queued ||
            flush_is_taken_care_of_locked(background);

@@ -81,7 +81,7 @@ struct background {
         bool has_caught_up;
         bool idle_compactions; /* automatic compactions include the idle ones */
         uint64_t load_bytes;   /* what the load before those has flushed */
-    } mu;
+    } mu GUARDED;
     atomic_bool has_compacted; /* a compaction has begun since the open */
     struct thread_job flush_job, log_job, sweep_job, sample_job;
     size_t slot_count; /* number of slots in mu.compactions */
@@ -132,27 +132,33 @@ bool background_is_sweeping(struct background *background);
 
 /* Wakes all threads in background_wait. */
 void background_signal(struct background *background);
-void background_signal_locked(struct background *background);
+void background_signal_locked(struct background *background) REQUIRES(background->mu.lock);
 
 /* The following are for jobs/jobs.c. */
 
 /* Requests that a job looks for both automatic and manual compactions, after a change that may
  * affect either. Returns the result of background_claim_slot_locked. */
-struct compaction_slot *background_request_compaction_locked(struct background *background);
+struct compaction_slot *background_request_compaction_locked(struct background *background)
+    REQUIRES(background->mu.lock);
 /* Claims the slot of an idle compaction worker if a compaction job is requested: marks the slot as
  * queued, and returns it. The caller submits it after unlocking. Returns NULL if no further job is
  * needed, or if all slots are busy: the first job to finish then queues the next. */
-struct compaction_slot *background_claim_slot_locked(struct background *background);
+struct compaction_slot *background_claim_slot_locked(struct background *background)
+    REQUIRES(background->mu.lock);
 /* Hands the slot to the worker pool. Does nothing for NULL. */
 void background_submit_slot(struct background *background, struct compaction_slot *slot);
 
 /* True if the first queued manual compaction can start, because all writes that it covers are
  * flushed. False if the queue is empty, or if that request only waits for its last jobs. */
-bool background_manual_is_ready_locked(const struct background *background);
-bool background_is_compacting_locked(const struct background *background);
+bool background_manual_is_ready_locked(const struct background *background)
+    REQUIRES(background->mu.lock);
+bool background_is_compacting_locked(const struct background *background)
+    REQUIRES(background->mu.lock);
 /* True if a job is to look for an automatic or a manual compaction, and may start. */
-bool background_compaction_is_requested_locked(const struct background *background);
+bool background_compaction_is_requested_locked(const struct background *background)
+    REQUIRES(background->mu.lock);
 /* Schedules a retry of failed jobs, unless an earlier one is pending. */
-void background_retry_later_locked(struct background *background, uint64_t delay_us);
+void background_retry_later_locked(struct background *background, uint64_t delay_us)
+    REQUIRES(background->mu.lock);
 
 #endif

@@ -16,7 +16,7 @@ void snapshots_init(struct snapshots *snapshots)
     }
 }
 
-void snapshots_deinit(struct snapshots *snapshots)
+void snapshots_deinit(struct snapshots *snapshots) LOCKS_UNCHECKED
 {
     for (size_t i = 0; i < PROCESSOR_STRIPES; i++) {
         assert(snapshots->lists[i].oldest == NULL);
@@ -25,6 +25,7 @@ void snapshots_deinit(struct snapshots *snapshots)
 }
 
 static void oldest_set_locked(struct snapshot_list *list, struct varve_snapshot *oldest)
+    REQUIRES(list->lock)
 {
     list->oldest = oldest;
     atomic_store_explicit(&list->horizon, oldest != NULL ? oldest->sequence : UINT64_MAX,
@@ -50,13 +51,16 @@ void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible,
     mutex_unlock(&list->lock);
 }
 
-static void all_lock(struct snapshots *snapshots)
+/* Takes the locks of all lists. clang cannot follow locks through a loop, so the first one stands
+ * for all. */
+static void all_lock(struct snapshots *snapshots) ACQUIRES(snapshots->lists[0].lock) LOCKS_UNCHECKED
 {
     for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         mutex_lock(&snapshots->lists[i].lock);
 }
 
 static void all_raise_and_unlock(struct snapshots *snapshots, uint64_t time_ms)
+    RELEASES(snapshots->lists[0].lock) LOCKS_UNCHECKED
 {
     for (size_t i = 0; i < PROCESSOR_STRIPES; i++) {
         snapshots->lists[i].latest_ms = max_u64(snapshots->lists[i].latest_ms, time_ms);

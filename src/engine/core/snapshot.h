@@ -27,8 +27,8 @@ struct snapshots {
         struct cache_line_pad pad;
         struct mutex lock;
         _Atomic uint64_t horizon; /* the sequence of `oldest`; UINT64_MAX if there is none */
-        struct varve_snapshot *oldest, *newest;
-        uint64_t latest_ms; /* the latest time given to a snapshot or a compaction */
+        struct varve_snapshot *oldest GUARDED, *newest GUARDED;
+        uint64_t latest_ms GUARDED; /* the latest time given to a snapshot or a compaction */
     } lists[PROCESSOR_STRIPES];
     struct cache_line_pad pad;
 };

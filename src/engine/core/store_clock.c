@@ -64,13 +64,14 @@ void store_clock_deinit(struct store_clock *clock)
     mutex_deinit(&clock->lock);
 }
 
-static void time_advance_locked(struct store_clock *clock, int64_t by_us)
+static void time_advance_locked(struct store_clock *clock, int64_t by_us) REQUIRES(clock->lock)
 {
     assert(mutex_is_held(&clock->lock));
     atomic_fetch_add_explicit(&clock->uptime_offset_us, by_us, memory_order_relaxed);
 }
 
 static void set_offset_locked(struct store_clock *clock, int64_t clock_offset_ms)
+    REQUIRES(clock->lock)
 {
     assert(mutex_is_held(&clock->lock));
     if (llabs(clock_offset_ms) < STEP_MS_MIN)
@@ -90,7 +91,7 @@ struct clock_step {
 /* Compares store time, which runs by uptime, with the wall clock, and handles a jump of the wall
  * clock. Either store time follows the jump, or the clock offset (store time minus the wall clock)
  * changes by it. Returns the size of the jump, for the log. */
-static struct clock_step step_handle_locked(struct store_clock *clock)
+static struct clock_step step_handle_locked(struct store_clock *clock) REQUIRES(clock->lock)
 {
     struct clock_step step = {0};
     int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);

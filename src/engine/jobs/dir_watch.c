@@ -25,6 +25,7 @@ static bool is_lost(enum varve_status status)
 /* True if CURRENT names this manifest and the file has the expected size, so that the next open
  * would find it complete. Also true if the check is inconclusive. */
 static bool manifest_is_in_place_locked(const struct core *core, const struct manifest *manifest)
+    REQUIRES(manifest->mu.lock)
 {
     const struct manifest_writer *writer = &manifest->mu.writer;
     const struct store_files files = {
@@ -55,7 +56,7 @@ static bool table_is_missing(const struct core *core, const struct table *table)
 
 /* Checks that the next CHECK_TABLES table files exist, so that successive calls cycle through all.
  * Reports the first missing one as suspected damage; the next call then checks the same tables. */
-static void tables_check_locked(struct dir_watch *watch)
+static void tables_check_locked(struct dir_watch *watch) REQUIRES(watch->manifest->mu.lock)
 {
     assert(mutex_is_held(&watch->manifest->mu.lock));
     const struct version *version = watch->manifest->mu.state.version;

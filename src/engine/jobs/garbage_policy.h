@@ -44,7 +44,7 @@ struct garbage {
     struct {
         struct mutex lock; /* a leaf */
         struct garbage_survey last;
-    } mu;
+    } mu GUARDED;
 };
 void garbage_init(struct garbage *garbage, struct running_compactions *compactions,
                   struct wal_set *wal, struct background *background);

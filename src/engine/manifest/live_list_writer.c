@@ -49,8 +49,8 @@ static uint64_t tombstones_of(const struct manifest_table *table)
     return table->tombstone_count + table->expiring_count;
 }
 
-void live_list_writer_follow(struct live_list_writer *live, const struct version *before,
-                             const struct manifest_edit *edit)
+void live_list_writer_follow(struct live_list_writer *live, struct manifest *manifest,
+                             const struct version *before, const struct manifest_edit *edit)
 {
     uint64_t removed = 0, added = 0;
     for (size_t i = 0; i < edit->removed_count; i++)

@@ -9,13 +9,13 @@
 #include "engine/manifest/manifest.h"
 
 struct live_list_writer {
-    atomic_bool due;         /* LIVE must be rewritten, e.g. after tombstones were dropped */
-    uint64_t next_file_id;   /* as recorded by the last durable edit; under manifest.lock */
-    struct mutex write_lock; /* held while LIVE is written */
+    atomic_bool due;               /* LIVE must be rewritten, e.g. after tombstones were dropped */
+    uint64_t next_file_id GUARDED; /* as recorded by the last durable edit; under manifest.lock */
+    struct mutex write_lock;       /* held while LIVE is written */
     struct {
         struct mutex lock;
         struct buf pending; /* file ids (fixed64) of tables that an edit may still add */
-    } mu;
+    } mu GUARDED;
 };
 void live_list_writer_init(struct live_list_writer *live);
 void live_list_writer_deinit(struct live_list_writer *live);
@@ -30,9 +30,10 @@ void live_list_writer_forget(struct live_list_writer *live, uint64_t file_id);
 
 /* Records a durable edit that was applied to the version `before`: the added tables are no longer
  * pending, and `due` is set if the edit reduces the number of tombstones or changes the range
- * tombstones. The caller holds manifest.lock, unless there is no other thread yet. */
-void live_list_writer_follow(struct live_list_writer *live, const struct version *before,
-                             const struct manifest_edit *edit);
+ * tombstones. */
+void live_list_writer_follow(struct live_list_writer *live, struct manifest *manifest,
+                             const struct version *before, const struct manifest_edit *edit)
+    REQUIRES(manifest->mu.lock);
 
 /* Rewrites the file LIVE, which tells a repair what is obsolete, if `due` is set. On failure `due`
  * stays set. The caller must not hold manifest.lock. */

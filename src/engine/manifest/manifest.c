@@ -157,8 +157,8 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
 void manifest_init(struct manifest *manifest, struct env *env, const char *dir,
                    struct table_owner *owner, const _Atomic uint32_t *format)
 {
-    *manifest = (struct manifest){.env = env, .dir = dir, .owner = owner, .format = format};
-    manifest->mu.max_file_bytes = UINT64_MAX;
+    *manifest = (struct manifest){
+        .env = env, .dir = dir, .owner = owner, .format = format, .mu.max_file_bytes = UINT64_MAX};
     atomic_init(&manifest->next_file_id, 1);
     mutex_init(&manifest->mu.lock);
 }

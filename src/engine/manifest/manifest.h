@@ -78,7 +78,7 @@ struct manifest {
         uint64_t max_file_bytes; /* less on a small disk, or with small memtables */
         bool broken;             /* the file's end is unknown: the next edit begins a new file */
         struct manifest_state state;
-    } mu;
+    } mu GUARDED;
 };
 void manifest_init(struct manifest *manifest, struct env *env, const char *dir,
                    struct table_owner *owner, const _Atomic uint32_t *format);
@@ -97,7 +97,8 @@ MUST_CHECK enum varve_status manifest_create(struct env *env, const char *dir, u
 /* Begins a new manifest file with the whole state, and makes it the current one. After
  * VARVE_NO_SPACE the call can be repeated; after another failure it is unknown which file is
  * current. */
-MUST_CHECK enum varve_status manifest_rotate_locked(struct manifest *manifest);
+MUST_CHECK enum varve_status manifest_rotate_locked(struct manifest *manifest)
+    REQUIRES(manifest->mu.lock);
 
 /* Makes a prepared edit durable and applies it. Tables that the edit removes (not moves) are marked
  * obsolete. Takes ownership of `version` only on OK. On failure the state is unchanged, and
@@ -105,6 +106,7 @@ MUST_CHECK enum varve_status manifest_rotate_locked(struct manifest *manifest);
  * next edit succeeds. */
 MUST_CHECK enum varve_status manifest_log_locked(struct manifest *manifest,
                                                  const struct manifest_edit *edit,
-                                                 struct version *version, bool *ret_begun);
+                                                 struct version *version, bool *ret_begun)
+    REQUIRES(manifest->mu.lock);
 
 #endif

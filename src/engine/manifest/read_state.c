@@ -147,7 +147,7 @@ struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_
  * processor. The slot itself holds one reference in each stripe. So a stripe's count reaches 0 only
  * once, after the next replacement, and the stripe then releases the read state. */
 struct read_state *read_state_slot_replace(struct read_state_slot *slot,
-                                           struct read_state *read_state)
+                                           struct read_state *read_state) LOCKS_UNCHECKED
 {
     /* Each stripe holds one reference to the read state. */
     for (size_t i = 0; read_state != NULL && i < PROCESSOR_STRIPES; i++) {

@@ -73,7 +73,7 @@ struct read_state_slot {
             struct rwlock lock;
         } stripes[PROCESSOR_STRIPES];
         struct cache_line_pad pad;
-        struct read_state *read_state;
+        struct read_state *read_state GUARDED;
     } rw;
     _Atomic uint64_t visible; /* the newest published sequence */
 };

@@ -18,7 +18,7 @@ static void table_remove(struct table_removal *removal, uint64_t file_id)
 }
 
 /* Takes the id that has waited longest; 0: there is none. */
-static uint64_t id_take_locked(struct table_removal *removal)
+static uint64_t id_take_locked(struct table_removal *removal) REQUIRES(removal->mu.lock)
 {
     assert(mutex_is_held(&removal->mu.lock));
     struct buf *ids = &removal->mu.ids;

@@ -33,7 +33,7 @@ struct table_removal {
         size_t begin;
         bool queued;  /* the job is queued or running */
         bool closing; /* dropped tables are now removed at once, not queued */
-    } mu;
+    } mu GUARDED;
 };
 void table_removal_init(struct table_removal *removal, struct core *core,
                         struct version_set *versions);

@@ -31,7 +31,7 @@ void version_set_init(struct version_set *versions, struct core *core, struct ta
     manifest_init(&versions->manifest, core->env, core->dir, owner, &core->format);
 }
 
-void version_set_deinit(struct version_set *versions)
+void version_set_deinit(struct version_set *versions) LOCKS_UNCHECKED
 {
     read_state_slot_deinit(&versions->read_state);
     manifest_metadata_unref(versions->metadata.mu.metadata);
@@ -77,7 +77,7 @@ void version_set_stamp(struct version_set *versions, struct manifest_edit *edit)
  * Returns `status` if the edit certainly did not take effect, and VARVE_OUTCOME_UNKNOWN
  * otherwise. */
 static enum varve_status edit_failed_locked(struct version_set *versions, enum varve_status status,
-                                            bool begun)
+                                            bool begun) REQUIRES(versions->manifest.mu.lock)
 {
     assert(mutex_is_held(&versions->manifest.mu.lock));
     if (!versions->manifest.mu.broken) /* nothing was written, and the file is still usable */
@@ -173,6 +173,7 @@ static void wal_gauges_update(struct version_set *versions)
 static struct read_state *publish_locked(struct version_set *versions,
                                          struct read_state *read_state, struct version *version,
                                          struct memtable *active, const struct memtable *flushed)
+    REQUIRES(versions->read_state.change)
 {
     assert(mutex_is_held(&versions->read_state.change));
     assert(version == NULL || mutex_is_held(&versions->manifest.mu.lock));
@@ -192,8 +193,14 @@ void version_set_begin(struct version_set *versions, struct read_state *read_sta
                        uint64_t visible)
 {
     atomic_store(&versions->read_state.visible, visible);
-    if (versions->manifest.mu.state.metadata != NULL) /* there is no other thread yet */
+
+    mutex_lock(&versions->manifest.mu.lock);
+    mutex_lock(&versions->metadata.mu.lock);
+    if (versions->manifest.mu.state.metadata != NULL)
         metadata_slot_set_locked(&versions->metadata, versions->manifest.mu.state.metadata);
+    mutex_unlock(&versions->metadata.mu.lock);
+    mutex_unlock(&versions->manifest.mu.lock);
+
     (void)read_state_slot_replace(&versions->read_state, read_state);
     wal_gauges_update(versions);
     gauges_update(versions, read_state);
@@ -300,7 +307,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         mutex_lock(&versions->read_state.change);
         before = publish_locked(versions, read_state, version, NULL, flushed);
         mutex_unlock(&versions->read_state.change);
-        live_list_writer_follow(&versions->live, before->version, edit);
+        live_list_writer_follow(&versions->live, &versions->manifest, before->version, edit);
         version = NULL; /* the manifest has taken it over */
         read_state = NULL;
     }

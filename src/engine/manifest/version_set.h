@@ -21,9 +21,10 @@ struct metadata_slot {
     struct {
         struct mutex lock;                  /* only wal.segments.lock is taken under it */
         struct manifest_metadata *metadata; /* holds a reference; NULL: none */
-    } mu;
+    } mu GUARDED;
 };
-void metadata_slot_set_locked(struct metadata_slot *slot, struct manifest_metadata *metadata);
+void metadata_slot_set_locked(struct metadata_slot *slot, struct manifest_metadata *metadata)
+    REQUIRES(slot->mu.lock);
 
 struct version_set {
     struct snapshots snapshots;

@@ -47,7 +47,7 @@ void iterators_init(struct iterators *iterators, struct version_set *versions,
     mutex_init(&iterators->mu.lock);
 }
 
-void iterators_deinit(struct iterators *iterators)
+void iterators_deinit(struct iterators *iterators) LOCKS_UNCHECKED
 {
     assert(iterators->mu.paused == NULL);
     buf_deinit(&iterators->mu.garbage_first);
@@ -295,6 +295,7 @@ static void source_pause(struct entry_source *base)
 }
 
 static void unlink_locked(struct iterators *iterators, struct state_source *source)
+    REQUIRES(iterators->mu.lock)
 {
     if (source->previous != NULL)
         source->previous->next = source->next;

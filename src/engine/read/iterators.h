@@ -24,7 +24,7 @@ struct iterators {
         struct mutex lock;
         struct state_source *paused; /* linked list of paused iterators */
         struct buf garbage_first, garbage_last;
-    } mu;
+    } mu GUARDED;
     _Atomic uint64_t garbage;           /* garbage entries skipped since iterators_take_garbage */
     _Atomic uint64_t garbage_tolerated; /* more garbage than this wakes the commit thread */
 };

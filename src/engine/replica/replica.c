@@ -413,6 +413,7 @@ static enum varve_status retryable_if_disk_full(const struct core *core, enum va
  * reserve of disk space. Here the deletes that would make room come behind them in the log, so the
  * puts are treated like deletes while the reserve can spare that. */
 static enum varve_status entry_find_room_locked(struct commit_write *write, struct write_size size)
+    REQUIRES(write->wal->lock)
 {
     struct commit_env *env = &write->env;
     const enum varve_status status = env->find_room(env, &size);
@@ -432,6 +433,7 @@ static void position_publish(struct commit_write *write, const struct varve_posi
 /* Writes the accepted batches of a log entry and its position to the WAL as one frame, and
  * publishes both. If no batch was accepted, the position advances in memory only. */
 static enum varve_status entry_commit_locked(struct commit_write *write, struct entry *entry)
+    REQUIRES(write->wal->lock)
 {
     struct commit_env *env = &write->env;
     struct commit_group *group = &entry->group;
@@ -465,6 +467,7 @@ static enum varve_status entry_commit_locked(struct commit_write *write, struct 
  * first ends the active segment and starts a new one. */
 static enum varve_status metadata_write_locked(struct commit_write *write,
                                                struct manifest_edit *edit)
+    REQUIRES(write->wal->lock)
 {
     struct wal_set *wal = write->wal;
     struct varve_position before = {0};
@@ -484,6 +487,7 @@ static enum varve_status metadata_write_locked(struct commit_write *write,
  * revision and the position in the replicated log that `edit` records. */
 static enum varve_status metadata_commit_locked(struct commit_write *write,
                                                 struct manifest_edit *edit)
+    REQUIRES(write->wal->lock)
 {
     struct wal_set *wal = write->wal;
     struct version_set *versions = wal->versions;
@@ -539,12 +543,12 @@ static enum varve_status entry_set_metadata(struct replication *replica, struct 
     if (is_accepted)
         status = manifest_metadata_new(&metadata, &edit.metadata);
 
-    mutex_lock(write->env.lock);
+    mutex_lock(&write->wal->lock);
     if (!is_accepted) /* the entry writes nothing, so this only advances the position */
         status = entry_commit_locked(write, entry);
     else if (status == VARVE_OK)
         status = metadata_commit_locked(write, &edit);
-    mutex_unlock(write->env.lock);
+    mutex_unlock(&write->wal->lock);
     manifest_edit_deinit(&edit);
 
     if (status == VARVE_OK && is_accepted) /* no frame tells subscribers of this commit */
@@ -555,9 +559,9 @@ static enum varve_status entry_set_metadata(struct replication *replica, struct 
 static enum varve_status entry_write(struct commit_write *write, struct entry *entry)
 {
     RETURN_UNLESS_OK(entry_validate(write, entry));
-    mutex_lock(write->env.lock);
+    mutex_lock(&write->wal->lock);
     const enum varve_status status = entry_commit_locked(write, entry);
-    mutex_unlock(write->env.lock);
+    mutex_unlock(&write->wal->lock);
     return status;
 }
 

@@ -61,10 +61,10 @@ struct open_table {
 
 struct table_shard {
     struct mutex lock;
-    size_t count;
-    struct open_table *newest, *oldest;
-    struct open_table *unused; /* linked by `older` */
-    struct open_table *buckets[BUCKET_COUNT];
+    size_t count GUARDED;
+    struct open_table *newest GUARDED, *oldest GUARDED;
+    struct open_table *unused GUARDED; /* linked by `older` */
+    struct open_table *buckets[BUCKET_COUNT] GUARDED;
 };
 
 struct table_cache {
@@ -165,6 +165,7 @@ static void handle_free(struct hazards *hazards, struct hazard_object *object)
 }
 
 static struct open_table **find_locked(struct table_shard *shard, uint64_t hash, uint64_t file_id)
+    REQUIRES(shard->lock)
 {
     struct open_table **link = &shard->buckets[hash % BUCKET_COUNT];
     while (*link != NULL && (*link)->file_id != file_id)
@@ -173,6 +174,7 @@ static struct open_table **find_locked(struct table_shard *shard, uint64_t hash,
 }
 
 static void list_push_locked(struct table_shard *shard, struct open_table *handle)
+    REQUIRES(shard->lock)
 {
     handle->newer = NULL;
     handle->older = shard->newest;
@@ -184,6 +186,7 @@ static void list_push_locked(struct table_shard *shard, struct open_table *handl
 }
 
 static void list_unlink_locked(struct table_shard *shard, struct open_table *handle)
+    REQUIRES(shard->lock)
 {
     if (handle->newer != NULL)
         handle->newer->older = handle->older;
@@ -203,7 +206,8 @@ static _Atomic(void *) *hint_of(const struct table *table)
 
 /* Pins the open table, marks it as used, and lets later readers pin it through the hint in `table`,
  * without the lock. */
-static void pin_locked(struct open_table *handle, const struct table *table)
+static void pin_locked(struct table_shard *shard, struct open_table *handle,
+                       const struct table *table) REQUIRES(shard->lock)
 {
     hazard_offer(&handle->object, hint_of(table));
     atomic_fetch_add_explicit(&handle->object.references, 1, memory_order_relaxed);
@@ -212,7 +216,7 @@ static void pin_locked(struct open_table *handle, const struct table *table)
 
 /* Removes the handle from its shard. The caller drops the shard's reference, without the lock. */
 static void remove_locked(struct table_cache *cache, struct table_shard *shard,
-                          struct open_table *handle)
+                          struct open_table *handle) REQUIRES(shard->lock)
 {
     assert(mutex_is_held(&shard->lock));
     struct open_table **link = find_locked(shard, hash_mix(handle->file_id), handle->file_id);
@@ -225,16 +229,20 @@ static void remove_locked(struct table_cache *cache, struct table_shard *shard,
 
 static void shard_close_tables(struct table_cache *cache, struct table_shard *shard)
 {
+    mutex_lock(&shard->lock);
     while (shard->newest != NULL) {
         struct open_table *handle = shard->newest;
-        mutex_lock(&shard->lock);
         remove_locked(cache, shard, handle);
+
+        /* Closing the table takes the lock. */
         mutex_unlock(&shard->lock);
         hazards_unpin(&cache->hazards, handle);
+        mutex_lock(&shard->lock);
     }
+    mutex_unlock(&shard->lock);
 }
 
-void table_cache_free(struct table_cache *cache)
+void table_cache_free(struct table_cache *cache) LOCKS_UNCHECKED
 {
     if (cache == NULL)
         return;
@@ -258,7 +266,7 @@ void table_cache_free(struct table_cache *cache)
  * (CLOCK), and returns it with the shard's reference. Returns NULL if there is none. With
  * `to_shrink`, only tables qualify that would need less memory if they were reopened. */
 static struct open_table *evict_locked(struct table_cache *cache, struct table_shard *shard,
-                                       bool to_shrink)
+                                       bool to_shrink) REQUIRES(shard->lock)
 {
     assert(mutex_is_held(&shard->lock));
     for (size_t steps = shard->count; steps > 0; steps--) {
@@ -418,7 +426,7 @@ bool table_cache_acquire_open(struct table_cache *cache, const struct table *tab
     mutex_lock(&shard->lock);
     struct open_table *handle = *find_locked(shard, hash, file_id);
     if (handle != NULL)
-        pin_locked(handle, table);
+        pin_locked(shard, handle, table);
     mutex_unlock(&shard->lock);
     if (handle != NULL)
         *ret_handle = (struct table_handle *)handle;
@@ -449,7 +457,7 @@ enum varve_status table_cache_acquire(struct table_cache *cache, const struct ta
         shard->count++;
         atomic_fetch_add_explicit(&handle->object.references, 1, memory_order_relaxed);
     } else {
-        pin_locked(handle, table);
+        pin_locked(shard, handle, table);
     }
     mutex_unlock(&shard->lock);
 

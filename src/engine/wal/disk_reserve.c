@@ -99,7 +99,7 @@ static enum varve_status reserve_fill(struct env_file *file, uint64_t from, uint
 }
 
 /* Removes the reserve file. Returns true if that freed space. */
-static bool reserve_remove_locked(struct reserve *reserve)
+static bool reserve_remove_locked(struct reserve *reserve) REQUIRES(reserve->mu.lock)
 {
     assert(mutex_is_held(&reserve->mu.lock));
     bool had = atomic_load(&reserve->bytes) > 0;
@@ -111,6 +111,7 @@ static bool reserve_remove_locked(struct reserve *reserve)
 /* Extends the reserve file to `bytes`, creating it if needed. After a failure it has its old size,
  * or is removed if it was new. */
 static enum varve_status reserve_write_locked(struct reserve *reserve, uint64_t bytes)
+    REQUIRES(reserve->mu.lock)
 {
     assert(mutex_is_held(&reserve->mu.lock));
     char path[FILENAME_BYTES_MAX];
@@ -236,7 +237,7 @@ void reserve_check(struct reserve *reserve)
 
 /* Writes the reserve (the file that holds disk space back for deletes and flushes) at its full size
  * again, after a full disk has released it. VARVE_NO_SPACE if that does not fit. */
-static enum varve_status reserve_restore_locked(struct reserve *reserve)
+static enum varve_status reserve_restore_locked(struct reserve *reserve) REQUIRES(reserve->mu.lock)
 {
     const struct core_space space = core_space(reserve->core);
     const uint64_t had = atomic_load(&reserve->bytes);

@@ -21,7 +21,7 @@ struct reserve {
     struct {
         struct mutex lock;    /* held while the reserve is written or removed */
         uint64_t retry_at_us; /* earliest retry after a failed write (monotonic time) */
-    } mu;
+    } mu GUARDED;
     _Atomic uint64_t bytes;       /* current size of the reserve file */
     _Atomic bool released;        /* the reserve was released, or is missing on a full disk */
     _Atomic uint64_t log_bytes;   /* WAL size that triggers a flush while `released` is set */

@@ -12,16 +12,18 @@
 #include "format/wal.h"
 
 static struct wal_segment *at_locked(const struct wal_segments *segments, size_t index)
+    REQUIRES(segments->mu.lock)
 {
     return (struct wal_segment *)(void *)segments->mu.all.data + index;
 }
 
-static size_t count_locked(const struct wal_segments *segments)
+static size_t count_locked(const struct wal_segments *segments) REQUIRES(segments->mu.lock)
 {
     return segments->mu.all.size / sizeof(struct wal_segment);
 }
 
 static struct manifest_segment *last_locked(const struct wal_segments *segments)
+    REQUIRES(segments->mu.lock)
 {
     return &at_locked(segments, count_locked(segments) - 1)->meta;
 }
@@ -40,19 +42,23 @@ void wal_segments_deinit(struct wal_segments *segments)
 
 enum varve_status wal_segments_add(struct wal_segments *segments, const struct wal_segment *segment)
 {
-    RETURN_UNLESS_OK(buf_append(&segments->mu.all, segment, sizeof *segment));
-    if (segment->file_bytes != 0) {
+    mutex_lock(&segments->mu.lock);
+    const enum varve_status status = buf_append(&segments->mu.all, segment, sizeof *segment);
+    if (status == VARVE_OK && segment->file_bytes != 0) {
         segments->mu.kept_count++;
         segments->kept_bytes += segment->file_bytes;
     }
-    return VARVE_OK;
+    mutex_unlock(&segments->mu.lock);
+    return status;
 }
 
 void wal_segments_clear(struct wal_segments *segments)
 {
+    mutex_lock(&segments->mu.lock);
     buf_clear(&segments->mu.all);
     segments->mu.kept_count = 0;
     segments->kept_bytes = 0;
+    mutex_unlock(&segments->mu.lock);
 }
 
 enum varve_status wal_segments_reserve(struct wal_segments *segments)
@@ -109,7 +115,7 @@ struct wal_bounds wal_segments_bounds(struct wal_segments *segments)
 
 /* The first segment whose last revision is at least `revision`, or else the last one. */
 static const struct manifest_segment *find_locked(const struct wal_segments *segments,
-                                                  uint64_t revision)
+                                                  uint64_t revision) REQUIRES(segments->mu.lock)
 {
     assert(count_locked(segments) > 0);
     size_t low = 0, high = count_locked(segments) - 1;
@@ -125,6 +131,7 @@ static const struct manifest_segment *find_locked(const struct wal_segments *seg
 
 /* True if commits after `position` are no longer in the list. */
 static bool is_gone_locked(const struct wal_segments *segments, uint64_t position)
+    REQUIRES(segments->mu.lock)
 {
     return position < at_locked(segments, 0)->meta.before && position != segments->mu.dropped_last;
 }
@@ -193,7 +200,7 @@ bool wal_segments_keep(struct wal_segments *segments, uint64_t id, uint64_t file
 
 /* True if one of the rules drops the first segment, which must be a kept one. */
 static bool must_drop_first_locked(const struct wal_segments *segments,
-                                   const struct wal_drop_rules *rules)
+                                   const struct wal_drop_rules *rules) REQUIRES(segments->mu.lock)
 {
     const struct manifest_segment *first = &at_locked(segments, 0)->meta;
     if (segments->kept_bytes > rules->max_bytes || first->id <= rules->through_id)

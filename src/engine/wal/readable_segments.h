@@ -29,14 +29,14 @@ struct wal_segments {
         /* The last revision of the segment that left the list last; UINT64_MAX: none has. Only a
          * skip of revisions can lie between it and the first segment. */
         uint64_t dropped_last;
-    } mu;
+    } mu GUARDED;
 };
 
 void wal_segments_init(struct wal_segments *segments);
 void wal_segments_deinit(struct wal_segments *segments);
 
-/* Appends a segment; one with `file_bytes` is a kept one. This and wal_segments_clear take no lock,
- * because they are for recovery, which has no other thread. VARVE_NO_MEMORY. */
+/* Appends a segment; one with `file_bytes` is a kept one. This and wal_segments_clear are for
+ * recovery. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status wal_segments_add(struct wal_segments *segments,
                                               const struct wal_segment *segment);
 void wal_segments_clear(struct wal_segments *segments);

@@ -28,13 +28,13 @@ static void wal_pins_init(struct wal_pins *pins)
     mutex_init(&pins->mu.lock);
 }
 
-static void wal_pins_deinit(struct wal_pins *pins)
+static void wal_pins_deinit(struct wal_pins *pins) LOCKS_UNCHECKED
 {
     assert(pins->mu.first == NULL);
     mutex_deinit(&pins->mu.lock);
 }
 
-static bool is_pinned_locked(const struct wal_pins *pins, uint64_t id)
+static bool is_pinned_locked(const struct wal_pins *pins, uint64_t id) REQUIRES(pins->mu.lock)
 {
     const struct wal_pin *pin = pins->mu.first;
     while (pin != NULL && (id < pin->first || id > pin->last))
@@ -224,8 +224,8 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
 void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *versions,
                   struct background *background)
 {
-    *wal = (struct wal_set){.core = core, .versions = versions, .background = background};
-    wal->max_bytes = UINT64_MAX;
+    *wal = (struct wal_set){
+        .core = core, .versions = versions, .background = background, .max_bytes = UINT64_MAX};
     mutex_init(&wal->lock);
     mutex_init(&wal->full.lock);
     mutex_init(&wal->next.lock);
@@ -375,7 +375,7 @@ enum varve_status wal_sync_active_locked(struct wal_set *wal)
     return VARVE_OK;
 }
 
-static enum varve_status full_sync_locked(struct wal_set *wal)
+static enum varve_status full_sync_locked(struct wal_set *wal) REQUIRES(wal->full.lock)
 {
     struct wal_writer *writer = &wal->full.writer;
     if (writer->synced_offset == writer->offset)
@@ -388,7 +388,7 @@ static enum varve_status full_sync_locked(struct wal_set *wal)
 /* Truncates the previous segment (`full`) behind its frames, if it will be kept for subscribers and
  * most of its file is unused. That happens when a recycled file is rotated early. Its whole size
  * would count against changes_keep_bytes, and displace segments that do hold commits. */
-static void full_trim_locked(struct wal_set *wal)
+static void full_trim_locked(struct wal_set *wal) REQUIRES(wal->full.lock)
 {
     struct wal_writer *writer = &wal->full.writer;
     if (wal->core->gauges.feed_in_use &&
@@ -398,7 +398,7 @@ static void full_trim_locked(struct wal_set *wal)
 
 /* Seals the previous segment (`full`): syncs it, and then writes a manifest edit that records its
  * length and names the active segment as the last one. */
-static enum varve_status full_seal_locked(struct wal_set *wal)
+static enum varve_status full_seal_locked(struct wal_set *wal) REQUIRES(wal->full.lock)
 {
     assert(mutex_is_held(&wal->full.lock));
     const struct wal_writer *writer = &wal->full.writer;
@@ -428,7 +428,7 @@ static enum varve_status full_seal_locked(struct wal_set *wal)
 }
 
 /* Copies the torn tails to lost/ that a recovery on a full disk had no space for. */
-static enum varve_status tails_save_locked(struct wal_set *wal)
+static enum varve_status tails_save_locked(struct wal_set *wal) REQUIRES(wal->full.lock)
 {
     assert(mutex_is_held(&wal->full.lock));
     while (wal->full.tail_count > 0) {
@@ -477,7 +477,7 @@ enum varve_status wal_seal_locked(struct wal_set *wal)
     return VARVE_OK;
 }
 
-static enum varve_status sync_all_locked(struct wal_set *wal)
+static enum varve_status sync_all_locked(struct wal_set *wal) REQUIRES(wal->lock)
 {
     struct wal_writer *writer = &wal->writer;
     if (core_state(wal->core) == VARVE_STATE_READ_ONLY || writer->sync_failed)
@@ -501,7 +501,7 @@ enum varve_status wal_sync_all(struct wal_set *wal)
 
 /* Ends the WAL for a close: seals the previous segment, syncs the active one, and records its
  * length and the clean shutdown in the manifest. */
-static enum varve_status finish_locked(struct wal_set *wal)
+static enum varve_status finish_locked(struct wal_set *wal) REQUIRES(wal->lock)
 {
     struct wal_writer *writer = &wal->writer;
     struct manifest_edit edit = {0};
@@ -577,7 +577,7 @@ void wal_flush_early(struct wal_set *wal, uint64_t segment_id)
                   status_reason(status));
 }
 
-static void next_gauges_update_locked(struct wal_set *wal)
+static void next_gauges_update_locked(struct wal_set *wal) REQUIRES(wal->next.lock)
 {
     assert(mutex_is_held(&wal->next.lock));
     atomic_store_explicit(&wal->core->gauges.next_allocated_bytes, wal->next.writer.written_until,
@@ -665,6 +665,7 @@ static void next_put_back(struct wal_set *wal, const struct wal_writer *writer)
  * the manifest). Both happen under full.lock, so a flush that finds the previous memtable also
  * finds that its segment has to be sealed. */
 static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable *memtable)
+    REQUIRES(wal->lock)
 {
     assert(mutex_is_held(&wal->lock));
     mutex_lock(&wal->full.lock);
@@ -690,7 +691,7 @@ static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable 
 
 /* Completes a rotation: the next frames go to `writer`, and their entries to `memtable`. */
 static void active_set_locked(struct wal_set *wal, const struct wal_writer *writer,
-                              struct memtable *memtable)
+                              struct memtable *memtable) REQUIRES(wal->lock)
 {
     /* Recycling segments pays only if the one that ends here was written fast. */
     uint64_t now_us = env_mono_us(wal->core->env), passed_us = now_us - wal->begun_us;

@@ -41,7 +41,7 @@ struct wal_pins {
         struct mutex lock; /* a leaf lock */
         struct wal_pin *first;
         uint64_t retired_end; /* the last segment that was retired while pinned, plus 1 */
-    } mu;
+    } mu GUARDED;
 };
 
 /* Pins the segments `first` to `last`. The caller holds manifest.lock, so that they cannot be
@@ -59,7 +59,7 @@ struct wal_spares {
         uint64_t ids[WAL_SPARES_MAX];
         uint64_t segment_bytes[WAL_SPARES_MAX];
         size_t count;
-    } mu;
+    } mu GUARDED;
     _Atomic uint64_t bytes; /* total size of the spare segments */
     atomic_bool wanted;     /* segments fill fast enough to make recycling worthwhile */
 };
@@ -81,18 +81,18 @@ struct wal_set {
     /* The WAL's mutex. It guards the fields below, inserts into the memtable, and making writes
      * visible. */
     struct mutex lock;
-    struct wal_writer writer;
-    struct memtable *memtable; /* the active one; referenced by the read state */
-    _Atomic uint64_t begun_us; /* monotonic time at which the segment became active */
-    uint64_t last_sequence;    /* of the last frame */
-    uint64_t marked_offset;    /* the synced_offset recorded in the last frame */
-    size_t range_deletes;      /* in the active segment */
-    uint64_t max_bytes;        /* the size limit of a segment on this disk */
+    struct wal_writer writer GUARDED;
+    struct memtable *memtable GUARDED; /* the active one; referenced by the read state */
+    _Atomic uint64_t begun_us;         /* monotonic time at which the segment became active */
+    uint64_t last_sequence GUARDED;    /* of the last frame */
+    uint64_t marked_offset GUARDED;    /* the synced_offset recorded in the last frame */
+    size_t range_deletes GUARDED;      /* in the active segment */
+    uint64_t max_bytes GUARDED;        /* the size limit of a segment on this disk */
     /* Revisions that recovery must skip, but had no space to record. The next seal does. */
-    uint64_t pending_skip;
-    bool must_rotate; /* the active segment is damaged, or cannot grow */
-    bool must_flush;  /* flush now, while the table still fits on the disk */
-    bool must_seal;   /* the previous segment (`full`) must be sealed before the next frame */
+    uint64_t pending_skip GUARDED;
+    bool must_rotate GUARDED; /* the active segment is damaged, or cannot grow */
+    bool must_flush GUARDED;  /* flush now, while the table still fits on the disk */
+    bool must_seal GUARDED; /* the previous segment (`full`) must be sealed before the next frame */
     struct {
         struct mutex lock;              /* held while sealing the segment */
         struct wal_writer writer;       /* the previous segment; its file is NULL once sealed */
@@ -102,13 +102,14 @@ struct wal_set {
          * segment is sealed or created. */
         struct lost_tail tails[2];
         size_t tail_count;
-    } full;
-    uint64_t sealed_id; /* id of an already sealed segment that recovery made active; 0: none */
+    } full GUARDED;
+    /* The id of an already sealed segment that recovery made active; 0: none. */
+    uint64_t sealed_id GUARDED;
     struct {
         struct mutex lock;        /* held while the segment is created */
         struct wal_writer writer; /* created in advance; its file is NULL until then */
         uint64_t id;              /* the segment that is needed next; 0: not known yet */
-    } next;
+    } next GUARDED;
     struct wal_spares spares;
     _Atomic uint64_t last_linked_id; /* checkpoints may have hard links to segments up to this */
     struct wal_pins pins;            /* segments that are being copied */
@@ -142,7 +143,7 @@ bool wal_is_long_at_rest(const struct wal_set *wal);
  * one. The previous segment moves to `full` and still has to be sealed; see "WAL rotation" in
  * README.md. On failure nothing has changed. VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_NO_MEMORY,
  * VARVE_NO_FILES, VARVE_BUSY (too many memtables wait). */
-MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);
+MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal) REQUIRES(wal->lock);
 
 /* Starts a flush of the active memtable before it is full, if its segment is still `segment_id` and
  * no other memtable waits for its flush. A failure is only logged. The caller holds no lock. */
@@ -153,19 +154,18 @@ void wal_flush_early(struct wal_set *wal, uint64_t segment_id);
  * the active segment is durable; hold wal.lock for as long as you rely on that. On failure the
  * segment stays unsealed; the errors are those of wal_rotate_locked. */
 MUST_CHECK enum varve_status wal_seal(struct wal_set *wal);
-/* Calls wal_seal, and clears `must_seal`. Call it with wal.lock held, before writing the next
- * frame. */
-MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
+/* Calls wal_seal, and clears `must_seal`. Call it before writing the next frame. */
+MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal) REQUIRES(wal->lock);
 
 /* Syncs a segment and records the sync in the statistics. Call it with the lock that guards
  * `writer`. A failure makes the store read-only. */
 MUST_CHECK enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer);
 
-/* Syncs the active segment as far as it is written now. The caller holds wal.lock, and has it again
- * on return, but it is released during the sync so that writes continue. The previous segment must
- * be sealed. After VARVE_NO_FILES or VARVE_NO_MEMORY the call can be repeated. Any other failure
- * makes the store read-only, and returns VARVE_READ_ONLY. */
-MUST_CHECK enum varve_status wal_sync_active_locked(struct wal_set *wal);
+/* Syncs the active segment as far as it is written now. Releases wal.lock during the sync, so that
+ * writes continue. The previous segment must be sealed. After VARVE_NO_FILES or VARVE_NO_MEMORY the
+ * call can be repeated. Any other failure makes the store read-only, and returns
+ * VARVE_READ_ONLY. */
+MUST_CHECK enum varve_status wal_sync_active_locked(struct wal_set *wal) REQUIRES(wal->lock);
 
 /* Makes all visible entries survive a power failure: seals, and then syncs the active segment. Do
  * not hold wal.lock. Fails like wal_seal, or with the sync's error, which makes the store

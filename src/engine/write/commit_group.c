@@ -50,6 +50,7 @@ static void group_refuse_puts(struct commit_group *group, bool sync_by_default)
 
 /* Makes room for the group. If the disk is full, refuses its puts and tries again for the rest. */
 static enum varve_status group_find_room_locked(struct commit_env *env, struct commit_group *group)
+    REQUIRES(env->lock)
 {
     enum varve_status status = env->find_room(env, &group->size);
     if (status != VARVE_NO_SPACE || !group->size.puts)
@@ -72,7 +73,7 @@ struct validation {
  * COMMIT_CONFLICT, or COMMIT_AGAIN if it has to read its condition keys again. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
                                                 const struct validation *state,
-                                                struct pending *pending)
+                                                struct pending *pending) REQUIRES(env->lock)
 {
     /* The keys were read before the request was queued, and later writes are looked up in the
      * memtables. If a flush has taken some of those writes away, the read is stale. */
@@ -97,6 +98,7 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
  * the request. Refuses it with VARVE_BUSY if the store would have too many range tombstones. */
 static void member_decide_locked(struct commit_env *env, struct commit_group *group,
                                  struct varve_write_request *request, struct validation *state)
+    REQUIRES(env->lock)
 {
     struct pending *pending = pending_of(request);
     struct varve_batch *batch = request->batch;
@@ -141,6 +143,7 @@ static void member_pause(struct varve_write_request *request)
 /* Decides which members of the group are written, and reduces group->size to those. Validates them
  * in order, each as if the accepted ones before it were committed already. */
 static void group_validate_locked(struct commit_env *env, struct commit_group *group)
+    REQUIRES(env->lock)
 {
     struct store_clock *clock = &env->core->clock;
     struct validation state = {0};
@@ -208,6 +211,7 @@ void commit_group_account(struct commit_env *env, const struct commit_group *gro
 
 /* Writes the group's accepted members, and returns their status. */
 static enum varve_status group_commit_locked(struct commit_env *env, struct commit_group *group)
+    REQUIRES(env->lock)
 {
     atomic_store_explicit(&env->core->gauges.last_commit_us, group->began_us, memory_order_relaxed);
     enum varve_status status = group_find_room_locked(env, group);

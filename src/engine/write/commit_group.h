@@ -66,7 +66,8 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
 
 /* Commits the group: makes room, validates its members, writes them to the WAL and makes them
  * visible. Sets the status and revision of every member, also on failure. */
-void commit_group_run_locked(struct commit_env *env, struct commit_group *group);
+void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
+    REQUIRES(env->lock);
 
 /* Accounts for a group that has been published, or has failed with `status`. */
 void commit_group_account(struct commit_env *env, const struct commit_group *group,

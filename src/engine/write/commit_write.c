@@ -37,6 +37,7 @@ static enum varve_status keys_observe(struct commit_env *env, struct varve_batch
 }
 
 static enum varve_status room_find(struct commit_env *env, const struct write_size *size)
+    REQUIRES(write_of(env)->wal->lock)
 {
     return write_controller_find_locked(write_of(env)->controller, size);
 }
@@ -44,6 +45,7 @@ static enum varve_status room_find(struct commit_env *env, const struct write_si
 /* Brings the WAL into a safe state after an append has failed with `cause`, and returns the status
  * for the writers. VARVE_OUTCOME_UNKNOWN means that recovery may still find the frame. */
 static enum varve_status handle_append_failure(struct commit_write *write, enum varve_status cause)
+    REQUIRES(write->wal->lock)
 {
     struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
@@ -91,6 +93,7 @@ static struct commit_time commit_time_of(struct core *core, const struct commit_
 /* Appends the group's accepted batches to the WAL as one frame, without a sync. A replica's frame
  * also records its position in the replicated log. */
 static enum varve_status frame_append(struct commit_write *write, const struct commit_group *group)
+    REQUIRES(write->wal->lock)
 {
     struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
@@ -120,7 +123,7 @@ static enum varve_status frame_append(struct commit_write *write, const struct c
     return VARVE_OK;
 }
 
-static enum varve_status frame_sync(struct commit_write *write)
+static enum varve_status frame_sync(struct commit_write *write) REQUIRES(write->wal->lock)
 {
     if (wal_sync_segment(write->env.core, &write->wal->writer) != VARVE_OK)
         return status_raise(VARVE_OUTCOME_UNKNOWN);
@@ -130,7 +133,7 @@ static enum varve_status frame_sync(struct commit_write *write)
 /* Prepares what group_publish needs for the group's range deletions, so that it cannot fail: the
  * memtable's new list of range tombstones, and a read state to publish it in. */
 static enum varve_status ranges_prepare(struct commit_write *write,
-                                        const struct commit_group *group)
+                                        const struct commit_group *group) REQUIRES(write->wal->lock)
 {
     struct buf added = {0};
     uint64_t sequence = write->wal->last_sequence;
@@ -155,6 +158,7 @@ static enum varve_status ranges_prepare(struct commit_write *write,
 /* Writes a commit group to the WAL, and syncs it if a member has asked for that. Readers do not see
  * the group until group_publish. */
 static enum varve_status group_write(struct commit_env *env, const struct commit_group *group)
+    REQUIRES(write_of(env)->wal->lock)
 {
     struct commit_write *write = write_of(env);
     const struct write_size *size = &group->size;
@@ -181,6 +185,7 @@ static enum varve_status group_write(struct commit_env *env, const struct commit
 /* Inserts the operations of a sealed batch into the memtable, all with the same sequence, and
  * counts them. The memory has been reserved, so this cannot fail. */
 static void batch_insert(struct commit_write *write, struct varve_slice bytes, uint64_t sequence)
+    REQUIRES(write->wal->lock)
 {
     struct memtable *memtable = write->wal->memtable;
     struct counters *counters = &write->env.core->counters;
@@ -222,6 +227,7 @@ static size_t group_size_class(size_t count)
 /* Gives each accepted batch of a written group the next revision, inserts it into the memtable, and
  * then shows the group to readers and subscribers. */
 static void group_publish(struct commit_env *env, const struct commit_group *group)
+    REQUIRES(write_of(env)->wal->lock)
 {
     struct commit_write *write = write_of(env);
     struct wal_set *wal = write->wal;
@@ -247,7 +253,7 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
 }
 
 /* True if the WAL's synced offset is beyond the one recorded in its last frame. */
-static bool sync_marker_is_due(const struct wal_set *wal)
+static bool sync_marker_is_due(const struct wal_set *wal) REQUIRES(wal->lock)
 {
     return wal->marked_offset < wal->writer.synced_offset;
 }
@@ -255,7 +261,7 @@ static bool sync_marker_is_due(const struct wal_set *wal)
 /* Appends a sync marker: an empty frame that records how far the WAL is synced. Recovery can then
  * tell damage to the last synced frames from a torn write. On failure the marker is skipped, and
  * the store's state changes as after any failed append. */
-static void sync_marker_append(struct commit_write *write)
+static void sync_marker_append(struct commit_write *write) REQUIRES(write->wal->lock)
 {
     struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
@@ -280,13 +286,13 @@ static void sync_marker_append(struct commit_write *write)
 
 /* True if do_idle_work may have something to do. Deletes count, because on a full disk their
  * memtable is rotated when writes pause. */
-static bool has_idle_work(struct commit_env *env)
+static bool has_idle_work(struct commit_env *env) REQUIRES(write_of(env)->wal->lock)
 {
     const struct wal_set *wal = write_of(env)->wal;
     return sync_marker_is_due(wal) || memtable_deletes(wal->memtable) > 0;
 }
 
-static void do_idle_work(struct commit_env *env)
+static void do_idle_work(struct commit_env *env) REQUIRES(write_of(env)->wal->lock)
 {
     struct commit_write *write = write_of(env);
     if (sync_marker_is_due(write->wal))

@@ -5,6 +5,7 @@
 #ifndef ENGINE_WRITE_COMMIT_WRITE_H
 #define ENGINE_WRITE_COMMIT_WRITE_H
 
+#include "engine/wal/wal.h"
 #include "engine/write/commit_group.h"
 #include "format/wal.h"
 
@@ -12,7 +13,6 @@ struct lookup_env;
 struct reserve;
 struct tombstone_list;
 struct read_state;
-struct wal_set;
 struct write_controller;
 struct disk_admission;
 
@@ -27,17 +27,18 @@ struct commit_write {
      * new list, and the read state that will have it. */
     struct tombstone_list *ranges;
     struct read_state *read_state;
-    struct commit_time time; /* of the last frame; guarded by wal.lock */
-    uint64_t ranges_since;   /* the sequence before the last group that had range deletions */
+    struct commit_time time GUARDED; /* of the last frame; under wal.lock */
+    uint64_t ranges_since; /* the sequence before the last group that had range deletions */
 };
 
 /* Sets the functions and the lock of `write->env`. The caller has set all other members. */
 void commit_write_init(struct commit_write *write);
 
 /* Appends a sync marker with a replica's applied position, and returns that. The previous segment
- * is sealed then; the caller syncs the active one. Call it with wal.lock held. Fails like the
+ * is sealed then; the caller syncs the active one. Fails like the
  * `find_room` and `write` of a group of deletes. */
 MUST_CHECK enum varve_status commit_write_position_locked(struct commit_write *write,
-                                                          struct varve_position *ret_position);
+                                                          struct varve_position *ret_position)
+    REQUIRES(write->wal->lock);
 
 #endif

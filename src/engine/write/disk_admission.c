@@ -74,11 +74,13 @@ enum varve_status disk_admission_admit_puts_locked(struct disk_admission *admiss
 static enum varve_status
 wait_while_reserve_is_low_locked(struct disk_admission *admission,
                                  bool (*is_queued)(struct background *background))
+    REQUIRES(admission->wal->lock)
 {
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && is_queued(admission->background) &&
            reserve_is_low(admission->reserve))
-        status = stall_wait_for_progress_locked(admission->stall, VARVE_STALL_BY_MEMTABLES);
+        status = stall_wait_for_progress_locked(admission->stall, &admission->wal->lock,
+                                                VARVE_STALL_BY_MEMTABLES);
     return status;
 }
 
@@ -128,6 +130,7 @@ bool disk_admission_deletes_are_due(const struct disk_admission *admission,
  * step by which it grows, its maximum size, and whether its memtable must be flushed now, while the
  * table still fits. */
 static void flush_triggers_update_locked(struct disk_admission *admission)
+    REQUIRES(admission->wal->lock)
 {
     struct wal_set *wal = admission->wal;
     const struct core *core = wal->core;
@@ -202,7 +205,8 @@ bool disk_admission_free_locked(struct disk_admission *admission, const struct w
 
     /* The flush of a waiting memtable frees its WAL segment. */
     if (atomic_load(&admission->core->gauges.waiting_memtables) > 0) {
-        if (stall_wait_locked(admission->stall, VARVE_STALL_BY_MEMTABLES) == VARVE_OK)
+        if (stall_wait_locked(admission->stall, &admission->wal->lock, VARVE_STALL_BY_MEMTABLES) ==
+            VARVE_OK)
             return true;
     }
 
@@ -221,8 +225,8 @@ bool disk_admission_free_locked(struct disk_admission *admission, const struct w
     if (*waits < (size->puts ? FULL_WAITS_OF_PUTS : FULL_WAITS_OF_DELETES) &&
         jobs_may_free_space(admission->background)) {
         (*waits)++;
-        return stall_wait_for_progress_locked(admission->stall, VARVE_STALL_BY_MEMTABLES) ==
-               VARVE_OK;
+        return stall_wait_for_progress_locked(admission->stall, &admission->wal->lock,
+                                              VARVE_STALL_BY_MEMTABLES) == VARVE_OK;
     }
 
     /* The last resort for deletes: flush the active memtable, which frees its WAL segment. */

@@ -17,10 +17,9 @@
 /* An episode ends when nothing has stalled writes for this long. */
 #define QUIET_US ((uint64_t)5000000)
 
-void stall_init(struct stall *stall, struct core *core, struct background *background,
-                struct mutex *wal_lock)
+void stall_init(struct stall *stall, struct core *core, struct background *background)
 {
-    *stall = (struct stall){.core = core, .background = background, .wal_lock = wal_lock};
+    *stall = (struct stall){.core = core, .background = background};
     mutex_init(&stall->mu.lock);
 }
 
@@ -225,7 +224,8 @@ static void wait_end(struct stall *stall)
 }
 
 /* Counts a stall once, although it may consist of many waits. */
-static void stall_count_locked(struct stall *stall, enum varve_stall_cause cause)
+static void stall_count_locked(struct stall *stall, struct mutex *wal_lock,
+                               enum varve_stall_cause cause) REQUIRES(wal_lock)
 {
     if (stall->causes == 0)
         COUNT(stall->core->counters.stalls, 1);
@@ -234,20 +234,21 @@ static void stall_count_locked(struct stall *stall, enum varve_stall_cause cause
     stall->causes |= 1u << cause;
 }
 
-enum varve_status stall_wait_for_progress_locked(struct stall *stall, enum varve_stall_cause cause)
+enum varve_status stall_wait_for_progress_locked(struct stall *stall, struct mutex *wal_lock,
+                                                 enum varve_stall_cause cause)
 {
     struct core *core = stall->core;
     RETURN_UNLESS_OK(core_check_interrupted(core));
 
     uint64_t began_us = env_mono_us(core->env), seen = stall->progress_seen;
-    stall_count_locked(stall, cause);
+    stall_count_locked(stall, wal_lock, cause);
     wait_begin(stall, cause);
 
-    mutex_unlock(stall->wal_lock);
+    mutex_unlock(wal_lock);
     bool progress = background_wait(stall->background, &seen, STALL_CHECK_MS);
     /* The commit thread normally retries failed jobs, but it may be the thread waiting here. */
     (void)background_retry_due(stall->background);
-    mutex_lock(stall->wal_lock);
+    mutex_lock(wal_lock);
 
     stall->progress_seen = max_u64(stall->progress_seen, seen);
     wait_end(stall);
@@ -257,7 +258,8 @@ enum varve_status stall_wait_for_progress_locked(struct stall *stall, enum varve
     return VARVE_OK;
 }
 
-enum varve_status stall_wait_locked(struct stall *stall, enum varve_stall_cause cause)
+enum varve_status stall_wait_locked(struct stall *stall, struct mutex *wal_lock,
+                                    enum varve_stall_cause cause)
 {
     enum varve_status status = stall_failure(stall, cause);
     atomic_store(&stall->must_rotate, cause == VARVE_STALL_BY_MEMTABLES);
@@ -265,7 +267,7 @@ enum varve_status stall_wait_locked(struct stall *stall, enum varve_stall_cause 
         return status_raise(status == VARVE_NO_SPACE ? status : VARVE_BUSY);
 
     background_check_progress(stall->background);
-    return stall_wait_for_progress_locked(stall, cause);
+    return stall_wait_for_progress_locked(stall, wal_lock, cause);
 }
 
 bool stall_check_end(struct stall *stall)

@@ -20,9 +20,10 @@ struct core;
 struct stall {
     struct core *core;
     struct background *background;
-    struct mutex *wal_lock; /* guards the next two fields */
-    unsigned causes; /* a bit for each enum varve_stall_cause that the group has waited for */
-    uint64_t progress_seen; /* see background_wait */
+    /* These two are guarded by wal.lock. `causes` has a bit for each enum varve_stall_cause that
+     * the group has waited for. */
+    unsigned causes GUARDED;
+    uint64_t progress_seen GUARDED; /* see background_wait */
     /* The atomic fields are read without the lock. */
     _Atomic unsigned debt_percent;
     _Atomic int debt_cause;         /* enum varve_stall_cause */
@@ -39,10 +40,9 @@ struct stall {
         uint64_t reported_us; /* when it was logged */
         uint64_t quiet_us;    /* since when writes have run freely; 0: still stalled */
         uint64_t stalled_us;  /* the total stall and slowdown time at `reported_us` */
-    } mu;
+    } mu GUARDED;
 };
-void stall_init(struct stall *stall, struct core *core, struct background *background,
-                struct mutex *wal_lock);
+void stall_init(struct stall *stall, struct core *core, struct background *background);
 void stall_deinit(struct stall *stall);
 
 /* Sets how far compactions are behind (the debt), by which writes are slowed down, and logs the
@@ -77,14 +77,17 @@ uint64_t stall_duration_ms(struct stall *stall);
 uint64_t stall_writes_wait_ms(struct stall *stall);
 
 /* Stalls the caller until a background job ends, for at most 100 ms, and counts that as a write
- * stall for `cause`. The caller holds wal.lock, which is released meanwhile. VARVE_CANCELLED: the
+ * stall for `cause`. Releases `wal_lock` meanwhile. VARVE_CANCELLED: the
  * store is about to close, see varve_interrupt. VARVE_BUSY: the store has no threads, and no job
  * that this call could run. */
 MUST_CHECK enum varve_status stall_wait_for_progress_locked(struct stall *stall,
-                                                            enum varve_stall_cause cause);
+                                                            struct mutex *wal_lock,
+                                                            enum varve_stall_cause cause)
+    REQUIRES(wal_lock);
 /* The same, for the flush or compaction that `cause` needs. If that job has failed, returns
  * VARVE_NO_SPACE or VARVE_BUSY at once. */
-MUST_CHECK enum varve_status stall_wait_locked(struct stall *stall, enum varve_stall_cause cause);
+MUST_CHECK enum varve_status stall_wait_locked(struct stall *stall, struct mutex *wal_lock,
+                                               enum varve_stall_cause cause) REQUIRES(wal_lock);
 
 /* Logs the end of a stall after writes have run freely for a while. Call it regularly. Returns true
  * if writes run freely again, but not yet for long enough to log that. */

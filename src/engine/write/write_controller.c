@@ -37,6 +37,7 @@
  * below RANGE_TOMBSTONES_MAX. Their flush makes room. It is due only while no other memtable waits,
  * so that it stalls no write. */
 static bool ranges_need_flush(const struct write_controller *controller)
+    REQUIRES(controller->wal->lock)
 {
     const struct gauges *gauges = &controller->core->gauges;
     const size_t count = tombstone_list_count(memtable_ranges(controller->wal->memtable));
@@ -46,6 +47,7 @@ static bool ranges_need_flush(const struct write_controller *controller)
 
 /* True if the active memtable must be rotated before the next write. */
 static bool memtable_is_full(const struct write_controller *controller)
+    REQUIRES(controller->wal->lock)
 {
     const struct wal_set *wal = controller->wal;
     const struct varve_options *options = &controller->core->options;
@@ -71,6 +73,7 @@ static bool memtable_is_full(const struct write_controller *controller)
 /* True if the active memtable may be rotated before it is full, to free memory. It must be large
  * enough, and at least as large as each memtable that already awaits its flush. */
 static bool early_flush_is_worthwhile(const struct write_controller *controller)
+    REQUIRES(controller->wal->lock)
 {
     const struct varve_options *options = &controller->core->options;
     const size_t bytes = memtable_used_bytes(controller->wal->memtable);
@@ -99,6 +102,7 @@ static bool memory_make_room(struct write_controller *controller, size_t needed)
  * again. */
 static enum varve_status memtable_make_room_locked(struct write_controller *controller,
                                                    const struct write_size *size)
+    REQUIRES(controller->wal->lock)
 {
     struct core *core = controller->core;
     struct wal_set *wal = controller->wal;
@@ -117,7 +121,7 @@ static enum varve_status memtable_make_room_locked(struct write_controller *cont
         } else if (cause != VARVE_STALL_BY_NOTHING) {
             /* Level 0 has too many runs, or the memtable is full while too many others await their
              * flush. Wait for the compaction or the flush. */
-            status = stall_wait_locked(controller->stall, cause);
+            status = stall_wait_locked(controller->stall, &controller->wal->lock, cause);
 
             /* That job has no disk space. Only deletes and their flushes can free some, so a group
              * without puts may exceed both limits. */
@@ -140,7 +144,8 @@ static enum varve_status memtable_make_room_locked(struct write_controller *cont
         } else if (atomic_load(&core->gauges.waiting_memtables) > 0 &&
                    memory_budget_is_over(&core->memory, needed)) {
             /* The write would exceed the budget, and a pending flush will free memory. */
-            status = stall_wait_locked(controller->stall, VARVE_STALL_BY_MEMORY);
+            status =
+                stall_wait_locked(controller->stall, &controller->wal->lock, VARVE_STALL_BY_MEMORY);
         } else {
             /* The write still fits. Or readers hold the memory, and waiting would not free it. */
             return VARVE_OK;
@@ -152,6 +157,7 @@ static enum varve_status memtable_make_room_locked(struct write_controller *cont
 /* Makes one attempt to find room for a group, in the memtable and in the WAL segment. */
 static enum varve_status room_try_locked(struct write_controller *controller,
                                          const struct write_size *size)
+    REQUIRES(controller->wal->lock)
 {
     if (size->puts)
         RETURN_UNLESS_OK(disk_admission_admit_puts_locked(controller->space));
@@ -167,6 +173,7 @@ static enum varve_status room_try_locked(struct write_controller *controller,
  * and tries again, until nothing is left that may help. */
 static enum varve_status room_retry_locked(struct write_controller *controller,
                                            const struct write_size *size)
+    REQUIRES(controller->wal->lock)
 {
     unsigned waits = 0;
     if (!size->puts) /* for a group with puts, each attempt makes the corresponding check */
@@ -194,6 +201,7 @@ static enum varve_status room_retry_locked(struct write_controller *controller,
  * flushes and backups need. */
 static void slow_down_only_writer_locked(struct write_controller *controller,
                                          const struct write_size *size)
+    REQUIRES(controller->wal->lock)
 {
     const struct core *core = controller->core;
     if (!stall_slows_writes(controller->stall) || !(core_is_replica(core) || core->stepped))
@@ -277,6 +285,7 @@ enum varve_status write_controller_await_ranges(struct write_controller *control
 /* Rotates the memtable if it is full or `force` is set. Stalls while too many memtables await a
  * flush. Does not stall on level 0, because a rotation adds no data. */
 static enum varve_status rotate_locked(struct write_controller *controller, bool force)
+    REQUIRES(controller->wal->lock)
 {
     enum varve_status status = VARVE_OK;
     controller->stall->causes = 0; /* this rotation has not stalled yet */
@@ -289,7 +298,7 @@ static enum varve_status rotate_locked(struct write_controller *controller, bool
             stall_cause_of_rotation(controller->stall, /* must_rotate */ true);
         if (cause == VARVE_STALL_BY_NOTHING)
             return wal_rotate_locked(controller->wal);
-        status = stall_wait_locked(controller->stall, cause);
+        status = stall_wait_locked(controller->stall, &controller->wal->lock, cause);
     }
 
     /* The wait has failed. On a full disk, rotate although that exceeds max_memtables, because the

@@ -11,6 +11,7 @@
 #include <stdint.h>
 
 #include "base/status.h"
+#include "engine/wal/wal.h"
 
 struct background;
 struct block_cache;
@@ -21,7 +22,6 @@ struct reserve;
 struct stall;
 struct table_cache;
 struct read_state_slot;
-struct wal_set;
 struct write_size;
 struct disk_admission;
 
@@ -37,10 +37,10 @@ struct write_controller {
     struct memtable_pool *memtables;
     struct table_cache *tables;
     struct block_cache *blocks;
-    uint64_t grow_at_us; /* earliest retry of write_controller_log_grows; guarded by wal.lock */
+    uint64_t grow_at_us GUARDED; /* earliest retry of write_controller_log_grows; under wal.lock */
 };
 
-/* The *_locked functions below need wal.lock. They release it while they wait for a flush or a
+/* The *_locked functions below release wal.lock while they wait for a flush or a
  * compaction. */
 
 /* Makes room for `size` in the memtable and in the active segment, and seals the previous segment
@@ -49,7 +49,8 @@ struct write_controller {
  * varve_interrupt): nothing was written. After VARVE_NO_SPACE, a group with only deletes may still
  * succeed. */
 MUST_CHECK enum varve_status write_controller_find_locked(struct write_controller *controller,
-                                                          const struct write_size *size);
+                                                          const struct write_size *size)
+    REQUIRES(controller->wal->lock);
 
 /* Waits until the store can take `ranges` more range tombstones, as long as a background job is at
  * work that can remove some. Call it without a lock, after a range deletion was refused; the
@@ -60,7 +61,8 @@ MUST_CHECK enum varve_status write_controller_await_ranges(struct write_controll
 
 /* Rotates the memtable, even an empty one, for a flush or a checkpoint. Uses the reserve on a full
  * disk. Returns the errors of wal_rotate_locked. */
-MUST_CHECK enum varve_status write_controller_rotate_locked(struct write_controller *controller);
+MUST_CHECK enum varve_status write_controller_rotate_locked(struct write_controller *controller)
+    REQUIRES(controller->wal->lock);
 
 /* Tests whether the WAL can grow by actually extending it, because the reported free space ignores
  * some limits and quotas. After a failure, returns false for a while without testing again. Do not

@@ -6,7 +6,7 @@
 
 #include <assert.h>
 
-void commit_waiter_init(struct commit_waiter *waiter)
+void commit_waiter_init(struct commit_waiter *waiter) LOCKS_UNCHECKED
 {
     mutex_init(&waiter->lock);
     cond_init_untimed(&waiter->wake);

@@ -19,7 +19,7 @@ enum commit_waiter_state { COMMIT_WAITER_WAITS, COMMIT_WAITER_LEADS, COMMIT_WAIT
 struct commit_waiter {
     struct mutex lock;
     struct cond wake;
-    enum commit_waiter_state state;
+    enum commit_waiter_state state GUARDED;
 };
 void commit_waiter_init(struct commit_waiter *waiter);
 void commit_waiter_deinit(struct commit_waiter *waiter);

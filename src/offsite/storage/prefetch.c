@@ -35,7 +35,7 @@ struct slot {
     enum varve_status status;
     struct buf content;
     struct varve_error error;
-    bool is_done; /* guarded by prefetch->lock */
+    bool is_done GUARDED; /* by prefetch->lock */
 };
 
 struct prefetch {
@@ -143,7 +143,9 @@ static void window_fill(struct prefetch *prefetch, bool is_caller_waiting)
         if (next->bytes <= WINDOW_BYTES)
             (void)!buf_reserve(&slot->content, next->bytes + CIPHER_OVERHEAD_BYTES);
         slot->wanted = *next;
+        mutex_lock(&prefetch->lock);
         slot->is_done = false;
+        mutex_unlock(&prefetch->lock);
         prefetch->window_bytes += next->bytes;
         thread_pool_submit(prefetch->pool, &slot->job);
     }

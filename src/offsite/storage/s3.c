@@ -36,11 +36,11 @@
 /* The credentials that a handle shares with its copies, so that one renewal serves them all. */
 struct shared_keys {
     struct mutex lock; /* guards all below; a leaf, held while credential_process runs */
-    struct aws_credentials credentials;
-    uint64_t renew_ms;        /* when to read them again, by monotonic_ms */
-    uint64_t renewals;        /* attempts so far */
-    enum varve_status status; /* of the last attempt */
-    struct varve_error error;
+    struct aws_credentials credentials GUARDED;
+    uint64_t renew_ms GUARDED;        /* when to read them again, by monotonic_ms */
+    uint64_t renewals GUARDED;        /* attempts so far */
+    enum varve_status status GUARDED; /* of the last attempt */
+    struct varve_error error GUARDED;
 };
 
 struct s3 {
@@ -97,9 +97,8 @@ static enum varve_status client_open(struct s3 *s3, const char *place, const cha
     return varve_client_open(&options, &s3->client, ret_error);
 }
 
-/* Reads the credentials, and plans to do so again after half of the time that they have left. The
- * caller holds the lock. */
-static void shared_keys_renew(struct shared_keys *shared)
+/* Reads the credentials, and plans to do so again after half of the time that they have left. */
+static void shared_keys_renew(struct shared_keys *shared) REQUIRES(shared->lock)
 {
     shared->status = aws_credentials_read(&shared->credentials, &shared->error);
     shared->renewals++;

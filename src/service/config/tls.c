@@ -31,8 +31,8 @@ struct tls {
     time_t expires_at;
 
     struct mutex lock; /* a leaf lock, for the next two */
-    uint8_t ticket_key[TICKET_KEY_BYTES];
-    uint64_t ticket_key_until_ms; /* uptime; 0: there is no key yet */
+    uint8_t ticket_key[TICKET_KEY_BYTES] GUARDED;
+    uint64_t ticket_key_until_ms GUARDED; /* uptime; 0: there is no key yet */
 };
 
 static enum varve_status read_text(const char *path, enum secret_file_rule rule, struct buf *text,

@@ -63,7 +63,7 @@ struct evictor {
         struct mutex lock;
         struct cond wake;
         bool stop_requested, is_delivered;
-    } mu;
+    } mu GUARDED;
 };
 
 /* One pass over one cache. */

@@ -44,7 +44,7 @@ struct log_writer {
         struct line_buffer *filling;
         uint64_t unreported; /* dropped lines that were not reported yet */
         bool stopping;       /* no more lines will be added */
-    } mu;
+    } mu GUARDED;
     struct line_buffer buffers[2];
 };
 
@@ -147,7 +147,7 @@ static enum varve_status start_thread(struct log_writer *writer)
 }
 
 enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
-                                 struct log_writer **ret_writer)
+                                 struct log_writer **ret_writer) LOCKS_UNCHECKED
 {
     struct log_writer *writer = calloc(1, sizeof *writer);
     if (writer == NULL)

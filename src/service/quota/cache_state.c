@@ -144,7 +144,8 @@ void caches_hold(struct caches *caches, struct cache_waiter *waiter)
 
 /* Unlinks the waiter at `link`, and sends its request back. The waiter then belongs to its event
  * loop, and must not be touched. */
-static void release_waiter_locked(struct cache_waiter **link)
+static void release_waiter_locked(struct caches *caches, struct cache_waiter **link)
+    REQUIRES(caches->mu.lock)
 {
     struct varve_write_request *request = (*link)->request;
     *link = (*link)->next;
@@ -157,7 +158,7 @@ void caches_release_all(struct caches *caches)
 {
     mutex_lock(&caches->mu.lock);
     while (caches->mu.waiters != NULL)
-        release_waiter_locked(&caches->mu.waiters);
+        release_waiter_locked(caches, &caches->mu.waiters);
     mutex_unlock(&caches->mu.lock);
 }
 
@@ -175,7 +176,7 @@ void caches_set_overfull(struct caches *caches, uint32_t overfull)
             continue;
         }
         waiter->outcome = has_room ? CACHE_ADMITTED : CACHE_OVERDUE;
-        release_waiter_locked(link);
+        release_waiter_locked(caches, link);
     }
     mutex_unlock(&caches->mu.lock);
 }

@@ -64,7 +64,7 @@ struct caches {
     struct {
         struct mutex lock;
         struct cache_waiter *waiters;
-    } mu;
+    } mu GUARDED;
 };
 
 void caches_init(struct caches *caches); /* for a zeroed struct */

@@ -28,7 +28,7 @@ const char *resource_limit_text(enum resource resource)
     return resources[resource].limit_text;
 }
 
-void quotas_init(struct quotas *quotas)
+void quotas_init(struct quotas *quotas) LOCKS_UNCHECKED
 {
     mutex_init(&quotas->mu.lock);
     for (int resource = 0; resource < RESOURCE_COUNT; resource++)
@@ -43,6 +43,7 @@ void quotas_deinit(struct quotas *quotas)
 /* Accounts */
 
 static bool token_is_idle_locked(const struct quotas *quotas, unsigned token)
+    REQUIRES(quotas->mu.lock)
 {
     for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
         const struct quota_account *account = &quotas->mu.pools[resource].accounts[token];
@@ -55,7 +56,7 @@ static bool token_is_idle_locked(const struct quotas *quotas, unsigned token)
 /* Returns the index of an entry that a new token name can take over, when the table of names is
  * full. That is the least recently used entry that holds nothing, so most likely that of a revoked
  * token. If all hold something, the new name shares the last entry. */
-static unsigned reuse_index_locked(struct quotas *quotas)
+static unsigned reuse_index_locked(struct quotas *quotas) REQUIRES(quotas->mu.lock)
 {
     unsigned oldest = QUOTA_TOKENS_MAX - 1;
     uint64_t oldest_at = UINT64_MAX;
@@ -71,6 +72,7 @@ static unsigned reuse_index_locked(struct quotas *quotas)
 
 /* Returns the index of the token with this name, and gives an unknown name an entry. */
 static unsigned find_or_add_token_locked(struct quotas *quotas, const char *name)
+    REQUIRES(quotas->mu.lock)
 {
     unsigned token = 0;
     while (token < quotas->mu.token_count && strcmp(quotas->mu.names[token], name) != 0)
@@ -98,13 +100,15 @@ void quotas_add_token(struct quotas *quotas, const char *name)
  * another. */
 static struct quota_account *open_account_locked(struct quotas *quotas, enum resource resource,
                                                  const char *token, struct reservation *reservation)
+    REQUIRES(quotas->mu.lock)
 {
     if (reservation->amount == 0)
         reservation->token = find_or_add_token_locked(quotas, token);
     return &quotas->mu.pools[resource].accounts[reservation->token];
 }
 
-static void charge_locked(struct quota_pool *pool, struct reservation *reservation, size_t amount)
+static void charge_locked(const struct quotas *quotas, struct quota_pool *pool,
+                          struct reservation *reservation, size_t amount) REQUIRES(quotas->mu.lock)
 {
     struct quota_account *account = &pool->accounts[reservation->token];
     account->used = account->used - reservation->amount + amount;
@@ -116,7 +120,8 @@ static void charge_locked(struct quota_pool *pool, struct reservation *reservati
 
 /* Returns how much of the resource is free for the reservation, if what it holds already counts as
  * free. */
-static size_t free_for_locked(const struct quota_pool *pool, const struct reservation *reservation)
+static size_t free_for_locked(const struct quotas *quotas, const struct quota_pool *pool,
+                              const struct reservation *reservation) REQUIRES(quotas->mu.lock)
 {
     size_t used = pool->used - reservation->amount;
 
@@ -132,10 +137,12 @@ static size_t free_for_locked(const struct quota_pool *pool, const struct reserv
 
 /* Returns whether enough of the resource is free for `amount`. Half of the limit is always enough,
  * so that a request of any size can be served. */
-static bool fits_locked(const struct quota_pool *pool, const struct reservation *reservation,
-                        size_t amount)
+static bool fits_locked(const struct quotas *quotas, const struct quota_pool *pool,
+                        const struct reservation *reservation, size_t amount)
+    REQUIRES(quotas->mu.lock)
 {
-    return min_u64(amount, pool->limit - pool->limit / 2) <= free_for_locked(pool, reservation);
+    return min_u64(amount, pool->limit - pool->limit / 2) <=
+           free_for_locked(quotas, pool, reservation);
 }
 
 /* Returns whether the token stays within its share if the reservation holds `amount`. A token may
@@ -144,6 +151,7 @@ static bool fits_locked(const struct quota_pool *pool, const struct reservation 
  * Shared-Memory Packet Switches", 1998.) */
 static bool is_within_share_locked(const struct quotas *quotas, const struct quota_pool *pool,
                                    const struct reservation *reservation, size_t amount)
+    REQUIRES(quotas->mu.lock)
 {
     const size_t others = pool->accounts[reservation->token].used - reservation->amount;
 
@@ -151,7 +159,8 @@ static bool is_within_share_locked(const struct quotas *quotas, const struct quo
      * not tokens, but the groups to which requests are forwarded. */
     const bool is_shared =
         quotas->mu.has_several_tokens || pool == &quotas->mu.pools[RESOURCE_FORWARDS];
-    return !is_shared || others == 0 || others + amount <= free_for_locked(pool, reservation);
+    return !is_shared || others == 0 ||
+           others + amount <= free_for_locked(quotas, pool, reservation);
 }
 
 /* Wait queues */
@@ -160,6 +169,7 @@ static bool is_within_share_locked(const struct quotas *quotas, const struct quo
  * request back to its event loop with `status`. The waiter then belongs to that loop. */
 static void end_wait_locked(struct quotas *quotas, struct quota_account *account,
                             struct quota_waiter *before, enum varve_status status)
+    REQUIRES(quotas->mu.lock)
 {
     struct quota_waiter **link = before != NULL ? &before->next : &account->first;
     struct quota_waiter *waiter = *link;
@@ -180,14 +190,14 @@ static void end_wait_locked(struct quotas *quotas, struct quota_account *account
  * whole amount fits, they could deadlock. So one continues as soon as the others leave room for a
  * single unit, which is always so for the one that has grown last. */
 static void serve_holders_locked(struct quotas *quotas, struct quota_pool *pool,
-                                 struct quota_account *account)
+                                 struct quota_account *account) REQUIRES(quotas->mu.lock)
 {
     struct quota_waiter *before = NULL, *waiter = account->first;
     while (waiter != NULL && waiter->reservation->amount > 0) {
         struct quota_waiter *next = waiter->next;
-        if (fits_locked(pool, waiter->reservation, 1) &&
+        if (fits_locked(quotas, pool, waiter->reservation, 1) &&
             is_within_share_locked(quotas, pool, waiter->reservation, 1)) {
-            charge_locked(pool, waiter->reservation, waiter->amount);
+            charge_locked(quotas, pool, waiter->reservation, waiter->amount);
             end_wait_locked(quotas, account, before, VARVE_OK);
         } else {
             before = waiter;
@@ -199,6 +209,7 @@ static void serve_holders_locked(struct quotas *quotas, struct quota_pool *pool,
 /* Returns the wait queue that has waited longest for its turn, or NULL. The wait queue of a token
  * that is at its share is passed over, so it holds up nobody else. */
 static struct quota_account *next_queue_locked(const struct quotas *quotas, struct quota_pool *pool)
+    REQUIRES(quotas->mu.lock)
 {
     struct quota_account *next = NULL;
     for (unsigned token = 0; token < quotas->mu.token_count; token++) {
@@ -214,6 +225,7 @@ static struct quota_account *next_queue_locked(const struct quotas *quotas, stru
 /* Grants the resource to as many waiting requests as possible. The tokens' wait queues take turns,
  * one request at a time. Call it whenever something may have become free. */
 static void serve_queues_locked(struct quotas *quotas, enum resource resource)
+    REQUIRES(quotas->mu.lock)
 {
     struct quota_pool *pool = &quotas->mu.pools[resource];
     pool->is_blocked = false;
@@ -232,12 +244,12 @@ static void serve_queues_locked(struct quotas *quotas, enum resource resource)
         /* If the next request does not fit, nobody is served. If smaller requests could pass it, a
          * large one would wait for ever. */
         const struct quota_waiter *first = account->first;
-        pool->is_blocked = !fits_locked(pool, first->reservation, first->amount);
+        pool->is_blocked = !fits_locked(quotas, pool, first->reservation, first->amount);
         if (pool->is_blocked)
             return;
 
         account->served_at = ++pool->serve_count;
-        charge_locked(pool, first->reservation, first->amount);
+        charge_locked(quotas, pool, first->reservation, first->amount);
         end_wait_locked(quotas, account, NULL, VARVE_OK);
     }
 }
@@ -267,7 +279,7 @@ void quota_wait(struct quotas *quotas, struct quota_waiter *waiter)
 /* Ends the waits in one token's wait queue that are cancelled (with VARVE_CANCELLED) or have timed
  * out (with VARVE_BUSY). */
 static void expire_queue_locked(struct quotas *quotas, struct quota_account *account,
-                                uint64_t now_ms)
+                                uint64_t now_ms) REQUIRES(quotas->mu.lock)
 {
     struct quota_waiter *before = NULL, *waiter = account->first;
     while (waiter != NULL) {
@@ -317,10 +329,10 @@ bool quota_take(struct quotas *quotas, enum resource resource, const char *token
      * deadlock with them. */
     const bool is_its_turn =
         reservation->amount > 0 || (account->first == NULL && !pool->is_blocked);
-    const bool is_granted = is_its_turn && fits_locked(pool, reservation, amount) &&
+    const bool is_granted = is_its_turn && fits_locked(quotas, pool, reservation, amount) &&
                             is_within_share_locked(quotas, pool, reservation, amount);
     if (is_granted)
-        charge_locked(pool, reservation, amount);
+        charge_locked(quotas, pool, reservation, amount);
     else if (ret_waiter == NULL)
         account->refused++;
     mutex_unlock(&quotas->mu.lock);
@@ -338,7 +350,7 @@ void quota_set(struct quotas *quotas, enum resource resource, const char *token,
         return;
     mutex_lock(&quotas->mu.lock);
     (void)open_account_locked(quotas, resource, token, reservation);
-    charge_locked(&quotas->mu.pools[resource], reservation, amount);
+    charge_locked(quotas, &quotas->mu.pools[resource], reservation, amount);
     serve_queues_locked(quotas, resource);
     mutex_unlock(&quotas->mu.lock);
 }

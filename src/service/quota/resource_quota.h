@@ -116,7 +116,7 @@ struct quotas {
             uint64_t serve_count;
             struct quota_account accounts[QUOTA_TOKENS_MAX];
         } pools[RESOURCE_COUNT];
-    } mu;
+    } mu GUARDED;
 };
 
 /* For a zeroed struct. All limits are 0 until they are set. */

@@ -24,7 +24,7 @@ struct tombstone_quota {
         size_t commit_count;
         /* The store's other tombstones: from before the start, or written through other nodes. */
         struct reservation unknown;
-    } mu;
+    } mu GUARDED;
 };
 
 /* For a zeroed struct. */

@@ -37,10 +37,11 @@ struct scan_cursors {
         uint64_t next; /* number of the next cursor */
         size_t next_unused;
         struct scan_cursor latest[CURSORS], unused[UNUSED_CURSORS];
-    } mu;
+    } mu GUARDED;
 };
 
-enum varve_status scan_cursors_new(uint64_t random, struct scan_cursors **ret_cursors)
+enum varve_status scan_cursors_new(uint64_t random,
+                                   struct scan_cursors **ret_cursors) LOCKS_UNCHECKED
 {
     struct scan_cursors *cursors = calloc(1, sizeof *cursors);
     if (cursors == NULL)

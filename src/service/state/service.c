@@ -27,7 +27,7 @@ void service_init(struct service *service)
     tombstone_quota_init(&service->tombstones, &service->quotas);
 }
 
-void service_deinit(struct service *service)
+void service_deinit(struct service *service) LOCKS_UNCHECKED
 {
     settings_unref(service->mu.settings);
     settings_unref(service->loaded);

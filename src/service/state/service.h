@@ -62,7 +62,7 @@ struct service {
         struct settings *settings; /* holds a reference */
         uint64_t ticked_ms;        /* when service_tick last ran */
         uint64_t logged_stall_ms;  /* how long the stall had lasted at its last line in the log */
-    } mu;
+    } mu GUARDED;
     _Atomic uint64_t seen_stall_ms; /* service_stall_ms at the last tick; written under `mu.lock` */
     _Atomic(struct settings *) settings_now; /* equals mu.settings; to detect changes lock-free */
     /* Copies of two settings, for worker threads, which hold no reference to the settings. */
@@ -76,7 +76,7 @@ struct service {
         struct buf text;
         uint64_t generation;
         atomic_bool is_unsaved; /* a node's mirror lacks the text */
-    } managed;                  /* for managed_tokens.c */
+    } managed GUARDED;          /* for managed_tokens.c */
 
     /* These three are NULL on a single server, and outlive the event loops. The request path uses
      * them only through node.h. */

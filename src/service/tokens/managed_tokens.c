@@ -84,6 +84,7 @@ void managed_tokens_reserve(struct service *service)
 /* Makes `settings` the current ones. Before that, logs if the list of managed tokens is damaged
  * (`managed` is NULL), and each managed token that is ignored. */
 static void publish_locked(struct service *service, struct settings *settings)
+    REQUIRES(service->managed.lock)
 {
     assert(mutex_is_held(&service->managed.lock));
     const bool uses_list = settings->tokens != NULL && settings->managed != NULL;
@@ -128,7 +129,7 @@ enum varve_status managed_tokens_set_settings(struct service *service, struct se
 
 /* Puts the list of managed tokens in `text` into effect. VARVE_NO_MEMORY changes nothing. */
 static enum varve_status use_text_locked(struct service *service, struct varve_slice text,
-                                         uint64_t generation)
+                                         uint64_t generation) REQUIRES(service->managed.lock)
 {
     assert(mutex_is_held(&service->managed.lock));
     struct settings *settings = NULL;
@@ -150,7 +151,7 @@ static enum varve_status use_text_locked(struct service *service, struct varve_s
 
 /* Saves the list in use to the node's local file, its mirror. After a failure, managed_tokens_tick
  * tries again. */
-static void write_mirror_locked(struct service *service)
+static void write_mirror_locked(struct service *service) REQUIRES(service->managed.lock)
 {
     assert(mutex_is_held(&service->managed.lock));
     const struct managed_file file = managed_file_locate(service->config->data_dir);
@@ -168,7 +169,7 @@ static void write_mirror_locked(struct service *service)
 }
 
 /* Saves a list that is newer than the cluster's, since this may be its only copy. */
-static void keep_newer_list_locked(struct service *service)
+static void keep_newer_list_locked(struct service *service) REQUIRES(service->managed.lock)
 {
     struct managed_file file = managed_file_locate(service->config->data_dir);
     struct varve_error error = {0};

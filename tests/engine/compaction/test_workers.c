@@ -151,6 +151,6 @@ TEST(manual_compaction_on_a_full_disk_waits_for_the_sweep_of_another_worker)
     ck_assert(request->done);
     ck_ok(request->status);
     ck_assert_uint_eq(rig_stats(w.f.db).levels[0].runs, 0);
-    manual_unref_locked(request);
+    manual_unref_locked(&w.f.db->background, request);
     fixture_deinit(&w.f);
 }

@@ -188,7 +188,7 @@ static struct world *world_new(enum threading threading)
     atomic_store(&world->read_state.visible, LAST_SEQUENCE_BEFORE);
     snapshots_init(&world->snapshots);
     mutex_init(&world->lock);
-    stall_init(&world->stall, &world->core, NULL, NULL);
+    stall_init(&world->stall, &world->core, NULL);
     world->lookups = (struct lookup_env){.core = &world->core, .read_state = &world->read_state};
     must_ok(block_cache_new(1 << 20, 0, &world->core.memory, &world->lookups.blocks));
     world->env = (struct commit_env){.core = &world->core,

@@ -1,12 +1,17 @@
 check_dep = declare_dependency(dependencies: dependency('check'),
   link_with: static_library('mark-point', 'mark_point.c'), link_args: '-Wl,--wrap=_mark_point')
 
+# clang checks the locks only in src. Tests look into guarded members without their locks, while no
+# other thread runs.
+unchecked_locks_args = cc.get_supported_arguments('-Wno-thread-safety')
+
 testlib_lib = static_library('varve-testlib',
   files('crash_cut.c', 'crash_env.c', 'crash_fs.c', 'fake_clock.c', 'fault_env.c', 'kernel.c',
     'model.c', 'must.c', 'suite.c', 'suite_main.c', 'tmpdir.c'),
-  include_directories: lib_inc, dependencies: [os_dep, check_dep])
+  c_args: unchecked_locks_args, include_directories: lib_inc, dependencies: [os_dep, check_dep])
 testlib_dep = declare_dependency(link_with: testlib_lib, dependencies: [os_dep, check_dep],
-  include_directories: include_directories('.'), compile_args: get_option('test_args'),
+  include_directories: include_directories('.'),
+  compile_args: unchecked_locks_args + get_option('test_args'),
   link_args: get_option('test_link_args'))
 
 http_client_dep = declare_dependency(link_with: static_library('http-client', 'http_client.c'),
