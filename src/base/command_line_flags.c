@@ -14,7 +14,7 @@
 
 /* Values. */
 
-struct unit {
+struct unit_suffix {
     const char *text;
     uint64_t factor;
 };
@@ -22,7 +22,7 @@ struct unit {
 /* The units of each kind of number. The first unit that divides a number is used for output. */
 static const struct {
     const char *name, *advice;
-    struct unit units[8];
+    struct unit_suffix units[8];
 } number_kinds[] = {
     /* clang-format off */
     [FLAG_COUNT] = {"number", "", {{"", 1}}},
@@ -53,7 +53,8 @@ static bool take_amount(const struct flag *flag, const char **text, bool is_firs
     /* Only a duration may continue with another amount, as in "1h30m". */
     const size_t size = flag->kind == FLAG_DURATION ? strcspn(rest, "0123456789") : strlen(rest);
     *text = rest + size;
-    for (const struct unit *unit = number_kinds[flag->kind].units; unit->text != NULL; unit++) {
+    for (const struct unit_suffix *unit = number_kinds[flag->kind].units; unit->text != NULL;
+         unit++) {
         if (strlen(unit->text) == size && memcmp(rest, unit->text, size) == 0) {
             *ret_factor = unit->factor;
             return true;
@@ -157,7 +158,7 @@ void flag_format(const struct flag *flag, uint64_t number, char ret_text[FLAG_TE
     }
 
     /* Use the first unit that divides the number. Every kind has a unit with the factor 1. */
-    const struct unit *unit = number_kinds[flag->kind].units;
+    const struct unit_suffix *unit = number_kinds[flag->kind].units;
     while (number % unit->factor != 0)
         unit++;
     snprintf(ret_text, FLAG_TEXT_BYTES, "%" PRIu64 "%s", number / unit->factor,

@@ -6,7 +6,7 @@
 #include "base/text/decimal.h"
 #include "client/item_json.h"
 #include "client/shard_groups.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "json/base64.h"
 #include "json/batch_operation.h"
 

@@ -11,7 +11,7 @@
 #include "base/minmax.h"
 #include "client/item_json.h"
 #include "client/request.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define HISTORY_DIGITS 16u
 #define HEARTBEAT_DEFAULT_S 15u
@@ -19,7 +19,7 @@
 #define PAUSE_MS_MAX 2000u
 #define HELD_BYTES_MAX (4 * REQUEST_BODY_BYTES_MAX) /* of one commit */
 
-struct subscriber {
+struct subscription {
     struct varve_client *client;
     varve_client_change_fn each;
     void *context;
@@ -42,7 +42,7 @@ static const char *text_of(json_t *object, const char *name)
     return text != NULL ? text : "";
 }
 
-static enum varve_status call_subscriber(struct subscriber *subscriber,
+static enum varve_status call_subscriber(struct subscription *subscriber,
                                          struct varve_client_change *change)
 {
     change->position = subscriber->position;
@@ -51,7 +51,8 @@ static enum varve_status call_subscriber(struct subscriber *subscriber,
 }
 
 /* Passes a change to the caller. The last line of a commit first advances the position. */
-static enum varve_status deliver(struct subscriber *subscriber, struct varve_client_change *change)
+static enum varve_status deliver(struct subscription *subscriber,
+                                 struct varve_client_change *change)
 {
     if (!change->more)
         snprintf(subscriber->position, sizeof subscriber->position, "%s.%" PRIu64,
@@ -61,7 +62,7 @@ static enum varve_status deliver(struct subscriber *subscriber, struct varve_cli
 
 /* Handles the first line of a connection, which names the store's history. VARVE_INVALID: it is no
  * such line. */
-static enum varve_status handle_start(struct subscriber *subscriber,
+static enum varve_status handle_start(struct subscription *subscriber,
                                       struct varve_client_change *change)
 {
     const char *history = text_of(subscriber->memory.envelope.tree, "history");
@@ -77,7 +78,7 @@ static enum varve_status handle_start(struct subscriber *subscriber,
 
 /* Parses the lines that were held back until their commit was complete, passes each to the caller,
  * and empties the buffer. A failure ends the connection, and the next one empties it. */
-static enum varve_status deliver_held_lines(struct subscriber *subscriber)
+static enum varve_status deliver_held_lines(struct subscription *subscriber)
 {
     struct buf *text = &subscriber->held;
     for (size_t at = 0; at < text->size;) {
@@ -96,7 +97,7 @@ static enum varve_status deliver_held_lines(struct subscriber *subscriber)
 
 /* Passes a change to the caller, or holds its line back until the last line of its commit has
  * arrived. So a broken connection never leaves the caller with a part of a commit. */
-static enum varve_status deliver_or_hold(struct subscriber *subscriber,
+static enum varve_status deliver_or_hold(struct subscription *subscriber,
                                          struct varve_client_change *change)
 {
     struct buf *text = &subscriber->held;
@@ -119,7 +120,7 @@ static enum varve_status deliver_or_hold(struct subscriber *subscriber,
 /* Handles one line of the change feed: its start, a change, or its end. */
 static enum varve_status on_feed_line(void *context, struct varve_slice line)
 {
-    struct subscriber *subscriber = context;
+    struct subscription *subscriber = context;
     struct varve_client_change change;
     enum varve_status status = item_read_change(line, &subscriber->memory, &change);
 
@@ -147,7 +148,7 @@ static enum varve_status on_feed_line(void *context, struct varve_slice line)
 /* Stores in the client why the server has ended the feed, and returns the status for that.
  * VARVE_UNREACHABLE makes the caller reconnect: the new request either resumes the feed, or is
  * refused with the full reason. */
-static enum varve_status report_end_of_feed(struct subscriber *subscriber)
+static enum varve_status report_end_of_feed(struct subscription *subscriber)
 {
     static const char *const reconnect_codes[] = {
         "", "draining", "busy", "no_quorum", "invalid_token", "history_gone", "history_changed"};
@@ -164,7 +165,7 @@ static enum varve_status report_end_of_feed(struct subscriber *subscriber)
 
 /* Connects to the change feed, at the subscriber's position if it has one, and passes on changes
  * until the connection ends. A feed is endless, so this always returns a failure. */
-static enum varve_status read_feed(struct subscriber *subscriber,
+static enum varve_status read_feed(struct subscription *subscriber,
                                    const struct varve_client_follow *follow)
 {
     struct varve_client *client = subscriber->client;
@@ -206,7 +207,7 @@ enum varve_status varve_client_follow(struct varve_client *client,
                                       const struct varve_client_follow *follow,
                                       varve_client_change_fn each, void *context)
 {
-    struct subscriber subscriber = {
+    struct subscription subscriber = {
         .client = client, .each = each, .context = context, .pause_ms = PAUSE_MS_MIN};
     subscriber.lines = (struct request_lines){.each = on_feed_line, .context = &subscriber};
     if (follow->since != NULL && follow->since[0] == '\0')

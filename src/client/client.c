@@ -9,7 +9,7 @@
 
 #include "client/item_json.h"
 #include "client/shard_groups.h"
-#include "os/process_fork_safety.h"
+#include "os/process/fork_safety.h"
 #include "json/base64.h"
 
 #define URL_DEFAULT "http://127.0.0.1:7070"

@@ -8,7 +8,7 @@
 
 #include "base/minmax.h"
 #include "client/request.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define PROBE_KEYS 100u        /* in one request */
 #define PROBE_INTERVAL_MS 500u /* shorter than the heartbeat, so that each one brings a probe */

@@ -127,7 +127,7 @@ enum varve_status download_list(const struct download *download, const char *met
 }
 
 /* Where the bytes of one file go while they arrive. */
-struct receiver {
+struct file_receiver {
     const struct download *download;
     struct env_file *file; /* NULL: the bytes go to `memory` */
     struct buf *memory;
@@ -140,7 +140,7 @@ struct receiver {
  * progress. VARVE_TOO_LARGE: the server sends more than the listed size. */
 static enum varve_status on_file_part(void *context, struct varve_slice part)
 {
-    struct receiver *to = context;
+    struct file_receiver *to = context;
     if (part.size > to->max_bytes - to->offset)
         return status_raise(VARVE_TOO_LARGE);
     if (to->file != NULL)
@@ -164,7 +164,7 @@ static enum varve_status on_file_part(void *context, struct varve_slice part)
 
 /* Downloads one file of the list into `to`, and checks its size and checksum. */
 static enum varve_status receive_file(const struct download_list *list,
-                                      const struct download_file *file, struct receiver *to)
+                                      const struct download_file *file, struct file_receiver *to)
 {
     struct varve_client *client = to->download->client;
     struct request request = {.method = "GET",
@@ -188,7 +188,7 @@ static enum varve_status receive_file(const struct download_list *list,
 enum varve_status download_bytes(const struct download *download, const struct download_list *list,
                                  const struct download_file *file, struct buf *out)
 {
-    struct receiver to = {.download = download, .memory = out, .max_bytes = file->bytes};
+    struct file_receiver to = {.download = download, .memory = out, .max_bytes = file->bytes};
     buf_clear(out);
     return receive_file(list, file, &to);
 }
@@ -205,7 +205,7 @@ static enum varve_status fetch_new_file(const struct download *download,
         return request_fail(download->client, VARVE_NO_SPACE,
                             "cannot write %s: the disk is too full", path);
 
-    struct receiver to = {.download = download, .max_bytes = file->bytes};
+    struct file_receiver to = {.download = download, .max_bytes = file->bytes};
     enum varve_status status = env_open(
         env_posix(), path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &to.file);
     if (status != VARVE_OK)

@@ -46,14 +46,14 @@ bool item_read_attributes(json_t *object, struct varve_attributes *ret_attribute
 }
 
 /* The members of an item, before key and value are decoded. */
-struct members {
+struct item_members {
     struct varve_client_item item;
     struct varve_slice key64, encoding;
 };
 
 /* Decodes the key and the value of an item into `bytes`, which it clears first. VARVE_INVALID: one
  * of them is malformed. VARVE_NO_MEMORY. */
-static enum varve_status decode_item(const struct members *members, struct buf *bytes,
+static enum varve_status decode_item(const struct item_members *members, struct buf *bytes,
                                      struct varve_client_item *ret_item)
 {
     struct varve_client_item item = members->item;
@@ -96,9 +96,9 @@ enum varve_status item_read(const struct envelope *envelope, struct buf *bytes,
                             struct varve_client_item *ret_item)
 {
     json_t *object = envelope->tree;
-    struct members members = {.item.key = text_of(object, "key"),
-                              .key64 = text_of(object, "key64"),
-                              .encoding = text_of(object, "encoding")};
+    struct item_members members = {.item.key = text_of(object, "key"),
+                                   .key64 = text_of(object, "key64"),
+                                   .encoding = text_of(object, "encoding")};
     struct varve_client_item *item = &members.item;
 
     /* A JSON document is taken as its text. In other encodings "value" must be a string: if it is

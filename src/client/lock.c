@@ -8,8 +8,8 @@
 
 #include "base/minmax.h"
 #include "client/request.h"
+#include "os/clock.h"
 #include "os/env.h"
-#include "os/mutex.h"
 
 #define QUEUE ".queue/"
 #define RANDOM_BYTES 33u /* 32 hexadecimal digits and a NUL */

@@ -11,7 +11,7 @@
 
 #define PAGE_ITEMS_MAX 1000u
 
-struct scan {
+struct range_reader {
     struct varve_client *client;
     varve_client_item_fn each;
     void *context;
@@ -21,7 +21,7 @@ struct scan {
 };
 
 /* Decodes an item, and passes it to the scan's callback. VARVE_CORRUPT: it is malformed. */
-static enum varve_status deliver_item(struct scan *scan, const struct envelope *envelope)
+static enum varve_status deliver_item(struct range_reader *scan, const struct envelope *envelope)
 {
     struct varve_client_item item = {0};
     const enum varve_status status = item_read(envelope, &scan->client->bytes, &item);
@@ -41,7 +41,7 @@ static enum varve_status deliver_item(struct scan *scan, const struct envelope *
  * VARVE_CORRUPT: the line is malformed, or follows the summary. */
 static enum varve_status on_stream_line(void *context, struct varve_slice line)
 {
-    struct scan *scan = context;
+    struct range_reader *scan = context;
     if (scan->has_end)
         return status_raise(VARVE_CORRUPT);
 
@@ -76,7 +76,8 @@ static enum varve_status target_begin_scan(struct varve_client *client,
 }
 
 /* Reads the range as one stream of lines, and passes each item to the scan's callback. */
-static enum varve_status read_stream(struct scan *scan, const struct varve_client_range *range)
+static enum varve_status read_stream(struct range_reader *scan,
+                                     const struct varve_client_range *range)
 {
     struct varve_client *client = scan->client;
     struct request_lines lines = {.each = on_stream_line, .context = scan};
@@ -103,7 +104,7 @@ static enum varve_status read_stream(struct scan *scan, const struct varve_clien
 
 /* Parses the response as one page and passes its items to the scan's callback. The caller must
  * release `*ret_page`, even on failure. */
-static enum varve_status deliver_page(struct scan *scan, json_t **ret_page)
+static enum varve_status deliver_page(struct range_reader *scan, json_t **ret_page)
 {
     size_t at = 0;
     json_t *item = NULL;
@@ -131,7 +132,8 @@ static enum varve_status deliver_page(struct scan *scan, json_t **ret_page)
 
 /* Reads the range page by page, up to its end or its limit, and passes each item to the scan's
  * callback. Each request but the first continues at the cursor of the page before it. */
-static enum varve_status read_pages(struct scan *scan, const struct varve_client_range *range)
+static enum varve_status read_pages(struct range_reader *scan,
+                                    const struct varve_client_range *range)
 {
     struct varve_client *client = scan->client;
     struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
@@ -180,7 +182,8 @@ enum varve_status varve_client_range(struct varve_client *client,
                                      varve_client_item_fn each, void *context,
                                      uint64_t *ret_revision)
 {
-    struct scan scan = {.client = client, .each = each, .context = context, .limit = range->limit};
+    struct range_reader scan = {
+        .client = client, .each = each, .context = context, .limit = range->limit};
     if (range->paged)
         RETURN_UNLESS_OK(read_pages(&scan, range));
     else

@@ -19,9 +19,9 @@
 #include "base/text/decimal.h"
 #include "base/text/percent_encoding.h"
 #include "base/text/utf8.h"
-#include "os/mutex.h"
-#include "os/process_fork_safety.h"
-#include "os/sigpipe_guard.h"
+#include "os/clock.h"
+#include "os/process/fork_safety.h"
+#include "os/process/sigpipe_guard.h"
 #include "os/system_info.h"
 #include "json/base64.h"
 
@@ -149,7 +149,7 @@ void nodes_advance(struct nodes *nodes)
 }
 
 /* One transfer with one node. It is the context of libcurl's callbacks. */
-struct attempt {
+struct http_attempt {
     struct varve_client *client;
     struct request *request;
     unsigned begun_count;      /* how often libcurl has been about to send the request */
@@ -163,7 +163,7 @@ struct attempt {
  * receive it, and keeps libcurl from sending a write a second time on a new connection. */
 static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int from_port)
 {
-    struct attempt *attempt = context;
+    struct http_attempt *attempt = context;
     (void)to_ip, (void)from_ip, (void)to_port, (void)from_port;
     attempt->request->begun = true;
     if (attempt->begun_count++ == 0 || !attempt->request->writes)
@@ -185,7 +185,7 @@ static bool is_cancelled(const struct request *request)
 static int on_progress(void *context, curl_off_t down_total, curl_off_t down, curl_off_t up_total,
                        curl_off_t up)
 {
-    struct attempt *attempt = context;
+    struct http_attempt *attempt = context;
     const struct request *request = attempt->request;
     (void)down_total, (void)up_total;
     if (down + up != attempt->transferred) {
@@ -213,7 +213,7 @@ static int on_progress(void *context, curl_off_t down_total, curl_off_t down, cu
  * Returning 0 makes libcurl abort. libcurl keeps the header itself only since version 7.84. */
 static size_t on_header(char *data, size_t one, size_t size, void *context)
 {
-    struct attempt *attempt = context;
+    struct http_attempt *attempt = context;
     struct buf *lines = &attempt->client->header_lines;
     struct varve_slice line = varve_slice_of(data, strnlen(data, size));
     (void)one;
@@ -270,7 +270,7 @@ static uint64_t header_number(const struct varve_client *client, const char *nam
  * client->response. Returning 0 makes libcurl abort. */
 static size_t on_body(char *data, size_t one, size_t size, void *context)
 {
-    struct attempt *attempt = context;
+    struct http_attempt *attempt = context;
     struct request *request = attempt->request;
     struct buf *response = &attempt->client->response;
     long http_status = 0;
@@ -375,7 +375,7 @@ static enum varve_status read_response(struct varve_client *client, struct reque
 }
 
 /* Returns the most precise text for a failure of libcurl. */
-static const char *transfer_error_text(const struct attempt *attempt, CURLcode result)
+static const char *transfer_error_text(const struct http_attempt *attempt, CURLcode result)
 {
     if (attempt->own_error[0] != '\0')
         return attempt->own_error;
@@ -392,7 +392,7 @@ static const char *guess_wrong_port(const char *url, CURLcode result)
 
 /* Stores in the client why a transfer ended without a complete response, and returns the status for
  * that. `result` is libcurl's error. */
-static enum varve_status report_failed_transfer(struct attempt *attempt, CURLcode result)
+static enum varve_status report_failed_transfer(struct http_attempt *attempt, CURLcode result)
 {
     struct varve_client *client = attempt->client;
     struct request *request = attempt->request;
@@ -475,7 +475,8 @@ bool tls_set_trust(CURL *curl, const char *ca_file)
 
 /* Configures the client's libcurl handle for one attempt, which has `connect_ms` to connect.
  * Returns false if libcurl refuses the CAs, which the caller reports as a lack of memory. */
-static bool set_options(struct attempt *attempt, struct curl_slist *headers, uint64_t connect_ms)
+static bool set_options(struct http_attempt *attempt, struct curl_slist *headers,
+                        uint64_t connect_ms)
 {
     struct varve_client *client = attempt->client;
     struct request *request = attempt->request;
@@ -566,7 +567,7 @@ static bool renew_handle_after_fork(struct varve_client *client)
 static enum varve_status try_once(struct varve_client *client, struct request *request,
                                   uint64_t connect_ms, uint64_t *ret_wait_ms)
 {
-    struct attempt attempt = {
+    struct http_attempt attempt = {
         .client = client, .request = request, .last_progress_ms = monotonic_ms()};
     /* Forget the results of the previous attempt. */
     client->failure = (struct varve_client_failure){0};

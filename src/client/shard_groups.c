@@ -12,7 +12,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define HOPS_WITHOUT_PAUSE 4u
 #define PAUSE_US 50000u

@@ -19,7 +19,9 @@
 #include "cluster/supervision/members.h"
 #include "cluster/transfer/snapshot_transfer.h"
 #include "format/format_version.h"
+#include "os/clock.h"
 #include "os/mutex.h"
+#include "os/thread.h"
 
 #define TICK_MS 50u
 #define TRANSFER_PAUSE_MS 200u
@@ -133,9 +135,9 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     cond_init(&cluster->mu.barrier_wake);
 
     /* Entries stay small until the node knows the other nodes, and has measured its link. */
-    cluster->mu.queue = (struct queue){.node = options->node_name,
-                                       .timeout_ms = options->timeout_ms,
-                                       .entry_bytes = CLUSTER_ENTRY_BYTES_MIN};
+    cluster->mu.queue = (struct proposal_queue){.node = options->node_name,
+                                                .timeout_ms = options->timeout_ms,
+                                                .entry_bytes = CLUSTER_ENTRY_BYTES_MIN};
     cluster->mu.applied.hashes = hashes;
     checkpoints_init(&cluster->checkpoints, options->data_dir, &cluster->options.log);
     *ret_cluster = cluster;
@@ -165,7 +167,7 @@ static void *timer_main(void *context)
         mutex_lock(&cluster->mu.lock);
         uint64_t now_ms = monotonic_ms();
         cluster->mu.stats.timeouts +=
-            queue_expire(&cluster->mu.queue, now_ms, VARVE_NO_QUORUM, &finished);
+            proposals_expire(&cluster->mu.queue, now_ms, VARVE_NO_QUORUM, &finished);
         node_wake_channel_locked(cluster);
 
         /* A ready node is cut off if none of the entries that it has sent within the timeout has
@@ -244,7 +246,7 @@ void cluster_free(struct cluster *cluster) LOCKS_UNCHECKED
     if (cluster == NULL)
         return;
     checkpoints_deinit(&cluster->checkpoints);
-    queue_deinit(&cluster->mu.queue);
+    proposals_deinit(&cluster->mu.queue);
     for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
         cond_deinit(&cluster->mu.channels[i].wake);
     cond_deinit(&cluster->mu.changed);
@@ -440,7 +442,7 @@ static enum varve_status prepare_request(struct cluster *cluster,
         return VARVE_OK;
     enum varve_status status =
         varve_batch_encode(atomic_load(&cluster->db), request->batch, &proposal);
-    queue_prepare(request, &proposal);
+    proposals_prepare(request, &proposal);
     return status;
 }
 
@@ -470,7 +472,7 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
         }
         if (request->batch == NULL)
             cluster->mu.stats.barriers++;
-        queue_add(&cluster->mu.queue, request, now_ms, &finished);
+        proposals_add(&cluster->mu.queue, request, now_ms, &finished);
     }
 
     /* Wake the threads that now have work: the barrier thread for barriers, a proposer for the
@@ -528,7 +530,7 @@ enum varve_status cluster_submit_and_wait(struct cluster *cluster,
 bool cluster_gives_priority(struct cluster *cluster, uint32_t conflicts, uint64_t *ret_last_win_ms)
 {
     mutex_lock(&cluster->mu.lock);
-    const bool has_priority = queue_gives_priority(&cluster->mu.queue, conflicts);
+    const bool has_priority = proposals_gives_priority(&cluster->mu.queue, conflicts);
     *ret_last_win_ms = cluster->mu.queue.starved.won_ms;
     mutex_unlock(&cluster->mu.lock);
     return has_priority;

@@ -14,6 +14,7 @@
 #include "engine/db_impl.h"
 #include "engine/read/lookup.h"
 #include "engine/read/prefetch.h"
+#include "os/thread.h"
 
 /* Records what a varve_value pins. Stored in the value's `reserved` field. */
 struct value_pin {

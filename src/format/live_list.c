@@ -8,7 +8,12 @@
 #define MAGIC "varvelv2"
 #define MAGIC_BYTES 8u
 #define CRC_BYTES 4u
-enum field { NEXT_FILE_ID = 8, FIRST_LIVE_SEGMENT = 16, LAST_SEQUENCE = 24, HEADER_END = 32 };
+enum live_list_offset {
+    NEXT_FILE_ID = 8,
+    FIRST_LIVE_SEGMENT = 16,
+    LAST_SEQUENCE = 24,
+    HEADER_END = 32
+};
 
 enum varve_status live_list_encode(const struct live_list *list, struct buf *out)
 {

@@ -11,7 +11,7 @@
 #include "base/slice.h"
 #include "format/format_version.h"
 
-enum header_field {
+enum manifest_header_field {
     HEADER_VERSION = 8,
     HEADER_RESERVED = 12,
     HEADER_ID = 16,

@@ -14,7 +14,7 @@
 #define VALUE_PREFIX_MARK "vblk"
 #define VALUE_PREFIX_MARK_BYTES 4u
 
-enum header_field {
+enum sstable_header_field {
     HEADER_MAGIC = 0,
     HEADER_VERSION = 8,
     HEADER_FILE_ID = 12,

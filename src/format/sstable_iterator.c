@@ -39,7 +39,7 @@
 /* A scan as the prefetching sees it. A *position* counts bytes in the direction of the scan: from
  * the beginning of the table's data, or backward from its end. So both directions follow one
  * rule. */
-struct prefetch {
+struct scan_prefetch {
     bool backward;
     uint64_t read_end;         /* position after the last block; NO_POSITION after a jump */
     uint64_t sequential_bytes; /* how much of the file the scan has read in sequence */
@@ -62,7 +62,7 @@ struct sstable_iterator {
     struct block_ref value; /* the value block of the current entry, if it was read */
     uint64_t value_offset;
     size_t next_at; /* the data block after the last one that was entered */
-    struct prefetch data_prefetch, value_prefetch;
+    struct scan_prefetch data_prefetch, value_prefetch;
 };
 
 static struct sstable_iterator *sstable_iterator_of(struct entry_iterator *it)
@@ -99,7 +99,7 @@ static uint64_t position_of(const struct sstable_reader *reader, bool backward, 
 }
 
 /* Asks the kernel to prefetch what follows the scan's last block, unless enough is requested. */
-static void prefetch_request(struct prefetch *prefetch, struct sstable_reader *reader)
+static void prefetch_request(struct scan_prefetch *prefetch, struct sstable_reader *reader)
 {
     /* Make the next request when half of the last ones is used up, so that the disk works while the
      * scan does. */
@@ -121,7 +121,7 @@ static void prefetch_request(struct prefetch *prefetch, struct sstable_reader *r
 /* Records that the iterator has reached the block at `handle`. If that continues a sequential scan,
  * asks the kernel to prefetch what follows. `was_read`: the block came from the file, not from the
  * block cache. */
-static void prefetch_advance(struct prefetch *prefetch, struct sstable_reader *reader,
+static void prefetch_advance(struct scan_prefetch *prefetch, struct sstable_reader *reader,
                              struct block_handle handle, bool was_read)
 {
     const uint64_t bytes = block_handle_end(handle) - handle.offset;
@@ -136,7 +136,7 @@ static void prefetch_advance(struct prefetch *prefetch, struct sstable_reader *r
         /* A new scan begins, which may be a short one. After a jump it is taken to go forward.
          * Otherwise this block lies against the old direction, which therefore turns round. */
         const bool backward = prefetch->read_end != NO_POSITION && !prefetch->backward;
-        *prefetch = (struct prefetch){
+        *prefetch = (struct scan_prefetch){
             .backward = backward,
             .read_end = position_of(reader, backward, handle.offset, bytes) + bytes,
             .sequential_bytes = read_bytes};
@@ -494,7 +494,7 @@ void sstable_iterator_continue_scan(struct entry_iterator *base, uint64_t sequen
     /* The scan has arrived at position 0, so its first block here is not a jump. */
     struct sstable_iterator *it = sstable_iterator_of(base);
     it->next_at = backward ? it->index.count + 1 : 0; /* as if it came from beyond that end */
-    it->data_prefetch = it->value_prefetch = (struct prefetch){
+    it->data_prefetch = it->value_prefetch = (struct scan_prefetch){
         .backward = backward, .read_end = 0, .sequential_bytes = sequential_bytes};
 }
 

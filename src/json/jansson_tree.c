@@ -21,13 +21,13 @@
 /* Parsing */
 
 /* What jansson reads in turn: the text before the hole, "null", and the text after the hole. */
-struct input {
+struct parser_input {
     struct varve_slice parts[3];
 };
 
 static size_t input_read(void *buffer, size_t capacity, void *context)
 {
-    struct input *input = context;
+    struct parser_input *input = context;
     for (size_t i = 0; i < ARRAY_COUNT(input->parts); i++) {
         const size_t size = (size_t)min_u64(input->parts[i].size, capacity);
         if (size > 0) {
@@ -39,14 +39,14 @@ static size_t input_read(void *buffer, size_t capacity, void *context)
     return 0;
 }
 
-static json_t *input_load(struct input input, size_t flags, json_error_t *ret_error)
+static json_t *input_load(struct parser_input input, size_t flags, json_error_t *ret_error)
 {
     return json_load_callback(input_read, &input, flags, ret_error);
 }
 
 /* Truncates the input after LIMIT_TREE_VALUES values, which bounds the memory of its tree. Returns
  * whether anything is left out. */
-static bool input_truncate(struct input *input)
+static bool input_truncate(struct parser_input *input)
 {
     size_t budget = LIMIT_TREE_VALUES;
     bool is_truncated = false;
@@ -101,7 +101,7 @@ static void restore_integers(json_t *object, struct varve_slice text)
 enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, json_t **ret_tree,
                              struct syntax_error *ret_error)
 {
-    struct input input = {{text}};
+    struct parser_input input = {{text}};
     if (hole.size > 0) {
         assert(hole.data >= text.data && hole.data + hole.size <= text.data + text.size);
         input.parts[0].size = (size_t)(hole.data - text.data);
@@ -121,7 +121,7 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
     }
 
     json_error_t error = {0};
-    struct input bounded = input;
+    struct parser_input bounded = input;
     const bool is_truncated = input_truncate(&bounded);
     *ret_tree = input_load(bounded, PARSE_FLAGS, &error);
 

@@ -12,15 +12,15 @@
 #include "base/minmax.h"
 #include "client/file_download.h"
 #include "offsite/prune.h"
+#include "os/clock.h"
 #include "os/env.h"
-#include "os/mutex.h"
 
 #define ROUTE "/admin/backups"
 #define PATH_BYTES (sizeof ROUTE + DOWNLOAD_NAME_BYTES)
 #define PROGRESS_MS 10000u
 #define REUSE_MS (PRUNE_GRACE_MS / 7) /* an object this young is far from being pruned */
 
-struct upload {
+struct base_upload {
     struct base_backup_request *request;
     struct bucket bucket; /* a handle that waits out outages */
     struct download download;
@@ -129,7 +129,7 @@ enum varve_status base_backup_clear(struct varve_client *client, const struct bu
 }
 
 /* Downloads a file of the backup into upload->bytes. */
-static enum varve_status file_fetch(struct upload *upload, const char *name)
+static enum varve_status file_fetch(struct base_upload *upload, const char *name)
 {
     struct varve_client *client = upload->request->client;
     const struct download_file *file = download_list_find(&upload->served, name);
@@ -159,7 +159,7 @@ static const struct object *known_table_find(const struct base_backup_request *r
 
 /* Puts upload->bytes as `name`, unless an interrupted attempt has just done that. An older object
  * that no base names may be pruned at any time, so it is put again. */
-static enum varve_status file_put(struct upload *upload, const char *name)
+static enum varve_status file_put(struct base_upload *upload, const char *name)
 {
     const struct object *listed = catalog_find(upload->request->catalog, name);
     if (listed != NULL && !listed->is_archived && listed->bytes == upload->bytes.size &&
@@ -171,7 +171,7 @@ static enum varve_status file_put(struct upload *upload, const char *name)
 
 /* Downloads a file of the backup from the server, and uploads it to the bucket. `name` begins with
  * OBJECT_FILE_PREFIX, and this function appends the file's digest. */
-static enum varve_status file_copy(struct upload *upload, const struct backup_file *file,
+static enum varve_status file_copy(struct base_upload *upload, const struct backup_file *file,
                                    char name[OBJECT_NAME_BYTES])
 {
     char path[FILENAME_BYTES_MAX], *digest = name + strlen(OBJECT_FILE_PREFIX);
@@ -188,7 +188,7 @@ static enum varve_status file_copy(struct upload *upload, const struct backup_fi
 
 /* Makes sure that the bucket has the file, and adds its digest to the base. A table of the previous
  * base is not sent again, if its object is still usable. */
-static enum varve_status file_send(struct upload *upload, const struct backup_file *file)
+static enum varve_status file_send(struct base_upload *upload, const struct backup_file *file)
 {
     char name[OBJECT_NAME_BYTES] = OBJECT_FILE_PREFIX;
     const struct object *known = known_table_find(upload->request, file);
@@ -204,7 +204,7 @@ static enum varve_status file_send(struct upload *upload, const struct backup_fi
 }
 
 /* Sends all files of the base, and logs the progress now and then. */
-static enum varve_status files_send(struct upload *upload)
+static enum varve_status files_send(struct base_upload *upload)
 {
     const struct backup_list *list = &upload->base.list;
     uint64_t logged_ms = monotonic_ms();
@@ -221,7 +221,7 @@ static enum varve_status files_send(struct upload *upload)
 
 /* Fetches two lists of the backup at `path` on the server: the files that can be downloaded, into
  * upload->served, and the backup's own list (the file BACKUP), into upload->base. */
-static enum varve_status lists_fetch(struct upload *upload, const char *path)
+static enum varve_status lists_fetch(struct base_upload *upload, const char *path)
 {
     struct varve_client *client = upload->request->client;
     enum varve_status status = download_list(&(struct download){.client = client, .route = path},
@@ -239,7 +239,7 @@ static enum varve_status lists_fetch(struct upload *upload, const char *path)
 
 /* Uploads the base's list of files, which completes the base. Call it after all its files are sent,
  * so that a base in the bucket is always complete. */
-static enum varve_status base_put(struct upload *upload)
+static enum varve_status base_put(struct base_upload *upload)
 {
     const struct backup_list *list = &upload->base.list;
     struct object object = {.kind = OBJECT_BASE,
@@ -269,7 +269,8 @@ static enum varve_status base_put(struct upload *upload)
 
 /* Copies the backup at `path` on the server to the bucket, as a base. `history` is the id of the
  * store of which the server has made it. */
-static enum varve_status backup_upload(struct upload *upload, const char *path, uint64_t history)
+static enum varve_status backup_upload(struct base_upload *upload, const char *path,
+                                       uint64_t history)
 {
     const struct base_backup_request *request = upload->request;
     if (history != request->window.history)
@@ -281,7 +282,7 @@ static enum varve_status backup_upload(struct upload *upload, const char *path, 
     /* Wait until the other thread has uploaded the changes up to this backup. A rollback of the
      * server is detected by comparing the bucket's last changes with its own, so no base may be
      * ahead of them. */
-    if (!job_wait_sent(request->job, request->connection, upload->base.list.revision))
+    if (!backup_job_wait_sent(request->job, request->connection, upload->base.list.revision))
         return error_set(upload->error, VARVE_UNREACHABLE,
                          "the changes up to the new base have not been sent");
 
@@ -300,7 +301,7 @@ enum varve_status base_backup_send(struct base_backup_request *request,
     char path[PATH_BYTES];
     struct varve_client *client = request->client;
     struct varve_client_backup made = {0};
-    struct upload upload = {
+    struct base_upload upload = {
         .request = request, .download = {.client = client, .route = ROUTE}, .error = ret_error};
     const char *name = backup_path_write(request->catalog->bucket, path);
 

@@ -16,7 +16,7 @@ struct base_backup_request {
     const struct base *previous; /* the newest one in the bucket; may be empty */
     struct window_id window;     /* whose history the server must still have */
     const struct log *log;
-    struct job *job;
+    struct backup_job *job;
     uint64_t connection;  /* the subscriber's; it is open before the base is made */
     bool has_cost_server; /* result: the server has worked on a backup, whatever came of it */
     struct object sent;   /* result: the new base */

@@ -21,7 +21,7 @@ void catalog_deinit(struct catalog *catalog)
 }
 
 /* A listing while it is read. */
-struct listing {
+struct catalog_listing {
     struct changes_filter filter;
     struct buf objects; /* an array of struct object */
     bool has_foreign;
@@ -39,7 +39,7 @@ static bool is_outside(const struct changes_filter *filter, const struct object 
 /* The callback of a listing: collects the entry, if its name is varve's, and it is wanted. */
 static enum varve_status object_add(void *context, const struct s3_entry *entry)
 {
-    struct listing *listing = context;
+    struct catalog_listing *listing = context;
     struct object object;
     const bool is_ours = object_name_parse(entry->name, &object);
     listing->has_foreign |= !is_ours && entry->name[0] != '.';
@@ -55,7 +55,7 @@ static enum varve_status object_add(void *context, const struct s3_entry *entry)
  * continue at the first change that the filter takes, or else after all changes of that history. */
 static void changes_skip(void *context, char name[OBJECT_NAME_BYTES])
 {
-    const struct changes_filter *filter = &((const struct listing *)context)->filter;
+    const struct changes_filter *filter = &((const struct catalog_listing *)context)->filter;
     struct object last;
     if (!object_name_parse(name, &last) || !is_outside(filter, &last))
         return;
@@ -202,7 +202,7 @@ enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
 enum varve_status catalog_read_filtered(struct catalog *catalog, struct bucket *bucket,
                                         struct changes_filter filter, struct varve_error *ret_error)
 {
-    struct listing listing = {.filter = filter};
+    struct catalog_listing listing = {.filter = filter};
     catalog_deinit(catalog);
     enum varve_status status = bucket_list(bucket, object_add, changes_skip, &listing, ret_error);
     *catalog = (struct catalog){.bucket = bucket,

@@ -46,7 +46,7 @@ struct job_state {
     bool is_upload_failing; /* from the subscriber: the bucket refuses changes, or stays down */
 };
 
-struct job {
+struct backup_job {
     const struct job_options *options;
     struct {
         struct mutex lock; /* a leaf; never held during input or output */
@@ -60,31 +60,31 @@ struct job {
      * no such folder. Moves of slots wait for this. */
     _Atomic uint64_t uploaded_revision;
 
-    /* From the maintainer, for job_is_failing. They outlast a recovery window. */
+    /* From the maintainer, for backup_job_is_failing. They outlast a recovery window. */
     _Atomic unsigned base_failures, prune_failures; /* in a row */
     _Atomic uint64_t base_begun_ms; /* of the base that is being sent, by monotonic_ms; 0: none */
 };
 
-struct job_state job_read(struct job *job);
+struct job_state backup_job_read(struct backup_job *job);
 
-void job_read_group(struct job *job, char ret_group[SLOT_NAME_BYTES]);
-void job_set_group(struct job *job, const char *group);
+void backup_job_read_group(struct backup_job *job, char ret_group[SLOT_NAME_BYTES]);
+void backup_job_set_group(struct backup_job *job, const char *group);
 
 /* Sets the addresses of the job's group, and gives them to one thread's client. Without memory,
  * both leave the old addresses in place, and the next call tries again. */
-void job_set_nodes(struct job *job, const struct nodes *nodes);
-void job_update_client(struct job *job, struct varve_client *client);
+void backup_job_set_nodes(struct backup_job *job, const struct nodes *nodes);
+void backup_job_update_client(struct backup_job *job, struct varve_client *client);
 
 /* Whether bases or pruning keep failing: twice in a row, or with a base that hangs for a day. */
-bool job_is_failing(struct job *job);
+bool backup_job_is_failing(struct backup_job *job);
 
 /* For the subscriber. A recovery window that differs from the current one is not restorable yet. */
-void job_set_window(struct job *job, struct window_id window);
-void job_set_connection(struct job *job, uint64_t connection);
-void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms);
-void job_set_upload_failing(struct job *job); /* until the next job_set_sent */
+void backup_job_set_window(struct backup_job *job, struct window_id window);
+void backup_job_set_connection(struct backup_job *job, uint64_t connection);
+void backup_job_set_sent(struct backup_job *job, uint64_t revision, uint64_t sent_ms);
+void backup_job_set_upload_failing(struct backup_job *job); /* until the next backup_job_set_sent */
 /* For the maintainer. Does nothing if the subscriber has left `window` meanwhile. */
-void job_set_restorable(struct job *job, struct window_id window, bool is_restorable);
+void backup_job_set_restorable(struct backup_job *job, struct window_id window, bool is_restorable);
 
 static inline bool window_id_equals(struct window_id a, struct window_id b)
 {
@@ -95,23 +95,24 @@ static inline bool window_id_equals(struct window_id a, struct window_id b)
 #define JOB_TICK_MS 50u /* how often a waiting thread looks at the shared state */
 
 /* Whether a stop is requested, or the job is retired. */
-bool job_is_ending(const struct job *job);
+bool backup_job_is_ending(const struct backup_job *job);
 /* Sleeps for `ms`. Returns false, without sleeping on, as soon as the job is ending. */
-bool job_wait(const struct job *job, uint64_t ms);
+bool backup_job_wait(const struct backup_job *job, uint64_t ms);
 
 /* Waits until the subscriber has uploaded the changes up to `revision` that it got on this
  * connection to the feed. Returns false if the connection or the job ends first, or the bucket
  * refuses changes. */
-bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision);
+bool backup_job_wait_sent(struct backup_job *job, uint64_t connection, uint64_t revision);
 
 /* The longest pauses while the backup is not current. A listing may cost hundreds of requests. */
 #define JOB_PAUSE_MS_MAX 30000u
 #define JOB_LISTING_PAUSE_MS_MAX 300000u
 
 /* Returns the pause after one more failure: 250 ms, and then twice the last, up to `max_ms`. */
-uint64_t job_next_pause_ms(uint64_t pause_ms, uint64_t max_ms);
+uint64_t backup_job_next_pause_ms(uint64_t pause_ms, uint64_t max_ms);
 
 /* Logs "WHAT: ERROR", unless the job is ending, which cancels requests. */
-void job_warn(const struct job *job, const char *what, const struct varve_error *error);
+void backup_job_warn(const struct backup_job *job, const char *what,
+                     const struct varve_error *error);
 
 #endif

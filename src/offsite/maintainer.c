@@ -11,6 +11,7 @@
 #include "offsite/base_backup.h"
 #include "offsite/prune.h"
 #include "offsite/timeline.h"
+#include "os/clock.h"
 #include "os/env.h"
 #include "os/utc.h"
 
@@ -19,7 +20,7 @@
 #define WHOLE_LISTING_MS (HOUR_MS * 24 * 7)
 
 struct maintainer {
-    struct job *job;
+    struct backup_job *job;
     struct varve_client *client;
     struct bucket *bucket;
     struct window_id window; /* of this round */
@@ -97,7 +98,7 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
                                             struct varve_error *ret_error)
 {
     const struct history *history = maintainer->history;
-    if (history->highest <= job_read(maintainer->job).sent_revision)
+    if (history->highest <= backup_job_read(maintainer->job).sent_revision)
         return VARVE_OK;
 
     /* The later commits may still be this server's, uploaded by a second backup command. So ask
@@ -114,11 +115,11 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
      * that was rolled back is behind the bucket too, and is no fork. So first wait until the thread
      * that uploads changes confirms the server's revision on its present connection, which it does
      * not do after a rollback. */
-    job_set_restorable(maintainer->job, maintainer->window, false);
-    if (job_wait_sent(maintainer->job, maintainer->connection, server.revision)) {
+    backup_job_set_restorable(maintainer->job, maintainer->window, false);
+    if (backup_job_wait_sent(maintainer->job, maintainer->connection, server.revision)) {
         struct object fork = {.kind = OBJECT_FORK,
                               .history = history->id,
-                              .last = job_read(maintainer->job).sent_revision,
+                              .last = backup_job_read(maintainer->job).sent_revision,
                               .time_ms = env_wall_ms(env_posix())};
         object_name_write(&fork);
         RETURN_UNLESS_OK(bucket_put(maintainer->bucket, fork.name, varve_slice_str(""), ret_error));
@@ -149,7 +150,7 @@ static enum varve_status bucket_inspect(struct maintainer *maintainer,
                                         struct varve_error *ret_error)
 {
     /* Read this first: what was sent before the listing begins must be in it. */
-    const uint64_t sent_revision = job_read(maintainer->job).sent_revision;
+    const uint64_t sent_revision = backup_job_read(maintainer->job).sent_revision;
     struct catalog *catalog = &maintainer->catalog;
     base_deinit(&maintainer->newest);
     enum varve_status status = catalog_renew(maintainer, ret_error);
@@ -172,7 +173,7 @@ static enum varve_status bucket_inspect(struct maintainer *maintainer,
 
     /* A bucket that cannot be listed or read cannot be restored either. */
     maintainer->is_restorable = status == VARVE_OK;
-    job_set_restorable(maintainer->job, maintainer->window, maintainer->is_restorable);
+    backup_job_set_restorable(maintainer->job, maintainer->window, maintainer->is_restorable);
     return needs_base ? VARVE_OK : status;
 }
 
@@ -214,9 +215,9 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
     else if (maintainer->history == NULL || maintainer->history->base_count == 0)
         log_write(log, VARVE_LOG_INFO, "making the first base");
     else
-        job_warn(maintainer->job, "making a base", &maintainer->flaw);
+        backup_job_warn(maintainer->job, "making a base", &maintainer->flaw);
 
-    struct job *job = maintainer->job;
+    struct backup_job *job = maintainer->job;
     const uint64_t begun_ms = monotonic_ms();
     atomic_store(&job->base_begun_ms, begun_ms);
     const enum varve_status status = base_backup_send(&request, ret_error);
@@ -240,7 +241,7 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
                                            struct varve_error *ret_error)
 {
     assert(maintainer->is_restorable);
-    struct job *job = maintainer->job;
+    struct backup_job *job = maintainer->job;
     const struct job_options *options = job->options;
 
     const struct retention retention = {.keep_ms = options->keep_ms, .every_ms = options->every_ms};
@@ -251,7 +252,7 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
     atomic_store(&job->prune_failures,
                  status == VARVE_OK ? 0 : atomic_load(&job->prune_failures) + 1);
     if (status != VARVE_OK)
-        job_warn(job, "pruning has stopped", ret_error);
+        backup_job_warn(job, "pruning has stopped", ret_error);
     if (removed.objects == 0)
         return VARVE_OK;
 
@@ -271,7 +272,7 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
  * tables from being deleted. */
 static bool base_may_begin(struct maintainer *maintainer)
 {
-    return due_in_ms(maintainer) == 0 && !job_read(maintainer->job).is_upload_failing &&
+    return due_in_ms(maintainer) == 0 && !backup_job_read(maintainer->job).is_upload_failing &&
            monotonic_ms() >= maintainer->base_ended_ms + maintainer->base_pause_ms;
 }
 
@@ -299,7 +300,7 @@ static enum varve_status round_run(struct maintainer *maintainer, struct varve_e
 static uint64_t round_pause_ms(struct maintainer *maintainer, enum varve_status status)
 {
     /* After a success, wait until the next base may begin, but inspect the bucket once an hour. */
-    if (status == VARVE_OK && !job_read(maintainer->job).is_upload_failing) {
+    if (status == VARVE_OK && !backup_job_read(maintainer->job).is_upload_failing) {
         const uint64_t paced_ms =
             left_of(maintainer->base_ended_ms + maintainer->base_pause_ms, monotonic_ms());
         maintainer->failure_pause_ms = 0;
@@ -321,16 +322,16 @@ static uint64_t round_pause_ms(struct maintainer *maintainer, enum varve_status 
     return maintainer->failure_pause_ms - random % (maintainer->failure_pause_ms / 4);
 }
 
-void maintainer_run(struct job *job, struct varve_client *client, struct bucket *bucket)
+void maintainer_run(struct backup_job *job, struct varve_client *client, struct bucket *bucket)
 {
     struct maintainer maintainer = {.job = job, .client = client, .bucket = bucket};
     uint64_t next_round_ms = 0;
     bool was_upload_failing = false;
-    while (job_wait(job, JOB_TICK_MS)) {
+    while (backup_job_wait(job, JOB_TICK_MS)) {
         /* Run a round at once if the thread that uploads changes has a new connection to the
          * server, or if its uploads work again after failed rounds. Either may have ended the cause
          * of the failures. */
-        const struct job_state state = job_read(job);
+        const struct job_state state = backup_job_read(job);
         if (state.connection != maintainer.connection ||
             (was_upload_failing && !state.is_upload_failing && maintainer.failure_pause_ms > 0))
             next_round_ms = maintainer.failure_pause_ms = 0;
@@ -343,7 +344,7 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
         if (!window_id_equals(maintainer.window,
                               state.window)) /* it may be another folder or disk */
             maintainer.needed = (struct changes_filter){0};
-        job_update_client(job, client);
+        backup_job_update_client(job, client);
         if (maintainer.connection == 0) /* the first round: remove what an earlier run has left */
             (void)!base_backup_clear(client, bucket, NULL);
         maintainer.window = state.window;
@@ -352,10 +353,10 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
         struct varve_error error = {0};
         const enum varve_status status = round_run(&maintainer, &error);
         if (status != VARVE_OK)
-            job_warn(job,
-                     maintainer.is_restorable ? "the bases are not up to date; trying again"
-                                              : "the backup is not current",
-                     &error);
+            backup_job_warn(job,
+                            maintainer.is_restorable ? "the bases are not up to date; trying again"
+                                                     : "the backup is not current",
+                            &error);
         const uint64_t pause_ms = round_pause_ms(&maintainer, status);
         next_round_ms = monotonic_ms() + pause_ms;
         catalog_deinit(&maintainer.catalog);

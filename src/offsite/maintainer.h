@@ -13,6 +13,6 @@
 /* Keeps the bucket restorable until the job ends, in rounds that inspect it, prune it, and send a
  * base (a full backup) when one is due or needed. It logs failures, and tries again. No other
  * thread may use `client` and `bucket` meanwhile. */
-void maintainer_run(struct job *job, struct varve_client *client, struct bucket *bucket);
+void maintainer_run(struct backup_job *job, struct varve_client *client, struct bucket *bucket);
 
 #endif

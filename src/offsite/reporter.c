@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "offsite/storage/object_format.h"
+#include "os/clock.h"
 
 #define AGE_EVERY_MS_MAX 10000u
 #define REVISION_EVERY_MS 1000u
@@ -67,14 +68,14 @@ static void report_revision(struct varve_client *client, uint64_t history, uint6
         (void)!report_in_turn(client, target);
 }
 
-void reporter_run(struct job *job, struct varve_client *client, const char *address)
+void reporter_run(struct backup_job *job, struct varve_client *client, const char *address)
 {
     bool was_accepted = true;
     uint64_t age_due_ms = 0, revision_due_ms = 0, reported_revision = 0;
-    while (job_wait(job, JOB_TICK_MS)) {
-        const struct job_state state = job_read(job);
+    while (backup_job_wait(job, JOB_TICK_MS)) {
+        const struct job_state state = backup_job_read(job);
         const uint64_t revision = atomic_load(&job->uploaded_revision);
-        job_update_client(job, client);
+        backup_job_update_client(job, client);
 
         /* A move may be waiting for each upload, so a new revision is reported at once. */
         const bool is_revision_due =
@@ -89,10 +90,10 @@ void reporter_run(struct job *job, struct varve_client *client, const char *addr
         if (!state.is_restorable || state.sent_ms == 0 || monotonic_ms() < age_due_ms)
             continue;
         struct varve_error error = {0};
-        const bool is_accepted = report_age(client, &state, job_is_failing(job), &error);
+        const bool is_accepted = report_age(client, &state, backup_job_is_failing(job), &error);
         if (was_accepted && !is_accepted)
-            job_warn(job, "cannot report the backup's age to a node, so its alert may fire",
-                     &error);
+            backup_job_warn(job, "cannot report the backup's age to a node, so its alert may fire",
+                            &error);
         was_accepted = is_accepted;
         age_due_ms = monotonic_ms() + min_u64(job->options->interval_ms, AGE_EVERY_MS_MAX);
     }

@@ -17,7 +17,9 @@
 #include "offsite/reporter.h"
 #include "offsite/resume_overlap.h"
 #include "offsite/timeline.h"
+#include "os/clock.h"
 #include "os/env.h"
+#include "os/thread.h"
 
 #define CHANGES_BYTES ((size_t)16 << 20) /* an object ends with the commit that reaches this */
 #define WORKING_MS 1000u                 /* a connection that has lasted so long was no failure */
@@ -25,25 +27,25 @@
 /* The subscriber */
 
 /* A position that the server could not continue. */
-struct refusal {
+struct refused_position {
     uint64_t timeline, revision;
     enum varve_status status; /* of the feed: VARVE_HISTORY_GONE or VARVE_HISTORY_CHANGED */
     bool has_other_commits;   /* the overlap check has failed */
     bool was_filtered;        /* the folder is not from a physical feed; see connection_begin */
 };
 
-struct subscriber {
-    struct job *job;
+struct backup_subscriber {
+    struct backup_job *job;
     struct varve_client *client;
     struct bucket bucket;
-    struct server_position server; /* before the present connection */
-    bool has_listed_s3;            /* for the present connection, or the attempt at one */
-    uint64_t connections;          /* to the feed, so far */
-    struct overlap overlap;        /* of the present connection */
-    struct refusal refusal;        /* the last one */
-    uint64_t idle_until_ms;        /* of the present connection; see idle_record. 0: not known */
-    bool is_labeled;               /* the folder has the label of a group */
-    bool was_filtered;             /* of the present connection; as in struct refusal */
+    struct server_position server;   /* before the present connection */
+    bool has_listed_s3;              /* for the present connection, or the attempt at one */
+    uint64_t connections;            /* to the feed, so far */
+    struct overlap overlap;          /* of the present connection */
+    struct refused_position refusal; /* the last one */
+    uint64_t idle_until_ms;          /* of the present connection; see idle_record. 0: not known */
+    bool is_labeled;                 /* the folder has the label of a group */
+    bool was_filtered;               /* of the present connection; as in struct refused_position */
 
     /* The next object. It is empty while `last` equals `since`. */
     struct object next;
@@ -55,14 +57,14 @@ struct subscriber {
 };
 
 /* Tells the reporter how far the folder of a group reaches. */
-static void uploaded_revision_publish(struct subscriber *subscriber)
+static void uploaded_revision_publish(struct backup_subscriber *subscriber)
 {
     atomic_store(&subscriber->job->uploaded_revision,
                  subscriber->is_labeled ? subscriber->next.since : 0);
 }
 
 /* Labels the folder as that of `group`, unless it has a label. */
-static enum varve_status label_put(struct subscriber *subscriber, const char *group,
+static enum varve_status label_put(struct backup_subscriber *subscriber, const char *group,
                                    struct varve_error *ret_error)
 {
     if (subscriber->is_labeled)
@@ -70,13 +72,14 @@ static enum varve_status label_put(struct subscriber *subscriber, const char *gr
     RETURN_UNLESS_OK(
         catalog_put_label(&subscriber->bucket, subscriber->next.history, group, ret_error));
     subscriber->is_labeled = true;
-    job_set_group(subscriber->job, group);
+    backup_job_set_group(subscriber->job, group);
     uploaded_revision_publish(subscriber);
     return VARVE_OK;
 }
 
 /* Uploads the buffered whole commits as the object subscriber->next, and begins an empty one. */
-static enum varve_status changes_put(struct subscriber *subscriber, struct varve_error *ret_error)
+static enum varve_status changes_put(struct backup_subscriber *subscriber,
+                                     struct varve_error *ret_error)
 {
     assert(subscriber->whole_bytes <= subscriber->lines.size);
     struct object *next = &subscriber->next;
@@ -93,7 +96,8 @@ static enum varve_status changes_put(struct subscriber *subscriber, struct varve
 
 /* Uploads the buffered commits, and tries again with growing pauses until that succeeds. Fails only
  * if the job ends first, or with VARVE_CONFLICT if the bucket's folder is on another disk now. */
-static enum varve_status changes_flush(struct subscriber *subscriber, struct varve_error *ret_error)
+static enum varve_status changes_flush(struct backup_subscriber *subscriber,
+                                       struct varve_error *ret_error)
 {
     if (subscriber->next.last == subscriber->next.since) /* the object is empty */
         return VARVE_OK;
@@ -111,13 +115,13 @@ static enum varve_status changes_flush(struct subscriber *subscriber, struct var
         const bool is_short_outage =
             s3 != NULL && s3_has_outage(s3) && monotonic_ms() - begun_ms < RETRY_OUTAGE_MS;
         if (!is_short_outage)
-            job_set_upload_failing(subscriber->job);
-        job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
-        pause_ms = job_next_pause_ms(pause_ms, JOB_PAUSE_MS_MAX);
-        if (!job_wait(subscriber->job, pause_ms))
+            backup_job_set_upload_failing(subscriber->job);
+        backup_job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
+        pause_ms = backup_job_next_pause_ms(pause_ms, JOB_PAUSE_MS_MAX);
+        if (!backup_job_wait(subscriber->job, pause_ms))
             return status;
     }
-    job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
+    backup_job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
     return VARVE_OK;
 }
 
@@ -125,7 +129,7 @@ static enum varve_status changes_flush(struct subscriber *subscriber, struct var
  * of `change`. That is the last change of a commit, or a heartbeat of the server's feed. Also
  * updates `current_ms`, from which the backup's age is reported: the latest monotonic time at which
  * the store is known to have been at that revision. */
-static void next_object_extend(struct subscriber *subscriber,
+static void next_object_extend(struct backup_subscriber *subscriber,
                                const struct varve_client_change *change)
 {
     struct object *next = &subscriber->next;
@@ -152,14 +156,15 @@ static void next_object_extend(struct subscriber *subscriber,
 
 /* Tells the job that the backup is current while there is nothing to send. If the bucket's disk has
  * gone, it warns once instead. Fails only with VARVE_CONFLICT: the bucket is on another disk. */
-static enum varve_status idle_confirm(struct subscriber *subscriber, struct varve_error *ret_error)
+static enum varve_status idle_confirm(struct backup_subscriber *subscriber,
+                                      struct varve_error *ret_error)
 {
     const enum varve_status status = bucket_check_disk(&subscriber->bucket, ret_error);
     if (status == VARVE_OK) {
-        job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
-    } else if (!job_read(subscriber->job).is_upload_failing) {
-        job_set_upload_failing(subscriber->job);
-        job_warn(subscriber->job, "the backup is not current", ret_error);
+        backup_job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
+    } else if (!backup_job_read(subscriber->job).is_upload_failing) {
+        backup_job_set_upload_failing(subscriber->job);
+        backup_job_warn(subscriber->job, "the backup is not current", ret_error);
     }
     return status == VARVE_CONFLICT ? status : VARVE_OK;
 }
@@ -167,7 +172,7 @@ static enum varve_status idle_confirm(struct subscriber *subscriber, struct varv
 /* Appends a change of a commit to the buffer for the next upload. VARVE_HISTORY_GONE: the commit
  * may not be sent, because this connection had no earlier commit to compare with the bucket's, so
  * the server may have been rolled back. */
-static enum varve_status change_buffer(struct subscriber *subscriber,
+static enum varve_status change_buffer(struct backup_subscriber *subscriber,
                                        const struct varve_client_change *change,
                                        struct varve_error *ret_error)
 {
@@ -188,7 +193,7 @@ static enum varve_status change_buffer(struct subscriber *subscriber,
 /* Handles the first line of a connection. VARVE_HISTORY_CHANGED: the store was sharded at this
  * position already, but the folder has no label. So version 0.5.0 has written it, from a feed
  * without the copies of moves, and a handover could bring keys that the bucket lacks. */
-static enum varve_status connection_begin(struct subscriber *subscriber,
+static enum varve_status connection_begin(struct backup_subscriber *subscriber,
                                           const struct varve_client_change *start)
 {
     char group[SLOT_NAME_BYTES];
@@ -196,13 +201,13 @@ static enum varve_status connection_begin(struct subscriber *subscriber,
     subscriber->was_filtered = group[0] != '\0' && !subscriber->is_labeled;
     if (subscriber->was_filtered)
         return VARVE_HISTORY_CHANGED;
-    job_set_connection(subscriber->job, ++subscriber->connections);
+    backup_job_set_connection(subscriber->job, ++subscriber->connections);
     return VARVE_OK;
 }
 
 /* Uploads a handover, which is buffered already, with all before it. It does not wait for the
  * interval, since the store cannot be restored while only one of the two groups has sent it. */
-static enum varve_status handover_send(struct subscriber *subscriber,
+static enum varve_status handover_send(struct backup_subscriber *subscriber,
                                        const struct varve_client_change *handover,
                                        struct varve_error *ret_error)
 {
@@ -213,7 +218,7 @@ static enum varve_status handover_send(struct subscriber *subscriber,
 
     /* The first map is a handover too. So a backup from before the sharding gets its label here. */
     if (label_put(subscriber, group, ret_error) != VARVE_OK) {
-        job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
+        backup_job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
         return VARVE_END;
     }
     next_object_extend(subscriber, handover);
@@ -225,7 +230,7 @@ static enum varve_status handover_send(struct subscriber *subscriber,
  * VARVE_HISTORY_CHANGED, VARVE_HISTORY_GONE: the server's commits cannot continue the bucket's. */
 static enum varve_status on_change(void *context, const struct varve_client_change *change)
 {
-    struct subscriber *subscriber = context;
+    struct backup_subscriber *subscriber = context;
     struct varve_error error = {0};
 
     if (atomic_load(&subscriber->job->is_retired))
@@ -236,7 +241,7 @@ static enum varve_status on_change(void *context, const struct varve_client_chan
     /* The client must not resume by itself: the server may come back with other commits. */
     if (change->kind == VARVE_CLIENT_CHANGE_RETRY) {
         (void)server_fail(subscriber->client, VARVE_UNREACHABLE, &error);
-        job_warn(subscriber->job, "the feed is interrupted; trying again", &error);
+        backup_job_warn(subscriber->job, "the feed is interrupted; trying again", &error);
         return VARVE_END;
     }
 
@@ -270,7 +275,7 @@ static enum varve_status on_change(void *context, const struct varve_client_chan
 
 /* True if it is certain that the server lacks commits that `timeline`, a folder of the bucket, has.
  * That happens after a rollback, and after a power outage has undone unsynced writes. */
-static bool server_lacks_commits(const struct subscriber *subscriber,
+static bool server_lacks_commits(const struct backup_subscriber *subscriber,
                                  const struct history *timeline)
 {
     /* The server is behind the bucket. It was asked after the listing, and a node of a cluster
@@ -282,7 +287,7 @@ static bool server_lacks_commits(const struct subscriber *subscriber,
 
     /* Otherwise there is proof only if the last connection to the feed could not continue from this
      * folder's end. `refusal` records at which revision, and why. */
-    const struct refusal *refusal = &subscriber->refusal;
+    const struct refused_position *refusal = &subscriber->refusal;
     if (refusal->timeline != timeline->id || refusal->was_filtered)
         return false;
 
@@ -301,7 +306,7 @@ static bool server_lacks_commits(const struct subscriber *subscriber,
 
 /* Prepares the subscriber to continue the folder `timeline` from its end. Reads its last commit,
  * which the server must repeat before anything is sent. */
-static enum varve_status timeline_continue(struct subscriber *subscriber,
+static enum varve_status timeline_continue(struct backup_subscriber *subscriber,
                                            const struct catalog *catalog,
                                            const struct history *timeline,
                                            struct varve_error *ret_error)
@@ -311,15 +316,15 @@ static enum varve_status timeline_continue(struct subscriber *subscriber,
     next->since = next->last = timeline->highest;
     subscriber->is_labeled = timeline->group != NULL;
     uploaded_revision_publish(subscriber);
-    job_set_window(subscriber->job, (struct window_id){.history = subscriber->server.history,
-                                                       .timeline = timeline->id,
-                                                       .disk = subscriber->bucket.disk});
+    backup_job_set_window(subscriber->job, (struct window_id){.history = subscriber->server.history,
+                                                              .timeline = timeline->id,
+                                                              .disk = subscriber->bucket.disk});
     return overlap_read(catalog, timeline, timeline->highest, &subscriber->overlap, ret_error);
 }
 
 /* Begins a recovery window in the bucket's folder `id`, at the server's present revision. It
  * uploads an object at once, so that the bucket shows where the recovery window begins. */
-static enum varve_status timeline_begin_window(struct subscriber *subscriber,
+static enum varve_status timeline_begin_window(struct backup_subscriber *subscriber,
                                                const struct catalog *catalog, uint64_t id,
                                                struct varve_error *ret_error)
 {
@@ -346,18 +351,19 @@ static enum varve_status timeline_begin_window(struct subscriber *subscriber,
     if (needs_label)
         RETURN_UNLESS_OK(label_put(subscriber, group, ret_error));
 
-    subscriber->refusal = (struct refusal){0};
-    job_set_window(subscriber->job, (struct window_id){.history = subscriber->server.history,
-                                                       .timeline = id,
-                                                       .begin = next->last,
-                                                       .disk = subscriber->bucket.disk});
+    subscriber->refusal = (struct refused_position){0};
+    backup_job_set_window(subscriber->job, (struct window_id){.history = subscriber->server.history,
+                                                              .timeline = id,
+                                                              .begin = next->last,
+                                                              .disk = subscriber->bucket.disk});
     return VARVE_OK;
 }
 
 /* Continues the backup in a new folder (a timeline), because the server lacks commits of `old`.
  * That folder stays as it is, and can still be restored. */
-static enum varve_status timeline_fork(struct subscriber *subscriber, const struct catalog *catalog,
-                                       const struct history *old, struct varve_error *ret_error)
+static enum varve_status timeline_fork(struct backup_subscriber *subscriber,
+                                       const struct catalog *catalog, const struct history *old,
+                                       struct varve_error *ret_error)
 {
     const uint64_t store = subscriber->server.history;
     const uint64_t id = timeline_next_id(timeline_find_newest(catalog, store)->id, store);
@@ -378,7 +384,7 @@ static enum varve_status timeline_fork(struct subscriber *subscriber, const stru
 /* Compares the server with each of its store's folders (timelines) in the bucket, and sets
  * `*timeline` to the one that it most certainly continues. If none matches, `*timeline` is
  * unchanged. */
-static enum varve_status timeline_match(struct subscriber *subscriber,
+static enum varve_status timeline_match(struct backup_subscriber *subscriber,
                                         const struct catalog *catalog, const struct history *newest,
                                         const struct history **timeline,
                                         struct varve_error *ret_error)
@@ -407,7 +413,8 @@ static enum varve_status timeline_match(struct subscriber *subscriber,
 /* Finds the folder (a timeline) of the bucket that the server's commits belong to, or else the one
  * that it has left by a rollback. `*ret_timeline` is NULL if the bucket has no folder of this
  * store. */
-static enum varve_status timeline_find(struct subscriber *subscriber, const struct catalog *catalog,
+static enum varve_status timeline_find(struct backup_subscriber *subscriber,
+                                       const struct catalog *catalog,
                                        const struct history **ret_timeline,
                                        struct varve_error *ret_error)
 {
@@ -428,7 +435,7 @@ static enum varve_status timeline_find(struct subscriber *subscriber, const stru
 }
 
 /* Fails because the node in use does not suit the backup, and turns to the next one. */
-static enum varve_status node_refuse(struct subscriber *subscriber, const char *reason,
+static enum varve_status node_refuse(struct backup_subscriber *subscriber, const char *reason,
                                      struct varve_error *ret_error)
 {
     struct nodes *nodes = &subscriber->client->named;
@@ -439,13 +446,14 @@ static enum varve_status node_refuse(struct subscriber *subscriber, const char *
 
 /* Asks the server for its present revision, and checks that it belongs to the job's group. If the
  * job has none yet, it gets the server's. */
-static enum varve_status server_read(struct subscriber *subscriber, struct varve_error *ret_error)
+static enum varve_status server_read(struct backup_subscriber *subscriber,
+                                     struct varve_error *ret_error)
 {
     char group[SLOT_NAME_BYTES];
-    job_read_group(subscriber->job, group);
+    backup_job_read_group(subscriber->job, group);
     RETURN_UNLESS_OK(server_ask(subscriber->client, &subscriber->server, ret_error));
     if (group[0] == '\0')
-        job_set_group(subscriber->job, subscriber->server.group);
+        backup_job_set_group(subscriber->job, subscriber->server.group);
     else if (strcmp(group, subscriber->server.group) != 0)
         return node_refuse(subscriber, "is no node of the group that is backed up", ret_error);
     return VARVE_OK;
@@ -455,7 +463,7 @@ static enum varve_status server_read(struct subscriber *subscriber, struct varve
  * connection follows the server's change feed. That is the folder's end if possible. It is the
  * server's present revision for a store that is new to the bucket, after a rollback (which begins a
  * new folder), and after changes were missed. */
-static enum varve_status position_choose(struct subscriber *subscriber,
+static enum varve_status position_choose(struct backup_subscriber *subscriber,
                                          const struct catalog *catalog,
                                          struct varve_error *ret_error)
 {
@@ -490,7 +498,7 @@ static enum varve_status position_choose(struct subscriber *subscriber,
 /* Lists the bucket into `catalog`, and asks the server for its present revision. With `is_first`,
  * at the command's start, it also writes the bucket's mark if that is missing: an empty object that
  * identifies the bucket. */
-static enum varve_status bucket_and_server_read(struct subscriber *subscriber, bool is_first,
+static enum varve_status bucket_and_server_read(struct backup_subscriber *subscriber, bool is_first,
                                                 struct catalog *catalog,
                                                 struct varve_error *ret_error)
 {
@@ -498,7 +506,7 @@ static enum varve_status bucket_and_server_read(struct subscriber *subscriber, b
 
     /* A listing is expensive, so make none while the server is down. */
     subscriber->has_listed_s3 = false;
-    job_update_client(subscriber->job, subscriber->client);
+    backup_job_update_client(subscriber->job, subscriber->client);
     RETURN_UNLESS_OK(server_read(subscriber, ret_error));
     RETURN_UNLESS_OK(catalog_read(catalog, bucket, ret_error));
     subscriber->has_listed_s3 = bucket->s3 != NULL;
@@ -529,7 +537,7 @@ static enum varve_status bucket_and_server_read(struct subscriber *subscriber, b
 
 /* Prepares a new connection to the feed: drops the buffer, and chooses where the backup
  * continues. */
-static enum varve_status window_begin(struct subscriber *subscriber, bool is_first,
+static enum varve_status window_begin(struct backup_subscriber *subscriber, bool is_first,
                                       struct varve_error *ret_error)
 {
     struct catalog catalog = {0};
@@ -544,11 +552,11 @@ static enum varve_status window_begin(struct subscriber *subscriber, bool is_fir
 }
 
 /* Follows one connection to its end. VARVE_END: it was interrupted. */
-static enum varve_status connection_follow(struct subscriber *subscriber, uint64_t revision)
+static enum varve_status connection_follow(struct backup_subscriber *subscriber, uint64_t revision)
 {
     const enum varve_status status =
         server_follow(subscriber->client, &subscriber->server, revision, on_change, subscriber);
-    job_set_connection(subscriber->job, 0);
+    backup_job_set_connection(subscriber->job, 0);
     return status;
 }
 
@@ -561,7 +569,7 @@ static bool is_gap(enum varve_status status)
 /* Follows the server's change feed from the end of the bucket, and returns the status with which
  * the connection has ended. If the bucket has a last commit to compare (OVERLAP_COMPARING), it
  * first checks that the server has not been rolled back. */
-static enum varve_status window_resume(struct subscriber *subscriber)
+static enum varve_status window_resume(struct backup_subscriber *subscriber)
 {
     struct overlap *overlap = &subscriber->overlap;
     if (overlap->state != OVERLAP_COMPARING)
@@ -582,7 +590,8 @@ static enum varve_status window_resume(struct subscriber *subscriber)
 /* Uploads an empty object whose name says until when the store stayed at the last revision that was
  * sent, if its next commit has shown that. Otherwise a restore could not tell that quiet time from
  * the gap that follows it. */
-static enum varve_status idle_record(struct subscriber *subscriber, struct varve_error *ret_error)
+static enum varve_status idle_record(struct backup_subscriber *subscriber,
+                                     struct varve_error *ret_error)
 {
     if (subscriber->idle_until_ms == 0)
         return VARVE_OK;
@@ -599,13 +608,13 @@ static enum varve_status idle_record(struct subscriber *subscriber, struct varve
 /* Ends the recovery window, because the server's feed cannot continue it, as `status` says. Warns,
  * and records the position that was refused, so that the next connection begins after the gap. That
  * needs a new full backup. */
-static void window_end_at_gap(struct subscriber *subscriber, enum varve_status status,
+static void window_end_at_gap(struct backup_subscriber *subscriber, enum varve_status status,
                               struct varve_error *ret_error)
 {
     /* First record until when the store was idle, so that a restore can reach that time. If this
      * fails, the next connection meets the same gap, and tries again. */
     if (idle_record(subscriber, ret_error) != VARVE_OK) {
-        job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
+        backup_job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
         return;
     }
 
@@ -621,16 +630,17 @@ static void window_end_at_gap(struct subscriber *subscriber, enum varve_status s
         reason = "the server may have been rolled back, because no commit can be compared at";
     (void)error_set(ret_error, status, "%s " HISTORY_FORMAT ".%" PRIu64, reason, next->history,
                     next->last);
-    job_warn(subscriber->job, "changes were missed, so a new base is needed", ret_error);
+    backup_job_warn(subscriber->job, "changes were missed, so a new base is needed", ret_error);
 
-    subscriber->refusal = (struct refusal){next->history, next->last, status, has_other_commits,
-                                           subscriber->was_filtered};
-    job_set_window(subscriber->job, (struct window_id){0});
+    subscriber->refusal = (struct refused_position){next->history, next->last, status,
+                                                    has_other_commits, subscriber->was_filtered};
+    backup_job_set_window(subscriber->job, (struct window_id){0});
 }
 
 /* Sends the server's changes to the bucket until the connection or the job ends. Logs why the feed
  * has ended. Fails only if buffered commits stay unsent. */
-static enum varve_status window_follow(struct subscriber *subscriber, struct varve_error *ret_error)
+static enum varve_status window_follow(struct backup_subscriber *subscriber,
+                                       struct varve_error *ret_error)
 {
     log_write(&subscriber->job->options->log, VARVE_LOG_INFO,
               "sending the changes after " HISTORY_FORMAT ".%" PRIu64 " to %s",
@@ -643,7 +653,7 @@ static enum varve_status window_follow(struct subscriber *subscriber, struct var
         window_end_at_gap(subscriber, status, ret_error);
     } else if (status != VARVE_END && status != VARVE_CONFLICT) {
         (void)server_fail(subscriber->client, status, ret_error);
-        job_warn(subscriber->job, "the feed has failed", ret_error);
+        backup_job_warn(subscriber->job, "the feed has failed", ret_error);
     }
 
     /* Upload the buffered commits now: if the server is lost, they exist only here. */
@@ -653,14 +663,14 @@ static enum varve_status window_follow(struct subscriber *subscriber, struct var
 
     /* VARVE_CONFLICT: the bucket's folder is on another disk now. The buffered commits are not
      * lost: the next connection continues what that disk has, and gets them again. */
-    job_warn(subscriber->job, "the backup is not current", ret_error);
+    backup_job_warn(subscriber->job, "the backup is not current", ret_error);
     return VARVE_OK;
 }
 
 /* Follows the server's changes and uploads them, with a new connection after each failure, until
  * the job ends. `has_begun`: window_begin has just succeeded. Fails only if commits stay unsent at
  * the end. */
-static enum varve_status subscriber_run(struct subscriber *subscriber, bool has_begun,
+static enum varve_status subscriber_run(struct backup_subscriber *subscriber, bool has_begun,
                                         struct varve_error *ret_error)
 {
     if (!has_begun)
@@ -670,15 +680,15 @@ static enum varve_status subscriber_run(struct subscriber *subscriber, bool has_
         if (has_begun)
             RETURN_UNLESS_OK(window_follow(subscriber, ret_error));
         else
-            job_warn(subscriber->job, "no changes are sent; trying again", ret_error);
+            backup_job_warn(subscriber->job, "no changes are sent; trying again", ret_error);
 
         /* The pause grows with each failure, and starts over after a connection that has lasted. It
          * may grow further if each attempt lists S3, which is expensive. */
         if (monotonic_ms() - begun_ms > WORKING_MS)
             pause_ms = 0;
-        pause_ms = job_next_pause_ms(pause_ms, subscriber->has_listed_s3 ? JOB_LISTING_PAUSE_MS_MAX
-                                                                         : JOB_PAUSE_MS_MAX);
-        if (!job_wait(subscriber->job, pause_ms))
+        pause_ms = backup_job_next_pause_ms(
+            pause_ms, subscriber->has_listed_s3 ? JOB_LISTING_PAUSE_MS_MAX : JOB_PAUSE_MS_MAX);
+        if (!backup_job_wait(subscriber->job, pause_ms))
             return VARVE_OK;
         has_begun = window_begin(subscriber, /* is_first */ false, ret_error) == VARVE_OK;
     }
@@ -694,9 +704,9 @@ struct thread {
 struct sender {
     const struct job_options *command; /* those of the whole command */
     struct job_options options;        /* the same, but its log names the group */
-    struct job job;
+    struct backup_job job;
 
-    struct subscriber subscriber;
+    struct backup_subscriber subscriber;
     bool has_begun;           /* sender_check has prepared the first connection */
     enum varve_status status; /* of the subscriber's thread, with `error` */
     struct varve_error error;
@@ -710,7 +720,7 @@ static void log_with_group(void *context, enum varve_log_level level, const char
 {
     struct sender *sender = context;
     char group[SLOT_NAME_BYTES];
-    job_read_group(&sender->job, group);
+    backup_job_read_group(&sender->job, group);
     if (group[0] != '\0')
         log_write(&sender->command->log, level, "group %s: %s", group, text);
     else
@@ -775,7 +785,8 @@ enum varve_status sender_new(struct varve_client *client, const struct job_optio
     sender->options = *options;
     sender->options.log = (struct log){.write = log_with_group, .context = sender};
     sender->job.options = &sender->options;
-    sender->subscriber = (struct subscriber){.job = &sender->job, .next.kind = OBJECT_CHANGES};
+    sender->subscriber =
+        (struct backup_subscriber){.job = &sender->job, .next.kind = OBJECT_CHANGES};
     mutex_init(&sender->job.mu.lock);
 
     const enum varve_status status = sender_open(sender, client, ret_error);
@@ -786,7 +797,7 @@ enum varve_status sender_new(struct varve_client *client, const struct job_optio
     return status;
 }
 
-struct job *sender_job(struct sender *sender)
+struct backup_job *sender_job(struct sender *sender)
 {
     return &sender->job;
 }
@@ -794,7 +805,7 @@ struct job *sender_job(struct sender *sender)
 enum varve_status sender_check(struct sender *sender, struct varve_error *ret_error)
 {
     /* Remove what an earlier run has left on the server. This also fails early on a wrong token. */
-    job_update_client(&sender->job, sender->maintainer_client);
+    backup_job_update_client(&sender->job, sender->maintainer_client);
     RETURN_UNLESS_OK(
         base_backup_clear(sender->maintainer_client, &sender->maintainer_bucket, ret_error));
     RETURN_UNLESS_OK(bucket_create(&sender->subscriber.bucket, ret_error));

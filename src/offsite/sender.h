@@ -24,7 +24,7 @@ MUST_CHECK enum varve_status sender_new(struct varve_client *client,
                                         const struct job_options *options,
                                         struct sender **ret_sender, struct varve_error *ret_error);
 /* Returns the state of its threads, through which the caller may set its group and nodes. */
-struct job *sender_job(struct sender *sender);
+struct backup_job *sender_job(struct sender *sender);
 
 /* Creates and marks the bucket, and prepares the first connection. The first sender of a command
  * does this before it starts, because a failure then most likely means a wrong setting. Fails like

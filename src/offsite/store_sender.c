@@ -8,37 +8,38 @@
 #include "client/shard_groups.h"
 #include "offsite/base_backup.h"
 #include "offsite/sender.h"
+#include "os/clock.h"
 
 #define POLL_MS 1000u
 
-struct member {
+struct group_sender {
     struct sender *sender;
     uint64_t removed_ms; /* when its group was first seen to have left the store; 0: it has not */
 };
 
-struct supervisor {
+struct store_sender {
     const struct job_options *options;
     struct varve_client *client; /* for reading the maps */
-    struct buf members;          /* an array of struct member, in the order of their starts */
+    struct buf members;          /* an array of struct group_sender, in the order of their starts */
     bool has_warned;             /* of the last failure to follow the groups */
 };
 
-static size_t member_count(const struct supervisor *supervisor)
+static size_t member_count(const struct store_sender *supervisor)
 {
-    return supervisor->members.size / sizeof(struct member);
+    return supervisor->members.size / sizeof(struct group_sender);
 }
 
-static struct member *member_at(const struct supervisor *supervisor, size_t index)
+static struct group_sender *member_at(const struct store_sender *supervisor, size_t index)
 {
-    return (struct member *)(void *)supervisor->members.data + index;
+    return (struct group_sender *)(void *)supervisor->members.data + index;
 }
 
 /* Returns the member that was started last for this group, or NULL. */
-static struct member *find_member(const struct supervisor *supervisor, const char *group)
+static struct group_sender *find_member(const struct store_sender *supervisor, const char *group)
 {
     for (size_t i = member_count(supervisor); i-- > 0;) {
         char name[SLOT_NAME_BYTES];
-        job_read_group(sender_job(member_at(supervisor, i)->sender), name);
+        backup_job_read_group(sender_job(member_at(supervisor, i)->sender), name);
         if (strcmp(name, group) == 0)
             return member_at(supervisor, i);
     }
@@ -47,10 +48,10 @@ static struct member *find_member(const struct supervisor *supervisor, const cha
 
 /* Starts a sender for the group with this name, or with "" for a store that is not sharded. Without
  * `nodes`, it uses those that the user has named. */
-static enum varve_status start_sender(struct supervisor *supervisor, const char *group,
+static enum varve_status start_sender(struct store_sender *supervisor, const char *group,
                                       const struct nodes *nodes, struct varve_error *ret_error)
 {
-    struct member member = {0};
+    struct group_sender member = {0};
     RETURN_UNLESS_OK(
         sender_new(supervisor->client, supervisor->options, &member.sender, ret_error));
     if (buf_append(&supervisor->members, &member, sizeof member) != VARVE_OK) {
@@ -58,9 +59,9 @@ static enum varve_status start_sender(struct supervisor *supervisor, const char 
         return error_no_memory(ret_error);
     }
 
-    job_set_group(sender_job(member.sender), group);
+    backup_job_set_group(sender_job(member.sender), group);
     if (nodes != NULL)
-        job_set_nodes(sender_job(member.sender), nodes);
+        backup_job_set_nodes(sender_job(member.sender), nodes);
     if (member_count(supervisor) == 1)
         RETURN_UNLESS_OK(sender_check(member.sender, ret_error));
     return sender_start(member.sender, ret_error);
@@ -68,10 +69,10 @@ static enum varve_status start_sender(struct supervisor *supervisor, const char 
 
 /* Ends the sender of a removed group, once it has caught up or has lost its connection. Until then
  * the bucket may lack the handover in which that group has given its last slots away. */
-static void retire_when_done(struct member *member)
+static void retire_when_done(struct group_sender *member)
 {
-    struct job *job = sender_job(member->sender);
-    const struct job_state state = job_read(job);
+    struct backup_job *job = sender_job(member->sender);
+    const struct job_state state = backup_job_read(job);
     if (member->removed_ms == 0)
         member->removed_ms = monotonic_ms();
 
@@ -83,10 +84,10 @@ static void retire_when_done(struct member *member)
 
 /* Starts, updates or ends the sender of one group. `is_certain`: all groups with slots have
  * responded. Otherwise a removed group may look like a member again. */
-static enum varve_status follow_group(struct supervisor *supervisor, const struct group *group,
+static enum varve_status follow_group(struct store_sender *supervisor, const struct group *group,
                                       bool is_certain, struct varve_error *ret_error)
 {
-    struct member *member = find_member(supervisor, group->listed.name);
+    struct group_sender *member = find_member(supervisor, group->listed.name);
     if (group->is_removed) {
         if (member != NULL)
             retire_when_done(member);
@@ -96,12 +97,13 @@ static enum varve_status follow_group(struct supervisor *supervisor, const struc
     if (member == NULL || (is_certain && atomic_load(&sender_job(member->sender)->is_retired)))
         return start_sender(supervisor, group->listed.name, &group->nodes, ret_error);
     member->removed_ms = 0;
-    job_set_nodes(sender_job(member->sender), &group->nodes);
+    backup_job_set_nodes(sender_job(member->sender), &group->nodes);
     return VARVE_OK;
 }
 
 /* Reads the maps, and makes the senders match the groups in them. */
-static enum varve_status follow_groups(struct supervisor *supervisor, struct varve_error *ret_error)
+static enum varve_status follow_groups(struct store_sender *supervisor,
+                                       struct varve_error *ret_error)
 {
     struct varve_client *client = supervisor->client;
     const enum varve_status refreshed = groups_refresh(client, /* asks_all */ false);
@@ -114,9 +116,10 @@ static enum varve_status follow_groups(struct supervisor *supervisor, struct var
 }
 
 /* Follows the groups until a stop is requested. */
-static void supervise(struct supervisor *supervisor)
+static void supervise(struct store_sender *supervisor)
 {
-    const struct job idle = {.options = supervisor->options}; /* only for waiting and warning */
+    const struct backup_job idle = {.options =
+                                        supervisor->options}; /* only for waiting and warning */
     do {
         /* A sender without a group follows a store that is not sharded, and notices if that
          * ends. */
@@ -125,14 +128,15 @@ static void supervise(struct supervisor *supervisor)
         struct varve_error error = {0};
         const bool has_failed = follow_groups(supervisor, &error) != VARVE_OK;
         if (has_failed && !supervisor->has_warned)
-            job_warn(&idle, "cannot follow the groups, so a new one may have no backup", &error);
+            backup_job_warn(&idle, "cannot follow the groups, so a new one may have no backup",
+                            &error);
         supervisor->has_warned = has_failed;
-    } while (job_wait(&idle, POLL_MS));
+    } while (backup_job_wait(&idle, POLL_MS));
 }
 
 /* Starts the sender that checks the settings. In a sharded store, its group is one that responds,
  * so that a group that is down does not keep the others from being backed up. */
-static enum varve_status start_first_sender(struct supervisor *supervisor,
+static enum varve_status start_first_sender(struct store_sender *supervisor,
                                             struct varve_error *ret_error)
 {
     struct varve_client *client = supervisor->client;
@@ -152,7 +156,7 @@ static enum varve_status start_first_sender(struct supervisor *supervisor,
 enum varve_status store_sender_run(struct varve_client *client, const struct job_options *options,
                                    struct varve_error *ret_error)
 {
-    struct supervisor supervisor = {.options = options};
+    struct store_sender supervisor = {.options = options};
     enum varve_status status = sender_copy_client(client, options, &supervisor.client, ret_error);
     if (status == VARVE_OK)
         status = start_first_sender(&supervisor, ret_error);

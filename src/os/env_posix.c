@@ -27,7 +27,7 @@
 
 #include "os/libc_compat.h"
 #include "os/mmap_window.h"
-#include "os/process_fork_safety.h"
+#include "os/process/fork_safety.h"
 #include "os/system_info.h"
 
 /* The process's umask applies to these modes. */

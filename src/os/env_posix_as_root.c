@@ -25,7 +25,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "os/process_fork_safety.h"
+#include "os/process/fork_safety.h"
 
 /* Returns the user who controls where the link `name` leads: the directory's owner, or in a
  * directory of root the link's own. Returns 0 for root, and -1 after a failure. */

@@ -7,14 +7,12 @@
 
 #include <assert.h>
 #include <errno.h>
-#include <sched.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <time.h>
 
 #include "base/minmax.h"
 
-#define STACK_BYTES_MIN ((size_t)1 << 20)
 #define US_PER_MS 1000u
 #define US_PER_S 1000000u
 #define NS_PER_US 1000
@@ -226,51 +224,4 @@ void rwlock_read_unlock(struct rwlock *lock) LOCKS_UNCHECKED
 void rwlock_write_unlock(struct rwlock *lock) LOCKS_UNCHECKED
 {
     must(pthread_rwlock_unlock(&lock->lock));
-}
-
-enum varve_status thread_start(pthread_t *ret_thread, void *(*run)(void *context), void *context)
-{
-    /* musl's default of 128 KiB is little for threads that also run the application's callbacks. */
-    pthread_attr_t attributes;
-    size_t stack_bytes = 0;
-    must(pthread_attr_init(&attributes));
-    must(pthread_attr_getstacksize(&attributes, &stack_bytes));
-    if (stack_bytes < STACK_BYTES_MIN)
-        must(pthread_attr_setstacksize(&attributes, STACK_BYTES_MIN));
-
-    const int error = pthread_create(ret_thread, &attributes, run, context);
-    must(pthread_attr_destroy(&attributes));
-    return error == 0 ? VARVE_OK : status_raise(VARVE_NO_THREADS);
-}
-
-uint64_t monotonic_us(void)
-{
-    struct timespec now = {0};
-    must(clock_gettime(CLOCK_MONOTONIC, &now));
-    return (uint64_t)now.tv_sec * US_PER_S + (uint64_t)now.tv_nsec / NS_PER_US;
-}
-
-uint64_t boottime_ms(void)
-{
-    struct timespec now;
-    clock_gettime(CLOCK_BOOTTIME, &now);
-    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
-}
-
-uint64_t monotonic_ms(void)
-{
-    return monotonic_us() / 1000;
-}
-
-void sleep_us(uint64_t us)
-{
-    struct timespec rest = {.tv_sec = (time_t)(us / 1000000),
-                            .tv_nsec = (long)(us % 1000000 * 1000)};
-    while (clock_nanosleep(CLOCK_MONOTONIC, 0, &rest, &rest) == EINTR)
-        ;
-}
-
-unsigned processor_stripe(void)
-{
-    return (unsigned)sched_getcpu() % PROCESSOR_STRIPES;
 }

@@ -55,24 +55,4 @@ void rwlock_read_unlock(struct rwlock *lock) RELEASES_SHARED(lock);
 void rwlock_write_lock(struct rwlock *lock) ACQUIRES(lock);
 void rwlock_write_unlock(struct rwlock *lock) RELEASES(lock);
 
-/* The monotonic clock. A store uses env_mono_us instead, which tests can replace. */
-uint64_t monotonic_us(void);
-uint64_t monotonic_ms(void);
-/* Like monotonic_ms, but it also counts the time for which the machine is suspended. */
-uint64_t boottime_ms(void);
-
-/* Uses the monotonic clock. */
-void sleep_us(uint64_t us);
-
-/* Starts a joinable thread. VARVE_NO_THREADS: a limit on threads or on memory is reached. */
-MUST_CHECK enum varve_status thread_start(pthread_t *ret_thread, void *(*run)(void *context),
-                                          void *context);
-
-/* What all readers would write to is kept in this many stripes, so that processors do not contend
- * for a cache line. */
-#define PROCESSOR_STRIPES 16u
-/* The stripe of the processor that runs this thread. Only a hint: it may change at any time, and is
- * arbitrary if the system does not report the processor. */
-unsigned processor_stripe(void);
-
 #endif

@@ -10,7 +10,7 @@
 
 #include "base/buf.h"
 #include "os/memory/heap.h"
-#include "os/process_fork_safety.h"
+#include "os/process/fork_safety.h"
 #include "os/system_info.h"
 #include "programs/common/build_info.h"
 #include "programs/common/print_line.h"

@@ -7,7 +7,7 @@
 
 #include "base/hash.h"
 #include "cluster/cluster.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/tokens/managed_tokens.h"
 
 #define SYSTEMD_COPIES "/run/credentials/" /* where LoadCredential puts files */
@@ -233,7 +233,7 @@ static void check_file(struct service *service, enum settings_file file, struct 
     }
 }
 
-void reload_changed_files(struct service *service, struct file_watch *watch)
+void reload_changed_files(struct service *service, struct watched_files *watch)
 {
     if (monotonic_ms() < watch->due_ms)
         return;

@@ -28,7 +28,7 @@ void reload_run(struct service *service, struct service_config *written,
                 const struct reload_sources *sources, struct logger *logger);
 
 /* What reload_changed_files remembers between its calls. Zero it before the first. */
-struct file_watch {
+struct watched_files {
     uint64_t due_ms; /* of the next reading */
     struct file_reading {
         uint64_t hash;    /* of the file's contents, or of the reason why it cannot be used */
@@ -39,7 +39,7 @@ struct file_watch {
 /* Reads the token file and the certificate, and puts each into use if it has changed and the last
  * two readings agree. A file that cannot be used changes nothing, and is logged once. Reads neither
  * the configuration nor the secret. Call it every few seconds, on the thread of reload_run. */
-void reload_changed_files(struct service *service, struct file_watch *watch);
+void reload_changed_files(struct service *service, struct watched_files *watch);
 
 /* Logs the settings of the configuration file that a flag or an environment variable overrides. */
 void reload_report_overridden(const struct logger *logger, const struct service_config *config);

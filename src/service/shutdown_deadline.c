@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "os/mutex.h"
+#include "os/thread.h"
 #include "service/log/writer.h"
 
 #define LOG_TIMEOUT_MS 1000
@@ -27,56 +28,56 @@ struct shutdown_deadline {
  * exits the process. */
 static void *run_watchdog(void *context)
 {
-    struct shutdown_deadline *limit = context;
-    mutex_lock(&limit->mu.lock);
+    struct shutdown_deadline *deadline = context;
+    mutex_lock(&deadline->mu.lock);
     bool in_time = true;
-    while (!limit->mu.ended && in_time)
-        in_time = cond_wait_for(&limit->mu.wake, &limit->mu.lock, limit->limit_ms);
-    bool ended = limit->mu.ended;
-    mutex_unlock(&limit->mu.lock);
+    while (!deadline->mu.ended && in_time)
+        in_time = cond_wait_for(&deadline->mu.wake, &deadline->mu.lock, deadline->limit_ms);
+    bool ended = deadline->mu.ended;
+    mutex_unlock(&deadline->mu.lock);
     if (ended)
         return NULL;
 
-    logger_print(limit->logger, VARVE_LOG_ERROR,
+    logger_print(deadline->logger, VARVE_LOG_ERROR,
                  "the store has not %s within %" PRIu64
                  " s; the disk may be unresponsive. Exiting now; the next start will recover all "
                  "acknowledged writes from the WAL",
-                 limit->what, limit->limit_ms / 1000);
-    if (limit->logger->writer != NULL)
-        (void)log_writer_flush(limit->logger->writer, LOG_TIMEOUT_MS);
-    _exit(limit->exit_code);
+                 deadline->what, deadline->limit_ms / 1000);
+    if (deadline->logger->writer != NULL)
+        (void)log_writer_flush(deadline->logger->writer, LOG_TIMEOUT_MS);
+    _exit(deadline->exit_code);
 }
 
 struct shutdown_deadline *shutdown_deadline_begin(const struct logger *logger, const char *what,
                                                   uint64_t limit_ms, int exit_code)
 {
-    struct shutdown_deadline *limit = calloc(1, sizeof *limit);
-    if (limit != NULL) {
-        *limit = (struct shutdown_deadline){
+    struct shutdown_deadline *deadline = calloc(1, sizeof *deadline);
+    if (deadline != NULL) {
+        *deadline = (struct shutdown_deadline){
             .logger = logger, .what = what, .limit_ms = limit_ms, .exit_code = exit_code};
-        mutex_init(&limit->mu.lock);
-        cond_init(&limit->mu.wake);
-        if (thread_start(&limit->thread, run_watchdog, limit) == VARVE_OK)
-            return limit;
-        cond_deinit(&limit->mu.wake);
-        mutex_deinit(&limit->mu.lock);
-        free(limit);
+        mutex_init(&deadline->mu.lock);
+        cond_init(&deadline->mu.wake);
+        if (thread_start(&deadline->thread, run_watchdog, deadline) == VARVE_OK)
+            return deadline;
+        cond_deinit(&deadline->mu.wake);
+        mutex_deinit(&deadline->mu.lock);
+        free(deadline);
     }
     logger_print(logger, VARVE_LOG_WARNING,
                  "cannot start a thread, so there is no time limit for the shutdown");
     return NULL;
 }
 
-void shutdown_deadline_end(struct shutdown_deadline *limit)
+void shutdown_deadline_end(struct shutdown_deadline *deadline)
 {
-    if (limit == NULL)
+    if (deadline == NULL)
         return;
-    mutex_lock(&limit->mu.lock);
-    limit->mu.ended = true;
-    cond_signal(&limit->mu.wake);
-    mutex_unlock(&limit->mu.lock);
-    pthread_join(limit->thread, NULL);
-    cond_deinit(&limit->mu.wake);
-    mutex_deinit(&limit->mu.lock);
-    free(limit);
+    mutex_lock(&deadline->mu.lock);
+    deadline->mu.ended = true;
+    cond_signal(&deadline->mu.wake);
+    mutex_unlock(&deadline->mu.lock);
+    pthread_join(deadline->thread, NULL);
+    cond_deinit(&deadline->mu.wake);
+    mutex_deinit(&deadline->mu.lock);
+    free(deadline);
 }

@@ -18,6 +18,6 @@ struct shutdown_deadline;
  * created, logs a warning and returns NULL. */
 struct shutdown_deadline *shutdown_deadline_begin(const struct logger *logger, const char *what,
                                                   uint64_t limit_ms, int exit_code);
-void shutdown_deadline_end(struct shutdown_deadline *limit); /* accepts NULL */
+void shutdown_deadline_end(struct shutdown_deadline *deadline); /* accepts NULL */
 
 #endif

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "client/shard_groups.h"
+#include "os/clock.h"
 
 #define COMPARE_MS 3000u /* a monitor reads its group's map each second */
 

@@ -9,6 +9,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "os/clock.h"
 #include "os/env.h"
 
 #define MAP_EXPECTED_MS 10000u /* peers ask for the map each second */

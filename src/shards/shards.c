@@ -19,7 +19,9 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
+#include "os/clock.h"
 #include "os/mutex.h"
+#include "os/thread.h"
 #include "shards/conflicting_claims.h"
 #include "shards/slot_mover.h"
 

@@ -18,6 +18,8 @@
 
 #include <varve/changes.h>
 
+#include "os/clock.h"
+#include "os/thread.h"
 #include "shards/conflicting_claims.h"
 #include "shards/key_copier.h"
 #include "shards/move_timing.h"

@@ -645,6 +645,19 @@ def check_prefixes(sources):
             )
 
 
+def check_tags(sources):
+    """No two structs, unions or enums of src share a tag, so that a search or a debugger finds the
+    right one."""
+    places = {}
+    for source in sources:
+        code = source.code if source.is_c and source.layer else ""
+        for match in re.finditer(r"\b(?:struct|union|enum) (\w+) \{", code):
+            place = (source.path, source.line_of(match.start()))
+            first = places.setdefault(match[1], place)
+            if first != place:
+                yield *place, f"the tag {match[1]} is also defined in {first[0]}", False
+
+
 def check_gotos(sources):
     """goto jumps forward only."""
     for source in sources:
@@ -888,6 +901,7 @@ def run_checks(root):
         ("scheduler", list(check_scheduler(sources))),
         ("request-path", list(check_request_path(sources))),
         ("prefix", list(check_prefixes(sources))),
+        ("tags", list(check_tags(sources))),
         ("goto", list(check_gotos(sources))),
         ("ternary", list(check_ternaries(sources))),
         ("built", list(check_built(sources))),

@@ -384,6 +384,14 @@ class RequestPath(LintCase):
 
 
 class FormOfAFile(LintCase):
+    def test_two_files_may_not_define_structs_with_the_same_tag(self):
+        definition = "struct row {\n    int at;\n};\n\n"
+        self.edit("src/format/row.h", "int row_read", definition + "int row_read")
+        self.assert_lint_passes()
+
+        self.edit("src/format/row.c", "int row_read", definition + "int row_read")
+        self.assert_lint_fails_only("tags")
+
     def test_a_file_must_include_its_own_header_first(self):
         self.edit(
             "src/format/row.c",

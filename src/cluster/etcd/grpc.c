@@ -18,7 +18,7 @@
 #include "base/coding.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "os/system_info.h"
 
 #define PREFIX_BYTES 5u /* a flag for compression, and the length in big-endian */

@@ -7,7 +7,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/etcd/etcd.pb-c.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define ORIGIN_KEY "varve/origin"
 #define LOG_KEY "varve/log"

@@ -20,6 +20,7 @@
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
 #include "format/format_version.h"
+#include "os/clock.h"
 #include "os/mutex.h"
 
 #define BEHIND_ENTRIES 500u
@@ -340,8 +341,8 @@ static void publish_applied(struct applier *applier, const struct replicated_log
     /* Collect the requests that this entry completes. They are delivered after unlocking. */
     mutex_lock(&cluster->mu.lock);
     const bool knew_time = cluster->mu.clock.knows_time;
-    queue_applied(&cluster->mu.queue, record, is_own ? entry->revision : 0, results,
-                  applier->progress_ms, &finished);
+    proposals_applied(&cluster->mu.queue, record, is_own ? entry->revision : 0, results,
+                      applier->progress_ms, &finished);
 
     /* A node that has just started learns the cluster's time from the entries. */
     if (!knew_time)

@@ -11,6 +11,7 @@
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
 #include "format/format_version.h"
+#include "os/clock.h"
 
 #define PAUSE_MS 10u /* for each failure in a row */
 #define PAUSE_MS_MAX 100u

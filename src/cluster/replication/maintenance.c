@@ -11,6 +11,7 @@
 #include "cluster/replication/node_shared.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
+#include "os/clock.h"
 #include "os/env.h"
 #include "os/mutex.h"
 
@@ -252,8 +253,8 @@ static void refuse_puts_locked(struct maintenance *maintenance, uint64_t now_ms,
                                struct requests *finished) REQUIRES(maintenance->cluster->mu.lock)
 {
     struct cluster *cluster = maintenance->cluster;
-    struct queue *queue = &cluster->mu.queue;
-    queue_refuse_puts(queue, finished);
+    struct proposal_queue *queue = &cluster->mu.queue;
+    proposals_refuse_puts(queue, finished);
     if (queue->refused_bytes > 0)
         maintenance->refused_ms = now_ms;
     if (queue->refused_bytes > 0 || now_ms > maintenance->refused_ms + REFUSAL_SHOWN_MS)

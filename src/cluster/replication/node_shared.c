@@ -6,6 +6,7 @@
 
 #include "base/minmax.h"
 #include "cluster/supervision/members.h"
+#include "os/clock.h"
 #include "os/mutex.h"
 
 #define WARN_EVERY_MS 5000u
@@ -61,9 +62,10 @@ void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
 
 void node_wake_channel_locked(struct cluster *cluster)
 {
-    const size_t channel = queue_next_channel(&cluster->mu.queue);
+    const size_t channel = proposals_next_channel(&cluster->mu.queue);
     if (channel < REPLICATED_LOG_PROPOSAL_CHANNELS &&
-        queue_due_ms(&cluster->mu.queue, monotonic_ms()) < cluster->mu.channels[channel].wakes_ms)
+        proposals_due_ms(&cluster->mu.queue, monotonic_ms()) <
+            cluster->mu.channels[channel].wakes_ms)
         cond_signal(&cluster->mu.channels[channel].wake);
 }
 
@@ -86,7 +88,7 @@ void node_stop(struct cluster *cluster, const struct varve_error *reason)
     if (!node_stop_requested(cluster) && reason != NULL)
         cluster->mu.end = *reason;
     atomic_store(&cluster->stop_requested, true);
-    queue_expire(&cluster->mu.queue, UINT64_MAX, VARVE_CANCELLED, &finished);
+    proposals_expire(&cluster->mu.queue, UINT64_MAX, VARVE_CANCELLED, &finished);
     wake_all_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);

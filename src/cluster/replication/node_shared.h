@@ -66,7 +66,7 @@ struct cluster {
         } channels[REPLICATED_LOG_PROPOSAL_CHANNELS];
         struct cond changed;      /* the state has changed, or the node stops */
         struct cond barrier_wake; /* reads have arrived, or an entry has been applied */
-        struct queue queue;
+        struct proposal_queue queue;
         struct varve_error end; /* for cluster_end_reason */
         uint64_t warned_ms;
         struct node_member {

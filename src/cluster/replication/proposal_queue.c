@@ -73,7 +73,7 @@ void payload_deinit(struct payload *payload)
     buf_deinit(&payload->bytes);
 }
 
-void queue_deinit(struct queue *queue)
+void proposals_deinit(struct proposal_queue *queue)
 {
     assert(queue->writes.first == NULL);
     for (struct proposal_channel *channel = queue->channels;
@@ -85,7 +85,7 @@ void queue_deinit(struct queue *queue)
 
 /* Adding */
 
-void queue_prepare(struct varve_write_request *request, const struct varve_proposal *proposal)
+void proposals_prepare(struct varve_write_request *request, const struct varve_proposal *proposal)
 {
     waiting_of(request)->proposal = *proposal;
 }
@@ -101,12 +101,13 @@ static uint64_t put_bytes_of(struct varve_write_request *request)
     return proposal->has_puts ? proposal->unpacked_bytes : 0;
 }
 
-static bool exceeds_write_quota(const struct queue *queue, struct varve_write_request *request)
+static bool exceeds_write_quota(const struct proposal_queue *queue,
+                                struct varve_write_request *request)
 {
     return put_bytes_of(request) > queue->write_quota_bytes;
 }
 
-static void refuse_put(struct queue *queue, struct varve_write_request *request,
+static void refuse_put(struct proposal_queue *queue, struct varve_write_request *request,
                        struct requests *finished)
 {
     queue->refused_bytes = max_u64(queue->refused_bytes, put_bytes_of(request));
@@ -114,7 +115,7 @@ static void refuse_put(struct queue *queue, struct varve_write_request *request,
 }
 
 /* Queues a write as a small or a large batch, or refuses it if its puts exceed the write quota. */
-static void add_write(struct queue *queue, struct varve_write_request *request,
+static void add_write(struct proposal_queue *queue, struct varve_write_request *request,
                       struct requests *finished)
 {
     if (exceeds_write_quota(queue, request)) {
@@ -129,7 +130,7 @@ static void add_write(struct queue *queue, struct varve_write_request *request,
 
 /* True if a client has been told that its write has an unknown outcome, and that may still
  * commit. */
-static bool is_in_doubt(const struct queue *queue)
+static bool is_in_doubt(const struct proposal_queue *queue)
 {
     for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++) {
         if (queue->channels[i].is_in_doubt)
@@ -141,15 +142,15 @@ static bool is_in_doubt(const struct queue *queue)
 /* Returns whether the barrier thread may serve a barrier, without an entry. A read must not
  * overtake a write of unknown outcome, and only an entry waits for that. If writes are waiting for
  * an entry anyway, the barrier joins them at no cost. */
-static bool goes_to_barrier_thread(const struct queue *queue,
+static bool goes_to_barrier_thread(const struct proposal_queue *queue,
                                    const struct varve_write_request *barrier)
 {
     return barrier->sync == VARVE_SYNC_OFF && queue->has_barrier_thread && !is_in_doubt(queue) &&
            queue->writes.first == NULL;
 }
 
-void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
-               struct requests *finished)
+void proposals_add(struct proposal_queue *queue, struct varve_write_request *request,
+                   uint64_t now_ms, struct requests *finished)
 {
     waiting_of(request)->until_ms = now_ms + queue->timeout_ms;
     if (request->batch != NULL)
@@ -160,7 +161,7 @@ void queue_add(struct queue *queue, struct varve_write_request *request, uint64_
         push(&queue->barriers, request);
 }
 
-void queue_refuse_puts(struct queue *queue, struct requests *finished)
+void proposals_refuse_puts(struct proposal_queue *queue, struct requests *finished)
 {
     /* Empty both lists and add their writes anew, which sorts them or refuses them. */
     struct requests lists[] = {queue->writes, queue->large};
@@ -183,7 +184,7 @@ void queue_refuse_puts(struct queue *queue, struct requests *finished)
 
 /* Reads without an entry */
 
-bool queue_take_reads(struct queue *queue)
+bool proposals_take_reads(struct proposal_queue *queue)
 {
     assert(queue->taken_reads.first == NULL);
     queue->taken_reads = queue->reads;
@@ -191,7 +192,7 @@ bool queue_take_reads(struct queue *queue)
     return queue->taken_reads.first != NULL;
 }
 
-size_t queue_finish_reads(struct queue *queue, struct requests *finished)
+size_t proposals_finish_reads(struct proposal_queue *queue, struct requests *finished)
 {
     size_t count = 0;
     for (; queue->taken_reads.first != NULL; count++)
@@ -211,7 +212,7 @@ static void merge_by_deadline(struct requests *to, struct requests *from)
     }
 }
 
-void queue_stop_using_barrier_thread(struct queue *queue)
+void proposals_stop_using_barrier_thread(struct proposal_queue *queue)
 {
     queue->has_barrier_thread = false;
     merge_by_deadline(&queue->barriers, &queue->reads);
@@ -233,7 +234,7 @@ static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_con
 /* Returns whether a write is held back so that the starved batch, one that keeps losing conflicts,
  * can win. That applies to increments, which have no condition, and to transactions that have
  * lost fewer conflicts. */
-static bool gives_way(const struct queue *queue, struct varve_write_request *request,
+static bool gives_way(const struct proposal_queue *queue, struct varve_write_request *request,
                       uint64_t now_ms)
 {
     if (now_ms >= queue->starved.until_ms)
@@ -244,13 +245,13 @@ static bool gives_way(const struct queue *queue, struct varve_write_request *req
                                              request->tries - 1, queue->node);
 }
 
-bool queue_gives_priority(const struct queue *queue, uint32_t conflicts)
+bool proposals_gives_priority(const struct proposal_queue *queue, uint32_t conflicts)
 {
     return queue->starved.conflicts == conflicts && strcmp(queue->starved.node, queue->node) == 0;
 }
 
 /* Returns the write quota less the puts that are sent but not yet applied. */
-static uint64_t spare_quota_bytes(const struct queue *queue)
+static uint64_t spare_quota_bytes(const struct proposal_queue *queue)
 {
     uint64_t in_flight_bytes = 0;
     for (size_t i = 0; i < REPLICATED_LOG_PROPOSAL_CHANNELS; i++)
@@ -260,7 +261,7 @@ static uint64_t spare_quota_bytes(const struct queue *queue)
 
 /* Returns when writes may be taken: at `now_ms`, or, while a slowed queue pauses, at the start of
  * the next period. */
-static uint64_t writes_due_ms(const struct queue *queue, uint64_t now_ms)
+static uint64_t writes_due_ms(const struct proposal_queue *queue, uint64_t now_ms)
 {
     const uint64_t into_ms = now_ms % QUEUE_SLOW_PERIOD_MS;
     const bool pauses = queue->is_slowed && into_ms >= QUEUE_SLOW_PERIOD_MS / 2;
@@ -268,7 +269,7 @@ static uint64_t writes_due_ms(const struct queue *queue, uint64_t now_ms)
 }
 
 /* Returns how many of an upload's first parts are known to be in etcd. */
-static size_t stored_parts(const struct queue *queue, const struct upload *upload)
+static size_t stored_parts(const struct proposal_queue *queue, const struct upload *upload)
 {
     size_t count = upload->taken_parts;
     for (const struct proposal_channel *channel = queue->channels;
@@ -283,7 +284,7 @@ static size_t stored_parts(const struct queue *queue, const struct upload *uploa
  * uploaded to etcd in parts, and then committed by a last entry. Returns its index in `uploads`, or
  * QUEUE_UPLOADS_MAX for none. The first choice is an upload that can be committed, the second one
  * that has parts left to send, and the third a free slot for the next waiting large batch. */
-static size_t next_upload(const struct queue *queue)
+static size_t next_upload(const struct proposal_queue *queue)
 {
     size_t unfinished = QUEUE_UPLOADS_MAX, free = QUEUE_UPLOADS_MAX;
     for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
@@ -308,7 +309,7 @@ static bool channel_is_busy(const struct proposal_channel *channel)
     return channel->is_unresolved || channel->is_unapplied || channel_is_awaited(channel);
 }
 
-size_t queue_next_channel(const struct queue *queue)
+size_t proposals_next_channel(const struct proposal_queue *queue)
 {
     for (size_t i = 0; i <= queue->last_open_channel; i++) {
         if (!channel_is_busy(&queue->channels[i]))
@@ -319,7 +320,7 @@ size_t queue_next_channel(const struct queue *queue)
 
 /* Returns when one of the waiting writes, other than large batches, may go. UINT64_MAX: there is
  * none, or all need more write quota. */
-static uint64_t small_writes_due_ms(const struct queue *queue, uint64_t now_ms)
+static uint64_t small_writes_due_ms(const struct proposal_queue *queue, uint64_t now_ms)
 {
     const uint64_t spare = spare_quota_bytes(queue);
     uint64_t due_ms = UINT64_MAX;
@@ -332,10 +333,10 @@ static uint64_t small_writes_due_ms(const struct queue *queue, uint64_t now_ms)
     return due_ms;
 }
 
-uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
+uint64_t proposals_due_ms(const struct proposal_queue *queue, uint64_t now_ms)
 {
     /* Nothing can go without a free channel, or past a write whose outcome is unknown. */
-    const size_t channel = queue_next_channel(queue);
+    const size_t channel = proposals_next_channel(queue);
     if (channel == REPLICATED_LOG_PROPOSAL_CHANNELS || is_in_doubt(queue))
         return UINT64_MAX;
 
@@ -354,9 +355,9 @@ uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
 
 /* Taking */
 
-/* An entry that is being filled. queue_take has reserved all its memory. */
+/* An entry that is being filled. proposals_take has reserved all its memory. */
 struct filling {
-    struct queue *queue;
+    struct proposal_queue *queue;
     struct proposal_channel *channel;
     struct payload *payload;
     size_t used_bytes, unpacked_bytes;
@@ -380,7 +381,7 @@ static struct varve_slice copy_bytes(struct filling *entry, struct varve_slice b
 }
 
 /* Adds a write to the entry, and returns its batch there. `bytes` is the encoded batch, or for a
- * large one the rest that is not in its parts. queue_take has reserved the memory. */
+ * large one the rest that is not in its parts. proposals_take has reserved the memory. */
 static Record__Batch *add_batch(struct filling *entry, struct varve_write_request *request,
                                 struct varve_slice bytes)
 {
@@ -410,7 +411,7 @@ static Record__Batch *add_batch(struct filling *entry, struct varve_write_reques
  * batch. */
 static void take_upload(struct filling *entry, struct upload *upload, uint64_t now_ms)
 {
-    struct queue *queue = entry->queue;
+    struct proposal_queue *queue = entry->queue;
     struct payload *payload = entry->payload;
 
     /* A free slot: begin the next large batch. Its parts leave an eighth of an entry for small
@@ -466,7 +467,7 @@ static bool fits_entry(const struct filling *entry, const struct varve_proposal 
  * a write for lack of space in the entry. */
 static bool take_writes(struct filling *entry, uint64_t now_ms)
 {
-    struct queue *queue = entry->queue;
+    struct proposal_queue *queue = entry->queue;
     struct requests held = {0};
     uint64_t spare = spare_quota_bytes(queue);
     size_t passed = 0; /* writes that did not fit the entry */
@@ -499,7 +500,7 @@ static bool take_writes(struct filling *entry, uint64_t now_ms)
  * not fit, the next entry is for writes alone, so that neither kind starves. */
 static void take_batches(struct filling *entry, uint64_t now_ms)
 {
-    struct queue *queue = entry->queue;
+    struct proposal_queue *queue = entry->queue;
     const size_t upload = queue->writes_go_first ? QUEUE_UPLOADS_MAX : next_upload(queue);
     if (upload < QUEUE_UPLOADS_MAX)
         take_upload(entry, &queue->uploads[upload], now_ms);
@@ -509,7 +510,7 @@ static void take_batches(struct filling *entry, uint64_t now_ms)
 
 /* Finds a large batch whose request has ended and whose parts can be deleted from etcd. Frees its
  * slot and returns its id, or 0 if there is none. */
-static uint64_t take_abandoned(struct queue *queue)
+static uint64_t take_abandoned(struct proposal_queue *queue)
 {
     for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
         const struct upload upload = queue->uploads[i];
@@ -524,8 +525,8 @@ static uint64_t take_abandoned(struct queue *queue)
     return 0;
 }
 
-enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
-                             struct payload *payload)
+enum varve_status proposals_take(struct proposal_queue *queue, size_t index, uint64_t now_ms,
+                                 struct payload *payload)
 {
     struct proposal_channel *channel = &queue->channels[index];
     assert(!channel->is_unresolved && !channel_is_awaited(channel));
@@ -573,7 +574,8 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
 
 /* Pace */
 
-void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms)
+void proposals_responded(struct proposal_queue *queue, size_t channel, uint64_t took_ms,
+                         uint64_t wait_ms)
 {
     /* Track the fastest response. Let that number rise only after an entry that was alone in
      * flight: it has waited for no other, so etcd's leader may be further away now. */
@@ -592,7 +594,7 @@ void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint
         queue->last_open_channel++;
 }
 
-void queue_measure_link(struct queue *queue, size_t bytes, uint64_t took_ms)
+void proposals_measure_link(struct proposal_queue *queue, size_t bytes, uint64_t took_ms)
 {
     /* Before its own entry, a request may have to wait for one of each node. */
     const uint64_t entry_ms_max = queue->timeout_ms / 4;
@@ -603,14 +605,14 @@ void queue_measure_link(struct queue *queue, size_t bytes, uint64_t took_ms)
         queue->is_link_fast = true;
 }
 
-void queue_failed(struct queue *queue)
+void proposals_failed(struct proposal_queue *queue)
 {
     queue->last_open_channel = 0;
     queue->fastest_ms = 0;
 }
 
-uint64_t queue_wait_after_response(struct queue *queue, size_t channel, uint64_t took_ms,
-                                   uint64_t wait_ms)
+uint64_t proposals_wait_after_response(struct proposal_queue *queue, size_t channel,
+                                       uint64_t took_ms, uint64_t wait_ms)
 {
     queue->timed_out_ms = 0;
 
@@ -627,7 +629,7 @@ uint64_t queue_wait_after_response(struct queue *queue, size_t channel, uint64_t
     return wait_ms;
 }
 
-uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms)
+uint64_t proposals_wait_after_timeout(struct proposal_queue *queue, uint64_t wait_ms)
 {
     /* If no member responds for longer than an election takes, they are slow rather than gone. */
     queue->timed_out_ms += wait_ms;
@@ -636,7 +638,7 @@ uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms)
 
 /* Ending */
 
-void queue_mark_resolved(struct queue *queue, size_t channel)
+void proposals_mark_resolved(struct proposal_queue *queue, size_t channel)
 {
     queue->channels[channel].is_unresolved = queue->channels[channel].is_in_doubt = false;
 }
@@ -644,7 +646,7 @@ void queue_mark_resolved(struct queue *queue, size_t channel)
 /* Keeps track of the starved batch, by the result of an applied batch of any node. That is a batch
  * which keeps losing conflicts, so that other batches give way to it for a while. `tries` counts
  * this batch's attempts, and a `status` other than VARVE_OK means that it has lost again. */
-static void track_starved_batch(struct queue *queue, const char *node, uint32_t tries,
+static void track_starved_batch(struct proposal_queue *queue, const char *node, uint32_t tries,
                                 enum varve_status status, uint64_t now_ms)
 {
     if (status == VARVE_OK) {
@@ -696,8 +698,9 @@ static void finish_channel(struct proposal_channel *channel, size_t batch_count,
         requests_finish(finished, pop(&channel->barriers), VARVE_OK);
 }
 
-void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own_revision,
-                   const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
+void proposals_applied(struct proposal_queue *queue, const Record__Entry *entry,
+                       uint64_t own_revision, const struct varve_applied *results, uint64_t now_ms,
+                       struct requests *finished)
 {
     /* Watch the results of all nodes for a batch that keeps losing conflicts, so that this node
      * holds its own writes back for it. */
@@ -753,7 +756,7 @@ static void expire_channel(struct proposal_channel *channel, uint64_t now_ms,
 
 /* Moves overdue large batches to `expired`. Their time does not run out while any upload
  * advances. */
-static void expire_large(struct queue *queue, uint64_t now_ms, enum varve_status status,
+static void expire_large(struct proposal_queue *queue, uint64_t now_ms, enum varve_status status,
                          struct requests *expired)
 {
     if (now_ms < queue->upload_ms + queue->timeout_ms)
@@ -768,7 +771,7 @@ static void expire_large(struct queue *queue, uint64_t now_ms, enum varve_status
 }
 
 /* Moves the overdue requests that no entry carries yet to `expired`, with `status`. */
-static void expire_waiting(struct queue *queue, uint64_t now_ms, enum varve_status status,
+static void expire_waiting(struct proposal_queue *queue, uint64_t now_ms, enum varve_status status,
                            struct requests *expired)
 {
     struct requests *const barriers[] = {&queue->barriers, &queue->taken_reads, &queue->reads};
@@ -783,8 +786,8 @@ static void expire_waiting(struct queue *queue, uint64_t now_ms, enum varve_stat
     expire_large(queue, now_ms, status, expired);
 }
 
-size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
-                    struct requests *finished)
+size_t proposals_expire(struct proposal_queue *queue, uint64_t now_ms, enum varve_status status,
+                        struct requests *finished)
 {
     struct requests expired = {0};
     expire_waiting(queue, now_ms, status, &expired);
@@ -797,12 +800,12 @@ size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status stat
     return count;
 }
 
-void queue_reject_waiting(struct queue *queue, struct requests *finished)
+void proposals_reject_waiting(struct proposal_queue *queue, struct requests *finished)
 {
     expire_waiting(queue, UINT64_MAX, VARVE_MOVED, finished);
 }
 
-void queue_reject_taken(struct queue *queue, size_t index, struct requests *finished)
+void proposals_reject_taken(struct proposal_queue *queue, size_t index, struct requests *finished)
 {
     struct proposal_channel *channel = &queue->channels[index];
     while (channel->barriers.first != NULL)

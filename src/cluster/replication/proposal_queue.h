@@ -71,7 +71,7 @@ struct upload {
 };
 
 /* Zero it, and set the first five members. The last two of them may change at any time. */
-struct queue {
+struct proposal_queue {
     const char *node;
     uint64_t timeout_ms;
     size_t entry_bytes;         /* of the batches and the part of one entry */
@@ -95,7 +95,7 @@ struct queue {
     uint64_t taken_ms;    /* when an entry last took requests */
     size_t last_open_channel;
     uint64_t fastest_ms;   /* about the shortest time that etcd has needed lately; 0: not known */
-    bool is_link_fast;     /* enough for large entries; see queue_measure_link */
+    bool is_link_fast;     /* enough for large entries; see proposals_measure_link */
     uint64_t timed_out_ms; /* the sum of the waits that were in vain since the last response */
 
     struct {
@@ -105,36 +105,36 @@ struct queue {
         uint64_t won_ms; /* when such a batch last won */
     } starved;           /* a batch of any node that keeps losing conflicts, and so has priority */
 };
-void queue_deinit(struct queue *queue); /* it must hold no requests */
+void proposals_deinit(struct proposal_queue *queue); /* it must hold no requests */
 
-/* Stores the encoded batch in the request, for queue_add. Needs no lock. */
-void queue_prepare(struct varve_write_request *request, const struct varve_proposal *proposal);
+/* Stores the encoded batch in the request, for proposals_add. Needs no lock. */
+void proposals_prepare(struct varve_write_request *request, const struct varve_proposal *proposal);
 /* Adds a prepared request, or a barrier. Finishes it with VARVE_NO_SPACE if its puts exceed the
  * write quota. */
-void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
-               struct requests *finished);
+void proposals_add(struct proposal_queue *queue, struct varve_write_request *request,
+                   uint64_t now_ms, struct requests *finished);
 /* Fails the waiting writes whose puts exceed the write quota (this node's share of the free disk
  * space) with VARVE_NO_SPACE. Call it after the quota has shrunk, and right after a change of
  * `entry_bytes`, which decides what is a large batch. */
-void queue_refuse_puts(struct queue *queue, struct requests *finished);
+void proposals_refuse_puts(struct proposal_queue *queue, struct requests *finished);
 
 /* For the barrier thread (read_barrier.c). It takes the reads that wait, or returns false if there
  * are none. Then it either finishes them, which returns their number, or leaves all reads to the
  * next entry. */
-bool queue_take_reads(struct queue *queue);
-size_t queue_finish_reads(struct queue *queue, struct requests *finished);
-void queue_stop_using_barrier_thread(struct queue *queue);
+bool proposals_take_reads(struct proposal_queue *queue);
+size_t proposals_finish_reads(struct proposal_queue *queue, struct requests *finished);
+void proposals_stop_using_barrier_thread(struct proposal_queue *queue);
 
 /* Returns whether the starved batch is one of this node's that has lost so many conflicts. */
-bool queue_gives_priority(const struct queue *queue, uint32_t conflicts);
+bool proposals_gives_priority(const struct proposal_queue *queue, uint32_t conflicts);
 
 /* Returns the first open channel that is free to take requests; REPLICATED_LOG_PROPOSAL_CHANNELS:
  * none. */
-size_t queue_next_channel(const struct queue *queue);
+size_t proposals_next_channel(const struct proposal_queue *queue);
 /* Returns when the next log entry with requests should be sent: `now_ms`, a later time, or
  * UINT64_MAX if nothing can go. It needs a free proposal channel, since each has one entry in
  * flight at a time. */
-uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms);
+uint64_t proposals_due_ms(const struct proposal_queue *queue, uint64_t now_ms);
 
 static inline bool channel_is_awaited(const struct proposal_channel *channel)
 {
@@ -145,46 +145,49 @@ static inline bool channel_is_awaited(const struct proposal_channel *channel)
  * may go now. They count as sent from now on. A channel has one entry in flight at a time, so the
  * outcome of its previous one must be known, and no request may still wait for that.
  * VARVE_NO_MEMORY changes nothing. */
-MUST_CHECK enum varve_status queue_take(struct queue *queue, size_t channel, uint64_t now_ms,
-                                        struct payload *payload);
+MUST_CHECK enum varve_status proposals_take(struct proposal_queue *queue, size_t channel,
+                                            uint64_t now_ms, struct payload *payload);
 
 /* Adapts the number of open proposal channels, each of which may have one entry in flight, to the
  * latency of etcd. It has responded to the entry of `channel` in `took_ms`, with a timeout of
  * `wait_ms`. */
-void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms);
+void proposals_responded(struct proposal_queue *queue, size_t channel, uint64_t took_ms,
+                         uint64_t wait_ms);
 /* Decides whether the way to the log is fast enough for entries of CLUSTER_ENTRY_BYTES_MAX, after
  * one of `bytes` has taken `took_ms`, in all its attempts. The caller adapts `entry_bytes`. */
-void queue_measure_link(struct queue *queue, size_t bytes, uint64_t took_ms);
+void proposals_measure_link(struct proposal_queue *queue, size_t bytes, uint64_t took_ms);
 /* Closes all channels but the first, after an attempt to send has failed. */
-void queue_failed(struct queue *queue);
+void proposals_failed(struct proposal_queue *queue);
 
 /* Returns the timeout for the next attempts to send an entry, after etcd has responded to one in
  * `took_ms`, with a timeout of `wait_ms`. */
-uint64_t queue_wait_after_response(struct queue *queue, size_t channel, uint64_t took_ms,
-                                   uint64_t wait_ms);
+uint64_t proposals_wait_after_response(struct proposal_queue *queue, size_t channel,
+                                       uint64_t took_ms, uint64_t wait_ms);
 /* Returns the timeout for the next attempts, after one has had no response for `wait_ms`. */
-uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms);
+uint64_t proposals_wait_after_timeout(struct proposal_queue *queue, uint64_t wait_ms);
 
 /* Notes that the channel's entry is in the log, or can never get there. */
-void queue_mark_resolved(struct queue *queue, size_t channel);
+void proposals_mark_resolved(struct proposal_queue *queue, size_t channel);
 
 /* Updates the queue after the node has applied a log entry, which any node may have sent. `results`
  * has the outcome of each of its batches. `own_revision` is the entry's revision in etcd if this
  * process has sent it, and otherwise 0. The requests that still wait for the entry move to
  * `finished`. */
-void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own_revision,
-                   const struct varve_applied *results, uint64_t now_ms, struct requests *finished);
+void proposals_applied(struct proposal_queue *queue, const Record__Entry *entry,
+                       uint64_t own_revision, const struct varve_applied *results, uint64_t now_ms,
+                       struct requests *finished);
 
 /* Finishes the requests whose deadline is not after `now_ms`: writes that were sent with
  * VARVE_OUTCOME_UNKNOWN, all others with `status`. Returns their number. */
-size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
-                    struct requests *finished);
+size_t proposals_expire(struct proposal_queue *queue, uint64_t now_ms, enum varve_status status,
+                        struct requests *finished);
 
 /* Finishes all requests that no entry has taken with VARVE_MOVED: the list of tokens has
  * changed. */
-void queue_reject_waiting(struct queue *queue, struct requests *finished);
+void proposals_reject_waiting(struct proposal_queue *queue, struct requests *finished);
 /* Finishes the requests of a channel's entry with VARVE_MOVED: etcd has refused that entry, because
  * the list of tokens has changed. */
-void queue_reject_taken(struct queue *queue, size_t channel, struct requests *finished);
+void proposals_reject_taken(struct proposal_queue *queue, size_t channel,
+                            struct requests *finished);
 
 #endif

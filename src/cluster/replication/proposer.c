@@ -15,6 +15,7 @@
 #include "cluster/replication/tokens.h"
 #include "cluster/supervision/members.h"
 #include "format/format_version.h"
+#include "os/clock.h"
 #include "os/env.h"
 #include "os/mutex.h"
 
@@ -335,7 +336,7 @@ static void handle_failed_attempt(struct proposer *proposer, enum varve_status s
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
-    queue_failed(&cluster->mu.queue);
+    proposals_failed(&cluster->mu.queue);
     cluster->mu.proposed.is_resending = true;
     if (status != VARVE_CANCELLED) /* an interrupted call says nothing about etcd */
         cluster->mu.proposed.is_etcd_full = replicated_log_is_over_quota(&proposer->link.channel);
@@ -346,7 +347,7 @@ static void handle_failed_attempt(struct proposer *proposer, enum varve_status s
     const bool is_first = proposer->link.member_index + 1 != cluster->mu.proposed.counted_timeout;
     if (status == VARVE_BUSY && is_first) {
         cluster->mu.proposed.counted_timeout = proposer->link.member_index + 1;
-        atomic_store(&cluster->wait_ms, queue_wait_after_timeout(&cluster->mu.queue, wait_ms));
+        atomic_store(&cluster->wait_ms, proposals_wait_after_timeout(&cluster->mu.queue, wait_ms));
     }
     mutex_unlock(&cluster->mu.lock);
     link_fail_over(&proposer->link, status);
@@ -358,9 +359,9 @@ static void adapt_to_response(struct proposer *proposer, uint64_t wait_ms)
     struct cluster *cluster = proposer->cluster;
     const uint64_t took_ms = monotonic_ms() - proposer->proposed_ms;
     mutex_lock(&cluster->mu.lock);
-    queue_responded(&cluster->mu.queue, proposer->channel, took_ms, wait_ms);
-    atomic_store(&cluster->wait_ms, queue_wait_after_response(&cluster->mu.queue, proposer->channel,
-                                                              took_ms, wait_ms));
+    proposals_responded(&cluster->mu.queue, proposer->channel, took_ms, wait_ms);
+    atomic_store(&cluster->wait_ms, proposals_wait_after_response(
+                                        &cluster->mu.queue, proposer->channel, took_ms, wait_ms));
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -405,7 +406,7 @@ static enum varve_status reject_for_new_tokens(struct proposer *proposer)
     RETURN_UNLESS_OK(link_refresh_tokens(&proposer->link, &revision));
 
     mutex_lock(&cluster->mu.lock);
-    queue_reject_taken(&cluster->mu.queue, proposer->channel, &finished);
+    proposals_reject_taken(&cluster->mu.queue, proposer->channel, &finished);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
     proposer->tokens_revision = revision;
@@ -524,14 +525,15 @@ static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_
 static uint64_t due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
     REQUIRES(proposer->cluster->mu.lock)
 {
-    const struct queue *queue = &proposer->cluster->mu.queue;
+    const struct proposal_queue *queue = &proposer->cluster->mu.queue;
     if (proposer->is_claim)
         return now_ms;
     const uint64_t due_ms =
         proposer->channel == 0 ? heartbeat_due_ms_locked(proposer, now_ms) : now_ms + IDLE_MS;
-    if (queue_next_channel(queue) != proposer->channel) /* it is not its turn to take requests */
+    if (proposals_next_channel(queue) !=
+        proposer->channel) /* it is not its turn to take requests */
         return due_ms;
-    return min_u64(due_ms, queue_due_ms(queue, now_ms));
+    return min_u64(due_ms, proposals_due_ms(queue, now_ms));
 }
 
 /* Sleeps until the channel has an entry to send. Returns false if the node stops. */
@@ -562,12 +564,12 @@ static bool wait_until_due(struct proposer *proposer)
 static enum varve_status take_requests_if_due(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
-    struct queue *queue = &cluster->mu.queue;
+    struct proposal_queue *queue = &cluster->mu.queue;
     mutex_lock(&cluster->mu.lock);
     const uint64_t now_ms = monotonic_ms();
     enum varve_status status = VARVE_END;
     if (due_ms_locked(proposer, now_ms) <= now_ms)
-        status = queue_take(queue, proposer->channel, now_ms, &proposer->payload);
+        status = proposals_take(queue, proposer->channel, now_ms, &proposer->payload);
     if (status == VARVE_OK) {
         proposer->number = queue->last_number;
         proposer->sent_ms = now_ms;
@@ -641,9 +643,9 @@ static void release_channel(struct proposer *proposer, uint64_t revision)
         cluster->mu.stats.entries_proposed++;
     cluster->mu.proposed.is_resending = cluster->mu.proposed.is_etcd_full = false;
 
-    queue_measure_link(&cluster->mu.queue, proposer->payload.bytes.size,
-                       monotonic_ms() - proposer->sent_ms);
-    queue_mark_resolved(&cluster->mu.queue, proposer->channel);
+    proposals_measure_link(&cluster->mu.queue, proposer->payload.bytes.size,
+                           monotonic_ms() - proposer->sent_ms);
+    proposals_mark_resolved(&cluster->mu.queue, proposer->channel);
     node_wake_channel_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
 }

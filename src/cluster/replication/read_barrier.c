@@ -12,6 +12,7 @@
 #include "cluster/replication/node_shared.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
+#include "os/clock.h"
 
 #define PAUSE_MS 1000u /* between two searches for a follower */
 #define VOTERS_MAX 3u
@@ -162,7 +163,7 @@ static bool take_reads(struct cluster *cluster)
 {
     mutex_lock(&cluster->mu.lock);
     cluster->mu.queue.has_barrier_thread = true;
-    while (!node_stop_requested(cluster) && !queue_take_reads(&cluster->mu.queue))
+    while (!node_stop_requested(cluster) && !proposals_take_reads(&cluster->mu.queue))
         cond_wait(&cluster->mu.barrier_wake, &cluster->mu.lock);
     mutex_unlock(&cluster->mu.lock);
     return !node_stop_requested(cluster);
@@ -190,9 +191,9 @@ static bool serve_reads(struct barrier_thread *thread)
     struct requests finished = {0};
     mutex_lock(&cluster->mu.lock);
     if (status == VARVE_OK && await_applier_locked(thread, version)) {
-        cluster->mu.stats.follower_reads += queue_finish_reads(&cluster->mu.queue, &finished);
+        cluster->mu.stats.follower_reads += proposals_finish_reads(&cluster->mu.queue, &finished);
     } else {
-        queue_stop_using_barrier_thread(&cluster->mu.queue);
+        proposals_stop_using_barrier_thread(&cluster->mu.queue);
         node_wake_channel_locked(cluster);
     }
     mutex_unlock(&cluster->mu.lock);

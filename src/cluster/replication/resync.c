@@ -11,6 +11,7 @@
 #include "cluster/replication/node_shared.h"
 #include "cluster/replication/peer_fetch.h"
 #include "cluster/replication/thread_entry_points.h"
+#include "os/clock.h"
 #include "os/env.h"
 
 #define ROUND_MS 250u

@@ -6,6 +6,7 @@
 
 #include "cluster/replication/etcd_link.h"
 #include "cluster/replication/node_shared.h"
+#include "os/clock.h"
 
 #define POLL_MS 50u
 #define CONFIRM_MS 6000u /* two idle heartbeats; a node that takes longer counts as unreachable */
@@ -33,7 +34,7 @@ static enum varve_status adopt_list(struct cluster *cluster,
     mutex_lock(&cluster->mu.lock);
     cluster->mu.tokens.revision = list->revision;
     cluster->mu.tokens.generation = list->read_revision;
-    queue_reject_waiting(&cluster->mu.queue, finished);
+    proposals_reject_waiting(&cluster->mu.queue, finished);
     mutex_unlock(&cluster->mu.lock);
     return VARVE_OK;
 }

@@ -16,7 +16,8 @@
 
 #include "base/minmax.h"
 #include "cluster/supervision/etcd_program.h"
-#include "os/mutex.h"
+#include "os/clock.h"
+#include "os/thread.h"
 
 #define VARIABLES_MAX 40u
 #define QUOTA_FACTOR 16u /* of keep_bytes; four times as much as at which puts are refused */
@@ -31,7 +32,7 @@
 
 /* Settings */
 
-uint64_t child_quota_bytes(const struct cluster_options *node)
+uint64_t child_process_quota_bytes(const struct cluster_options *node)
 {
     return max_u64(QUOTA_FACTOR * node->keep_bytes, QUOTA_BYTES_MIN);
 }
@@ -88,7 +89,7 @@ static enum varve_status write_variables(const struct child_options *options, ui
         "ETCD_LOGGER=zap\nETCD_LOG_LEVEL=warn\nETCD_LOG_OUTPUTS=stderr\n"
         /* etcd 3.4 does not start on arm64 without this. */
         "ETCD_UNSUPPORTED_ARCH=arm64\n",
-        election_ms, election_ms / 10, child_quota_bytes(node), experimental, experimental);
+        election_ms, election_ms / 10, child_process_quota_bytes(node), experimental, experimental);
 }
 
 /* Turns the lines of `text` into an array like environ. No setting contains a line feed. */
@@ -171,7 +172,7 @@ static json_t *parse_line(const char *line)
 
 /* Copies a line of etcd's output into varved's log, and remembers it as the likely reason if etcd
  * exits. */
-static void handle_output_line(struct child *child, const char *line)
+static void handle_output_line(struct child_process *child, const char *line)
 {
     char text[CHILD_WORDS_BYTES];
     json_t *object = parse_line(line);
@@ -211,7 +212,7 @@ static void handle_output_line(struct child *child, const char *line)
  * the output shows that etcd has exited. */
 static void *output_reader_main(void *context)
 {
-    struct child *child = context;
+    struct child_process *child = context;
     char piece[LINE_BYTES], line[LINE_BYTES];
     size_t size = 0;
     for (;;) {
@@ -267,7 +268,7 @@ static _Noreturn void exec_etcd(const struct child_options *options, char **vari
     _exit(EXIT_CANNOT_EXECUTE);
 }
 
-static void kill_and_wait(struct child *child)
+static void kill_and_wait(struct child_process *child)
 {
     kill(child->pid, SIGKILL);
     while (waitpid(child->pid, NULL, 0) < 0 && errno == EINTR)
@@ -277,7 +278,7 @@ static void kill_and_wait(struct child *child)
 
 /* Forks and executes etcd with the environment `variables`, and starts the thread that reads its
  * output from a pipe. After a failure no process is left. */
-static enum varve_status spawn(struct child *child, const struct child_options *options,
+static enum varve_status spawn(struct child_process *child, const struct child_options *options,
                                char **variables)
 {
     int fds[2];
@@ -294,8 +295,8 @@ static enum varve_status spawn(struct child *child, const struct child_options *
 
     if (status == VARVE_OK) {
         /* Only the rate limit of the log carries over from the previous process. */
-        *child = (struct child){child->log, pid, .output_fd = fds[0], .minute_ms = child->minute_ms,
-                                .lines = child->lines};
+        *child = (struct child_process){child->log, pid, .output_fd = fds[0],
+                                        .minute_ms = child->minute_ms, .lines = child->lines};
         status = thread_start(&child->reader, output_reader_main, child);
         if (status == VARVE_OK)
             pthread_setname_np(child->reader, "cluster-etcd");
@@ -307,8 +308,9 @@ static enum varve_status spawn(struct child *child, const struct child_options *
     return status;
 }
 
-enum varve_status child_start(struct child *child, const struct child_options *options,
-                              struct varve_error *ret_error)
+enum varve_status child_process_start(struct child_process *child,
+                                      const struct child_options *options,
+                                      struct varve_error *ret_error)
 {
     struct buf text = {0};
     char *variables[VARIABLES_MAX];
@@ -330,12 +332,12 @@ enum varve_status child_start(struct child *child, const struct child_options *o
     return VARVE_OK;
 }
 
-bool child_has_exited(struct child *child)
+bool child_process_has_exited(struct child_process *child)
 {
     return child->pid != 0 && atomic_load(&child->has_closed);
 }
 
-uint64_t child_read_bytes(const struct child *child)
+uint64_t child_process_read_bytes(const struct child_process *child)
 {
     char path[32];
     snprintf(path, sizeof path, "/proc/%d/io", (int)child->pid);
@@ -353,7 +355,7 @@ uint64_t child_read_bytes(const struct child *child)
     return count == 2 ? by_calls + from_disk : 0;
 }
 
-void child_stop(struct child *child)
+void child_process_stop(struct child_process *child)
 {
     if (child->pid == 0)
         return;
@@ -361,7 +363,7 @@ void child_stop(struct child *child)
     /* Nobody has waited for the process yet, so its number cannot be another one's. */
     kill(child->pid, SIGTERM);
     const uint64_t until_ms = monotonic_ms() + STOP_MS;
-    while (!child_has_exited(child) && monotonic_ms() < until_ms)
+    while (!child_process_has_exited(child) && monotonic_ms() < until_ms)
         sleep_us(STOP_POLL_US);
     kill_and_wait(child);
 

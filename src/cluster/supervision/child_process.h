@@ -25,7 +25,7 @@ enum child_failure {
 };
 
 /* Zero it, and set `log`. */
-struct child {
+struct child_process {
     const struct log *log; /* borrowed; gets etcd's warnings */
     pid_t pid;             /* 0: there is no process */
 
@@ -48,22 +48,23 @@ struct child_options {
 };
 
 /* How large etcd's database may get before it raises its alarm NOSPACE. */
-uint64_t child_quota_bytes(const struct cluster_options *node);
+uint64_t child_process_quota_bytes(const struct cluster_options *node);
 
 /* Starts etcd. VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_NO_THREADS, VARVE_IO. If the program cannot
  * be executed, this succeeds, and the child exits at once. */
-MUST_CHECK enum varve_status child_start(struct child *child, const struct child_options *options,
-                                         struct varve_error *ret_error);
+MUST_CHECK enum varve_status child_process_start(struct child_process *child,
+                                                 const struct child_options *options,
+                                                 struct varve_error *ret_error);
 
-/* True if there is a process, and it has exited. Call child_stop then. */
-bool child_has_exited(struct child *child);
+/* True if there is a process, and it has exited. Call child_process_stop then. */
+bool child_process_has_exited(struct child_process *child);
 
 /* Returns how many bytes the process has read so far, from the network and from files. Returns 0 if
  * the kernel does not say. */
-uint64_t child_read_bytes(const struct child *child);
+uint64_t child_process_read_bytes(const struct child_process *child);
 
 /* Asks etcd to stop, kills it after a few seconds, and waits for it. `last_words` and `failure` can
  * be read afterwards. Does nothing without a process. */
-void child_stop(struct child *child);
+void child_process_stop(struct child_process *child);
 
 #endif

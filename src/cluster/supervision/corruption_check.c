@@ -8,6 +8,7 @@
 
 #include "base/minmax.h"
 #include "cluster/etcd/replicated_log.h"
+#include "os/clock.h"
 
 struct voter {
     const struct cluster_member *listed;

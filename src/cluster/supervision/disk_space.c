@@ -11,6 +11,7 @@
 
 #include "base/minmax.h"
 #include "cluster/supervision/members_thread.h"
+#include "os/clock.h"
 #include "os/env.h"
 
 #define WAL_FILE_BYTES ((uint64_t)64 << 20) /* etcd preallocates two of these */
@@ -26,7 +27,7 @@ static uint64_t free_bytes_at(const char *path)
 
 bool space_is_short(const struct members *members)
 {
-    return free_bytes_at(members->folder.path) < WAL_FILE_BYTES;
+    return free_bytes_at(members->etcd_dir.path) < WAL_FILE_BYTES;
 }
 
 struct folder_size {
@@ -58,7 +59,7 @@ static uint64_t sum_file_sizes(const char *path, const char *prefix)
 uint64_t space_incoming_snapshot_bytes(const struct members *members)
 {
     char path[PATH_MAX];
-    snprintf(path, sizeof path, "%s/data/member/snap", members->folder.path);
+    snprintf(path, sizeof path, "%s/data/member/snap", members->etcd_dir.path);
     return sum_file_sizes(path, "tmp");
 }
 
@@ -93,12 +94,12 @@ static enum varve_status check_disk(const char *path, uint64_t bytes, struct var
 
 enum varve_status space_check_for_etcd(const char *data_dir, struct varve_error *ret_error)
 {
-    struct etcd_dir folder;
+    struct etcd_dir etcd_dir;
     struct varve_error shortage = {0};
-    etcd_dir_locate(&folder, data_dir);
+    etcd_dir_locate(&etcd_dir, data_dir);
 
     /* A folder that does not exist yet is going to be on the disk of its parent. */
-    const char *path = access(folder.path, F_OK) == 0 ? folder.path : dirname(folder.path);
+    const char *path = access(etcd_dir.path, F_OK) == 0 ? etcd_dir.path : dirname(etcd_dir.path);
     if (check_disk(path, 2 * WAL_FILE_BYTES, &shortage) == VARVE_OK)
         return VARVE_OK;
     return error_set(ret_error, VARVE_NO_SPACE, "the disk of %s has too little space for etcd: %s",
@@ -113,9 +114,9 @@ enum varve_status space_check(struct members *members, struct contact *source, b
         source, admin_status(&source->channel, monotonic_ms() + ROUND_CALL_MS, &source->status));
     const uint64_t store_bytes = needs_store ? store_bytes_needed(members, source) : 0;
     uint64_t etcd_bytes = 2 * WAL_FILE_BYTES + source->status.file_bytes;
-    if (etcd_dir_shares_disk(&members->folder, members->options.data_dir))
+    if (etcd_dir_shares_disk(&members->etcd_dir, members->options.data_dir))
         etcd_bytes += store_bytes;
 
-    RETURN_UNLESS_OK(check_disk(members->folder.path, etcd_bytes, ret_error));
+    RETURN_UNLESS_OK(check_disk(members->etcd_dir.path, etcd_bytes, ret_error));
     return check_disk(members->options.data_dir, store_bytes, ret_error);
 }

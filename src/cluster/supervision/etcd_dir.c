@@ -28,54 +28,54 @@ static enum varve_status fail_with_errno(const char *path, const char *what,
                           strerror(errno));
 }
 
-static const char *path_of(const struct etcd_dir *folder, const char *name, char ret_path[PATH_MAX])
+static const char *path_of(const struct etcd_dir *dir, const char *name, char ret_path[PATH_MAX])
 {
-    snprintf(ret_path, PATH_MAX, "%s/%.24s", folder->path, name);
+    snprintf(ret_path, PATH_MAX, "%s/%.24s", dir->path, name);
     return ret_path;
 }
 
-void etcd_dir_locate(struct etcd_dir *folder, const char *data_dir)
+void etcd_dir_locate(struct etcd_dir *dir, const char *data_dir)
 {
     size_t size = strlen(data_dir);
     while (size > 1 && data_dir[size - 1] == '/')
         size--;
-    snprintf(folder->path, sizeof folder->path, "%.*s-etcd", (int)size, data_dir);
-    path_of(folder, "data", folder->data_path);
-    folder->fd = -1;
+    snprintf(dir->path, sizeof dir->path, "%.*s-etcd", (int)size, data_dir);
+    path_of(dir, "data", dir->data_path);
+    dir->fd = -1;
 }
 
-enum varve_status etcd_dir_open(struct etcd_dir *folder, struct varve_error *ret_error)
+enum varve_status etcd_dir_open(struct etcd_dir *dir, struct varve_error *ret_error)
 {
-    if (mkdir(folder->path, 0700) != 0 && errno != EEXIST)
-        return fail_with_errno(folder->path, "create the folder for etcd", ret_error);
-    folder->fd = env_posix_open_dir(folder->path);
-    if (folder->fd < 0)
-        return fail_with_errno(folder->path, "open the folder for etcd", ret_error);
-    if (flock(folder->fd, LOCK_EX | LOCK_NB) != 0)
-        return error_set_path(ret_error, VARVE_LOCKED, folder->path,
+    if (mkdir(dir->path, 0700) != 0 && errno != EEXIST)
+        return fail_with_errno(dir->path, "create the folder for etcd", ret_error);
+    dir->fd = env_posix_open_dir(dir->path);
+    if (dir->fd < 0)
+        return fail_with_errno(dir->path, "open the folder for etcd", ret_error);
+    if (flock(dir->fd, LOCK_EX | LOCK_NB) != 0)
+        return error_set_path(ret_error, VARVE_LOCKED, dir->path,
                               "another process uses the folder for etcd: %s", strerror(errno));
 
     /* Sync the parent directory. etcd syncs what it creates, but not the entry of this folder. */
     char parent[PATH_MAX];
-    const enum varve_status status = env_sync_dir(env_posix(), path_of(folder, "..", parent));
+    const enum varve_status status = env_sync_dir(env_posix(), path_of(dir, "..", parent));
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, parent, "cannot sync it: %s",
                               status_reason(status));
     return VARVE_OK;
 }
 
-void etcd_dir_close(struct etcd_dir *folder)
+void etcd_dir_close(struct etcd_dir *dir)
 {
-    if (folder->fd >= 0)
-        close(folder->fd);
-    folder->fd = -1;
+    if (dir->fd >= 0)
+        close(dir->fd);
+    dir->fd = -1;
 }
 
-bool etcd_dir_has_data(const struct etcd_dir *folder)
+bool etcd_dir_has_data(const struct etcd_dir *dir)
 {
     /* etcd creates the folder of its WAL under another name, and renames it when it is complete. */
     char path[PATH_MAX];
-    DIR *wal = opendir(path_of(folder, "data/member/wal", path));
+    DIR *wal = opendir(path_of(dir, "data/member/wal", path));
     if (wal == NULL)
         return errno != ENOENT;
 
@@ -91,11 +91,10 @@ bool etcd_dir_has_data(const struct etcd_dir *folder)
     return has_data;
 }
 
-bool etcd_dir_shares_disk(const struct etcd_dir *folder, const char *data_dir)
+bool etcd_dir_shares_disk(const struct etcd_dir *dir, const char *data_dir)
 {
     struct stat store, etcd;
-    return stat(data_dir, &store) != 0 || fstat(folder->fd, &etcd) != 0 ||
-           store.st_dev == etcd.st_dev;
+    return stat(data_dir, &store) != 0 || fstat(dir->fd, &etcd) != 0 || store.st_dev == etcd.st_dev;
 }
 
 /* The membership */
@@ -126,14 +125,14 @@ static bool decode_membership(const json_t *root, struct membership *ret_members
     return true;
 }
 
-enum varve_status etcd_dir_read(const struct etcd_dir *folder, struct membership *ret_membership,
+enum varve_status etcd_dir_read(const struct etcd_dir *dir, struct membership *ret_membership,
                                 struct varve_error *ret_error)
 {
     char path[PATH_MAX];
     struct buf text = {0};
     memset(ret_membership, 0, sizeof *ret_membership);
-    enum varve_status status = secret_file_read(path_of(folder, MEMBERS_FILE, path),
-                                                SECRET_FILE_ANY, FILE_BYTES_MAX, &text, ret_error);
+    enum varve_status status = secret_file_read(path_of(dir, MEMBERS_FILE, path), SECRET_FILE_ANY,
+                                                FILE_BYTES_MAX, &text, ret_error);
     if (status == VARVE_OK) {
         json_t *root = json_loadb((const char *)text.data, text.size, 0, NULL);
         if (!decode_membership(root, ret_membership))
@@ -171,7 +170,7 @@ static json_t *encode_membership(const struct membership *membership)
                      membership->is_replacing, "members", members);
 }
 
-enum varve_status etcd_dir_write(const struct etcd_dir *folder, const struct membership *membership,
+enum varve_status etcd_dir_write(const struct etcd_dir *dir, const struct membership *membership,
                                  struct varve_error *ret_error)
 {
     json_t *root = encode_membership(membership);
@@ -182,7 +181,7 @@ enum varve_status etcd_dir_write(const struct etcd_dir *folder, const struct mem
 
     char path[PATH_MAX];
     const enum varve_status status = env_replace_file(
-        env_posix(), folder->path, path_of(folder, MEMBERS_FILE, path), varve_slice_str(text));
+        env_posix(), dir->path, path_of(dir, MEMBERS_FILE, path), varve_slice_str(text));
     free(text);
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, path, "cannot write it: %s",
@@ -197,43 +196,40 @@ static int remove_entry(const char *path, const struct stat *info, int type, str
     return remove(path);
 }
 
-enum varve_status etcd_dir_discard_data(const struct etcd_dir *folder,
-                                        struct varve_error *ret_error)
+enum varve_status etcd_dir_discard_data(const struct etcd_dir *dir, struct varve_error *ret_error)
 {
-    if (nftw(folder->data_path, remove_entry, WALK_FDS, FTW_DEPTH | FTW_PHYS) != 0 &&
-        errno != ENOENT)
-        return fail_with_errno(folder->data_path, "remove it", ret_error);
+    if (nftw(dir->data_path, remove_entry, WALK_FDS, FTW_DEPTH | FTW_PHYS) != 0 && errno != ENOENT)
+        return fail_with_errno(dir->data_path, "remove it", ret_error);
     return VARVE_OK;
 }
 
-enum varve_status etcd_dir_put_data_aside(const struct etcd_dir *folder,
-                                          struct varve_error *ret_error)
+enum varve_status etcd_dir_put_data_aside(const struct etcd_dir *dir, struct varve_error *ret_error)
 {
     char name[32];
     struct stat info;
     unsigned number = 1;
     do
         snprintf(name, sizeof name, "data.old-%u", number++);
-    while (fstatat(folder->fd, name, &info, AT_SYMLINK_NOFOLLOW) == 0);
+    while (fstatat(dir->fd, name, &info, AT_SYMLINK_NOFOLLOW) == 0);
 
-    if (renameat(folder->fd, "data", folder->fd, name) != 0) {
+    if (renameat(dir->fd, "data", dir->fd, name) != 0) {
         if (errno == ENOENT) /* there is no data */
             return VARVE_OK;
-        return fail_with_errno(folder->data_path, "put it aside", ret_error);
+        return fail_with_errno(dir->data_path, "put it aside", ret_error);
     }
-    if (fsync(folder->fd) != 0)
-        return fail_with_errno(folder->path, "sync it", ret_error);
+    if (fsync(dir->fd) != 0)
+        return fail_with_errno(dir->path, "sync it", ret_error);
     return VARVE_OK;
 }
 
-enum varve_status etcd_dir_clear(const struct etcd_dir *folder, struct varve_error *ret_error)
+enum varve_status etcd_dir_clear(const struct etcd_dir *dir, struct varve_error *ret_error)
 {
     char file[PATH_MAX];
-    path_of(folder, MEMBERS_FILE, file);
+    path_of(dir, MEMBERS_FILE, file);
 
     /* The data goes first. A membership without data counts for nothing, so a crash is harmless. */
-    RETURN_UNLESS_OK(etcd_dir_put_data_aside(folder, ret_error));
-    if ((unlinkat(folder->fd, MEMBERS_FILE, 0) != 0 && errno != ENOENT) || fsync(folder->fd) != 0)
+    RETURN_UNLESS_OK(etcd_dir_put_data_aside(dir, ret_error));
+    if ((unlinkat(dir->fd, MEMBERS_FILE, 0) != 0 && errno != ENOENT) || fsync(dir->fd) != 0)
         return fail_with_errno(file, "remove it", ret_error);
     return VARVE_OK;
 }

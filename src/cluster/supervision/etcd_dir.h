@@ -29,38 +29,38 @@ struct membership {
 };
 
 /* Sets the paths. That is enough for the functions that only read. */
-void etcd_dir_locate(struct etcd_dir *folder, const char *data_dir);
+void etcd_dir_locate(struct etcd_dir *dir, const char *data_dir);
 /* Creates the folder if it is missing, and locks it. VARVE_LOCKED. */
-MUST_CHECK enum varve_status etcd_dir_open(struct etcd_dir *folder, struct varve_error *ret_error);
-void etcd_dir_close(struct etcd_dir *folder);
+MUST_CHECK enum varve_status etcd_dir_open(struct etcd_dir *dir, struct varve_error *ret_error);
+void etcd_dir_close(struct etcd_dir *dir);
 
 /* Returns whether the folder has the data of a member of etcd, by a file of its WAL. Also true if
  * that cannot be found out. */
-bool etcd_dir_has_data(const struct etcd_dir *folder);
+bool etcd_dir_has_data(const struct etcd_dir *dir);
 
 /* True if the open folder is on the disk of this store, or if that is unknown. Thread safe. */
-bool etcd_dir_shares_disk(const struct etcd_dir *folder, const char *data_dir);
+bool etcd_dir_shares_disk(const struct etcd_dir *dir, const char *data_dir);
 
 /* Reads the saved membership. Zeroes it if there is no file, and if the file is malformed, which
  * gives VARVE_CORRUPT. */
-MUST_CHECK enum varve_status etcd_dir_read(const struct etcd_dir *folder,
+MUST_CHECK enum varve_status etcd_dir_read(const struct etcd_dir *dir,
                                            struct membership *ret_membership,
                                            struct varve_error *ret_error);
 /* Saves the membership, atomically and durably. */
-MUST_CHECK enum varve_status etcd_dir_write(const struct etcd_dir *folder,
+MUST_CHECK enum varve_status etcd_dir_write(const struct etcd_dir *dir,
                                             const struct membership *membership,
                                             struct varve_error *ret_error);
 
 /* For the following ones, the folder is open and etcd has exited. No data is no failure. */
 
 /* Renames etcd's data to the first name data.old-N that is free. */
-MUST_CHECK enum varve_status etcd_dir_put_data_aside(const struct etcd_dir *folder,
+MUST_CHECK enum varve_status etcd_dir_put_data_aside(const struct etcd_dir *dir,
                                                      struct varve_error *ret_error);
 /* Deletes etcd's data. That is only for a learner, on whose data no write has ever depended. */
-MUST_CHECK enum varve_status etcd_dir_discard_data(const struct etcd_dir *folder,
+MUST_CHECK enum varve_status etcd_dir_discard_data(const struct etcd_dir *dir,
                                                    struct varve_error *ret_error);
 /* Puts etcd's data aside, and forgets the membership. */
-MUST_CHECK enum varve_status etcd_dir_clear(const struct etcd_dir *folder,
+MUST_CHECK enum varve_status etcd_dir_clear(const struct etcd_dir *dir,
                                             struct varve_error *ret_error);
 
 #endif

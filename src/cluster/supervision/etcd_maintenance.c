@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "client/request.h"
+#include "os/clock.h"
 
 #define LEARNER_TIMEOUTS 12u /* times cluster_timeout, so a minute by default */
 #define FOREIGN_TIMEOUTS 2u
@@ -58,7 +59,7 @@ static void clear_space_alarm(struct members *members)
     struct contact *own = contact_open(members, members->nearest[0]);
     struct grpc_channel *channel = &own->channel;
     const uint64_t until_ms = monotonic_ms() + DEFRAGMENT_MS;
-    const uint64_t quota_bytes = child_quota_bytes(&members->options);
+    const uint64_t quota_bytes = child_process_quota_bytes(&members->options);
     enum varve_status status = admin_defragment(channel, until_ms);
     if (status == VARVE_OK)
         status = admin_status(channel, monotonic_ms() + ROUND_CALL_MS, &own->status);

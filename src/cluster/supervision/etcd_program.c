@@ -8,7 +8,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/supervision/hosts.h"
-#include "os/subprocess.h"
+#include "os/process/subprocess.h"
 #include "os/system_info.h"
 
 #define BUNDLED_PROGRAM "../libexec/varved/etcd" /* from the folder of varved */

@@ -12,12 +12,13 @@
 #include <stdlib.h>
 
 #include "cluster/etcd/replicated_log.h"
+#include "os/clock.h"
 
 #define MISSED_LISTS_MIN 2u /* before a vote counts as lost; one may be due to an election */
 #define WARN_EVERY_MS 15000u
 
 /* What a round has found out so far, for its later steps. */
-struct findings {
+struct join_findings {
     enum members_store store; /* this and `history` are set in JOIN_WITHOUT_DATA */
     uint64_t history;
     struct contact *source; /* the member that has given `list`; NULL: none has */
@@ -187,7 +188,7 @@ static bool save_membership(struct members *members)
 {
     struct varve_error error = {0};
     members->is_unsaved =
-        etcd_dir_write(&members->folder, &members->membership, &error) != VARVE_OK;
+        etcd_dir_write(&members->etcd_dir, &members->membership, &error) != VARVE_OK;
     if (members->is_unsaved)
         report_waiting(members, waits_for_child, "%s: %s", error.path, error.text);
     return !members->is_unsaved;
@@ -213,7 +214,7 @@ static void start_child(struct members *members, bool is_new)
     }
 
     const struct child_options options = {.program = members->program,
-                                          .data_path = members->folder.data_path,
+                                          .data_path = members->etcd_dir.data_path,
                                           .node = &members->options,
                                           .own = &members->own,
                                           .initial_cluster = (const char *)initial.data,
@@ -223,7 +224,7 @@ static void start_child(struct members *members, bool is_new)
     corruption_check_forget_own(members);
     members->diverged_rounds = 0;
     if (status == VARVE_OK)
-        status = child_start(&members->child, &options, &error);
+        status = child_process_start(&members->child, &options, &error);
     else
         status = error_no_memory(&error);
     buf_deinit(&initial);
@@ -237,7 +238,7 @@ static void start_child(struct members *members, bool is_new)
  * start. Several exits in a row with damaged data lead to a replacement of the member. */
 static void reap_child(struct members *members)
 {
-    child_stop(&members->child);
+    child_process_stop(&members->child);
     atomic_store(&members->has_vote, false);
     members->view.restarts++;
     log_write(&members->options.log, VARVE_LOG_WARNING, "etcd has exited; its last output: %s",
@@ -255,7 +256,7 @@ static void reap_child(struct members *members)
         reason = etcd_is_too_old;
     else if (members->damaged_exits >= JOIN_DAMAGED_EXITS_MIN)
         reason = waits_for_replacement;
-    report_waiting(members, reason, "%s: %s", members->folder.path, members->child.last_words);
+    report_waiting(members, reason, "%s: %s", members->etcd_dir.path, members->child.last_words);
     join_pause_starts(members, monotonic_ms());
 }
 
@@ -284,9 +285,9 @@ static bool forget_member(struct members *members)
      * on its data. */
     enum varve_status status = VARVE_OK;
     if (join_was_voter(members))
-        status = etcd_dir_put_data_aside(&members->folder, &error);
+        status = etcd_dir_put_data_aside(&members->etcd_dir, &error);
     else
-        status = etcd_dir_discard_data(&members->folder, &error);
+        status = etcd_dir_discard_data(&members->etcd_dir, &error);
     if (status != VARVE_OK) {
         report_waiting(members, waits_for_child, "%s: %s", error.path, error.text);
         return false;
@@ -521,7 +522,7 @@ static bool check_history(struct members *members, struct contact *source, uint6
 /* Forgets this machine's earlier member of etcd, which must not run without its data, and decides
  * how to get a new one. Returns the next state: JOIN_CREATING or JOIN_SEARCHING, or JOIN_IDLE after
  * a failure. */
-static enum join_state reset_membership(struct members *members, struct findings *found)
+static enum join_state reset_membership(struct members *members, struct join_findings *found)
 {
     if (!forget_member(members))
         return JOIN_IDLE;
@@ -538,7 +539,7 @@ static enum join_state reset_membership(struct members *members, struct findings
 
 /* Finds the cluster, whose members it puts into `found`, and checks that this machine's store
  * and disks allow a join. Returns the next state, or JOIN_IDLE if the machine cannot join now. */
-static enum join_state search_cluster(struct members *members, struct findings *found)
+static enum join_state search_cluster(struct members *members, struct join_findings *found)
 {
     const enum members_store store = found->store;
     struct contact *source = NULL;
@@ -595,7 +596,7 @@ static void start_etcd_unless_clone(struct members *members)
 static void treat_data_as_damaged(struct members *members)
 {
     members->damaged_exits = JOIN_DAMAGED_EXITS_MIN;
-    report_waiting(members, waits_for_replacement, "%s has vanished", members->folder.data_path);
+    report_waiting(members, waits_for_replacement, "%s has vanished", members->etcd_dir.data_path);
 }
 
 static void stop_as_removed(struct members *members)
@@ -630,7 +631,7 @@ static void remove_damaged_member(struct members *members, struct contact *sourc
         log_write(&members->options.log, VARVE_LOG_WARNING,
                   "removed the damaged member %" PRIx64 "; its data is put aside in %s, and this "
                   "node joins as a new member",
-                  own_id, members->folder.path);
+                  own_id, members->etcd_dir.path);
     else
         report_contact_failure(members, waits_for_replacement, source);
 }
@@ -828,10 +829,10 @@ static void stop_diverged_etcd(struct members *members)
     log_write(&members->options.log, VARVE_LOG_WARNING,
               "this node's etcd differs from a majority of the members; stopping it");
     atomic_store(&members->has_vote, false);
-    child_stop(&members->child);
+    child_process_stop(&members->child);
     members->damaged_exits = JOIN_DAMAGED_EXITS_MIN;
     members->start_due_ms = monotonic_ms() + JOIN_START_PAUSE_MS_MAX;
-    report_waiting(members, waits_for_replacement, "%s", members->folder.path);
+    report_waiting(members, waits_for_replacement, "%s", members->etcd_dir.path);
 }
 
 /* Keeps the node from being ready while this machine's etcd runs, but is not known to have the same
@@ -855,7 +856,7 @@ static void withhold_readiness(struct members *members, const struct member_list
      * the majority. A restart hands the lead to another member. */
     if (is_disputed && probe_own_state(members) == MEMBER_LEADER && !members->has_yielded_lead) {
         members->has_yielded_lead = true;
-        child_stop(&members->child);
+        child_process_stop(&members->child);
     }
 }
 
@@ -875,7 +876,7 @@ static void explain_missing_list(struct members *members)
     else if (distrust != NULL)
         report_contact_failure(members, waits_for_secret, distrust);
     else if (space_is_short(members))
-        report_waiting(members, etcd_lacks_space, "%s", members->folder.path);
+        report_waiting(members, etcd_lacks_space, "%s", members->etcd_dir.path);
     else if (members->child.pid != 0 && view->count > 0 && view->healthy_voters == 0 &&
              monotonic_ms() > members->started_ms + members->options.timeout_ms)
         report_contact_failure(members, waits_for_quorum,
@@ -889,7 +890,7 @@ static void explain_missing_list(struct members *members)
  * ends the steps; the next round then finds the new state. `found` has etcd's list of members, and
  * the member that has given it. */
 static enum join_state take_step(struct members *members, enum join_state state,
-                                 struct findings *found)
+                                 struct join_findings *found)
 {
     struct contact *source = found->source;
     const struct member_list *list = &found->list;
@@ -929,7 +930,7 @@ static enum join_state take_step(struct members *members, enum join_state state,
         stop_as_removed(members);
         break;
     case JOIN_REJOINING: /* it was removed as a learner, or at its own request */
-        child_stop(&members->child);
+        child_process_stop(&members->child);
         (void)forget_member(members); /* the next round tries again */
         break;
     case JOIN_ADDRESS_CHANGED:
@@ -966,7 +967,7 @@ static enum join_state take_step(struct members *members, enum join_state state,
     return JOIN_IDLE;
 }
 
-static void take_steps(struct members *members, enum join_state state, struct findings *found)
+static void take_steps(struct members *members, enum join_state state, struct join_findings *found)
 {
     while (state != JOIN_IDLE)
         state = take_step(members, state, found);
@@ -984,7 +985,7 @@ static enum join_source classify_source(struct members *members, const struct co
 /* Returns the state of this machine's member of etcd, by the list of members that this round has
  * read. If the list has that member, this first saves the list, and compares the data of its voters
  * to find a damaged one. */
-static enum join_state accept_list(struct members *members, const struct findings *found)
+static enum join_state accept_list(struct members *members, const struct join_findings *found)
 {
     struct membership *membership = &members->membership;
     const struct member_list *list = &found->list;
@@ -1015,13 +1016,13 @@ static enum join_state accept_list(struct members *members, const struct finding
 
 struct contact *join_run_round(struct members *members)
 {
-    struct findings found = {0};
+    struct join_findings found = {0};
 
     /* First see that a child runs. Without etcd's data, that means to join or create a cluster. */
-    if (child_has_exited(&members->child))
+    if (child_process_has_exited(&members->child))
         reap_child(members);
     if (join_start_is_due(members, monotonic_ms())) {
-        const bool has_data = etcd_dir_has_data(&members->folder);
+        const bool has_data = etcd_dir_has_data(&members->etcd_dir);
         take_steps(members, join_state_without_child(members, has_data), &found);
     }
 

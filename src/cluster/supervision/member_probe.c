@@ -10,6 +10,7 @@
 #include <gnutls/x509.h>
 
 #include "base/minmax.h"
+#include "os/clock.h"
 #include "os/secret_file.h"
 
 #define FAILURES_UNTIL_DOWN 2u /* one slow response is no outage */

@@ -10,6 +10,8 @@
 #include "cluster/supervision/etcd_program.h"
 #include "cluster/supervision/members_thread.h"
 #include "cluster/supervision/watchdog.h"
+#include "os/clock.h"
+#include "os/thread.h"
 
 #define ROUND_MS 1000u
 #define STARTING_ROUND_MS 100u
@@ -85,7 +87,7 @@ static void *members_main(void *context)
 
     /* No contact is used any more, so this closes them all. */
     contacts_end_round(members);
-    child_stop(&members->child);
+    child_process_stop(&members->child);
     return NULL;
 }
 
@@ -136,16 +138,16 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     struct membership *membership = &members->membership;
     enum varve_status status = etcd_find_program(members->program, ret_error);
     if (status == VARVE_OK)
-        status = etcd_dir_open(&members->folder, ret_error);
+        status = etcd_dir_open(&members->etcd_dir, ret_error);
     if (status == VARVE_OK)
-        status = etcd_dir_read(&members->folder, membership, ret_error);
+        status = etcd_dir_read(&members->etcd_dir, membership, ret_error);
     if (status == VARVE_CORRUPT) {
         log_write(&options->log, VARVE_LOG_WARNING,
                   "%s is damaged, so this node asks its etcd again", ret_error->path);
         status = VARVE_OK;
     }
     RETURN_UNLESS_OK(status);
-    if (!etcd_dir_has_data(&members->folder)) /* a saved membership is void without etcd's data */
+    if (!etcd_dir_has_data(&members->etcd_dir)) /* a saved membership is void without etcd's data */
         return VARVE_OK;
 
     /* Refuse a changed node_name: the new name could belong to another node. */
@@ -175,7 +177,7 @@ enum varve_status members_new(const struct cluster_options *options, struct memb
     members->tls_files =
         (struct grpc_tls_files){options->ca_file, options->cert_file, options->key_file};
     members->child.log = &members->options.log;
-    etcd_dir_locate(&members->folder, options->data_dir);
+    etcd_dir_locate(&members->etcd_dir, options->data_dir);
     mutex_init(&members->mu.lock);
     cond_init(&members->mu.changed);
 
@@ -218,7 +220,7 @@ void members_free(struct members *members)
     if (members->thread_runs)
         pthread_join(members->thread, NULL);
 
-    etcd_dir_close(&members->folder);
+    etcd_dir_close(&members->etcd_dir);
     cond_deinit(&members->mu.changed);
     mutex_deinit(&members->mu.lock);
     free(members);
@@ -260,7 +262,7 @@ bool members_share_disk(const struct members *members)
 {
     const struct cluster_options *options = &members->options;
     if (options->runs_etcd)
-        return etcd_dir_shares_disk(&members->folder, options->data_dir);
+        return etcd_dir_shares_disk(&members->etcd_dir, options->data_dir);
     return options->shares_disk;
 }
 

@@ -61,7 +61,7 @@ enum admission {
 struct progress_sample {
     uint64_t at_ms;
     uint64_t snapshot_bytes; /* of the snapshot that it is receiving */
-    uint64_t read_bytes;     /* see child_read_bytes */
+    uint64_t read_bytes;     /* see child_process_read_bytes */
     bool responds;           /* with its status, or by saying that it has no leader */
     uint64_t own_index;      /* that it has committed in Raft's log; 0: it has no leader */
     uint64_t others_index;   /* the highest of the other members; UINT64_MAX: none responds */
@@ -88,7 +88,7 @@ struct members {
     char nearest[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
     size_t nearest_count;
     char program[PATH_MAX];
-    struct etcd_dir folder;
+    struct etcd_dir etcd_dir;
 
     pthread_t thread;
     bool thread_runs;
@@ -107,7 +107,7 @@ struct members {
 
     /* join.c and join_state_machine.c: what earlier rounds have seen, from which the state follows.
      */
-    struct child child;
+    struct child_process child;
     uint64_t started_ms;                   /* when the last child was started; 0: none has been */
     uint64_t start_due_ms, start_pause_ms; /* of the next start; the pause after its failure */
     bool has_exited;          /* a child has exited since this machine last added itself */

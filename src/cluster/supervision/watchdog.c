@@ -2,6 +2,7 @@
 #include "cluster/supervision/watchdog.h"
 
 #include "base/minmax.h"
+#include "os/clock.h"
 
 #define CHECK_EVERY_MS 2000u
 #define LIMIT_TIMEOUTS 3u /* times cluster_timeout, so 15 s by default */
@@ -108,7 +109,7 @@ static struct progress_sample take_sample(struct members *members, uint64_t now_
 {
     struct progress_sample sample = {.at_ms = now_ms,
                                      .snapshot_bytes = space_incoming_snapshot_bytes(members),
-                                     .read_bytes = child_read_bytes(&members->child),
+                                     .read_bytes = child_process_read_bytes(&members->child),
                                      .others_index = highest_index_of_others(members)};
 
     /* The index matters only then, and asking a child that is frozen would delay its restart. */
@@ -195,7 +196,7 @@ void watchdog_check(struct members *members, bool has_list)
               "etcd %s; restarting it after %" PRIu64 " s", fault,
               watchdog_limit_ms(watchdog, timeout_ms) / 1000);
     atomic_store(&members->has_vote, false);
-    child_stop(&members->child);
+    child_process_stop(&members->child);
     members->view.restarts++;
     watchdog_record_restart(watchdog);
 }

@@ -8,6 +8,7 @@
 #include "engine/backup/backup.h"
 #include "engine/backup/staged_dir.h"
 #include "engine/replica/api.h"
+#include "os/clock.h"
 #include "os/mutex.h"
 
 #define FOLDER "checkpoints"
@@ -68,7 +69,7 @@ enum varve_status checkpoints_clear(const char *data_dir)
 
 /* Removes the files of a checkpoint that the caller has claimed. What cannot be removed stays until
  * the next start. */
-static void remove_files(const struct checkpoints *checkpoints, struct checkpoint *checkpoint)
+static void remove_files(const struct checkpoints *checkpoints, struct peer_checkpoint *checkpoint)
 {
     char path[FILENAME_BYTES_MAX];
     enum varve_status status = checkpoints_path(path, checkpoints->data_dir, checkpoint->id);
@@ -84,10 +85,10 @@ static void remove_files(const struct checkpoints *checkpoints, struct checkpoin
  * whether it has removed one. */
 static bool remove_oldest(struct checkpoints *checkpoints, uint64_t before_ms)
 {
-    struct checkpoint *oldest = NULL;
+    struct peer_checkpoint *oldest = NULL;
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
-        struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        struct peer_checkpoint *checkpoint = &checkpoints->mu.all[i];
         if (checkpoint->is_ready &&
             checkpoint->used_ms < (oldest != NULL ? oldest->used_ms : before_ms))
             oldest = checkpoint;
@@ -100,7 +101,7 @@ static bool remove_oldest(struct checkpoints *checkpoints, uint64_t before_ms)
 
     remove_files(checkpoints, oldest);
     mutex_lock(&checkpoints->mu.lock);
-    *oldest = (struct checkpoint){0};
+    *oldest = (struct peer_checkpoint){0};
     mutex_unlock(&checkpoints->mu.lock);
     return true;
 }
@@ -129,9 +130,9 @@ void checkpoints_deinit(struct checkpoints *checkpoints)
 /* Making */
 
 /* Reserves a free slot for the checkpoint `id`. Returns NULL if there is none. */
-static struct checkpoint *claim_slot(struct checkpoints *checkpoints, uint64_t id)
+static struct peer_checkpoint *claim_slot(struct checkpoints *checkpoints, uint64_t id)
 {
-    struct checkpoint *checkpoint = NULL;
+    struct peer_checkpoint *checkpoint = NULL;
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; checkpoint == NULL && i < CHECKPOINTS_MAX; i++)
         if (checkpoints->mu.all[i].id[0] == '\0')
@@ -142,7 +143,8 @@ static struct checkpoint *claim_slot(struct checkpoints *checkpoints, uint64_t i
     return checkpoint;
 }
 
-static enum varve_status checkpoint_describe(const struct checkpoint *checkpoint, struct buf *out)
+static enum varve_status checkpoint_describe(const struct peer_checkpoint *checkpoint,
+                                             struct buf *out)
 {
     json_t *files = served_files_describe(&checkpoint->list, (struct varve_slice){0});
     return tree_write(json_pack("{s:s, s:o}", "id", checkpoint->id, "files", files), out);
@@ -151,10 +153,10 @@ static enum varve_status checkpoint_describe(const struct checkpoint *checkpoint
 /* Writes the path of the newest checkpoint that is ready. False: there is none. */
 static bool find_newest(struct checkpoints *checkpoints, char ret_path[FILENAME_BYTES_MAX])
 {
-    const struct checkpoint *newest = NULL;
+    const struct peer_checkpoint *newest = NULL;
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
-        const struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        const struct peer_checkpoint *checkpoint = &checkpoints->mu.all[i];
         if (checkpoint->is_ready &&
             (newest == NULL || checkpoint->list.revision > newest->list.revision))
             newest = checkpoint;
@@ -166,8 +168,9 @@ static bool find_newest(struct checkpoints *checkpoints, char ret_path[FILENAME_
 }
 
 /* Copies the store into the checkpoint's directory, and reads the list of its files. */
-static enum varve_status copy_store(struct checkpoints *checkpoints, struct checkpoint *checkpoint,
-                                    struct varve_db *db, struct varve_error *ret_error)
+static enum varve_status copy_store(struct checkpoints *checkpoints,
+                                    struct peer_checkpoint *checkpoint, struct varve_db *db,
+                                    struct varve_error *ret_error)
 {
     const char *data_dir = checkpoints->data_dir;
     char path[FILENAME_BYTES_MAX], earlier[FILENAME_BYTES_MAX];
@@ -194,7 +197,7 @@ static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct
         return error_set(ret_error, status, "cannot get random numbers: %s", status_reason(status));
 
     /* If no slot is free, evict a checkpoint that no peer has used lately. */
-    struct checkpoint *checkpoint = claim_slot(checkpoints, id);
+    struct peer_checkpoint *checkpoint = claim_slot(checkpoints, id);
     if (checkpoint == NULL && monotonic_ms() > EVICT_AFTER_MS) {
         if (remove_oldest(checkpoints, monotonic_ms() - EVICT_AFTER_MS))
             checkpoint = claim_slot(checkpoints, id);
@@ -217,7 +220,7 @@ static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct
     checkpoint->is_ready = true;
     checkpoint->used_ms = monotonic_ms();
     if (status != VARVE_OK)
-        *checkpoint = (struct checkpoint){0};
+        *checkpoint = (struct peer_checkpoint){0};
     mutex_unlock(&checkpoints->mu.lock);
     return status;
 }
@@ -240,7 +243,7 @@ void checkpoints_mark_used(struct checkpoints *checkpoints, struct varve_slice i
 {
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
-        struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        struct peer_checkpoint *checkpoint = &checkpoints->mu.all[i];
         if (checkpoint->is_ready && slice_is(id, checkpoint->id))
             checkpoint->used_ms = monotonic_ms();
     }
@@ -255,7 +258,7 @@ enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct 
 
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
-        struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        struct peer_checkpoint *checkpoint = &checkpoints->mu.all[i];
         if (!checkpoint->is_ready || !slice_is(id, checkpoint->id))
             continue;
         const struct backup_file *file = served_files_find(&checkpoint->list, name);

@@ -27,7 +27,7 @@ struct checkpoints {
     atomic_bool is_making; /* checkpoints_create is running */
     struct {
         struct mutex lock; /* never held during I/O */
-        struct checkpoint {
+        struct peer_checkpoint {
             char id[CHECKPOINT_ID_BYTES]; /* "": this one is free */
             bool is_ready;                /* otherwise it is being made or removed */
             uint64_t used_ms;             /* monotonic */

@@ -17,7 +17,7 @@
 #include "client/file_download.h"
 #include "cluster/transfer/peer_checkpoints.h"
 #include "engine/recovery/replay.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define ROUTE "/admin/cluster/checkpoint"
 
@@ -27,7 +27,7 @@
 
 #define ASK_AGAIN_MS 500u /* while the peer is busy */
 
-struct job {
+struct transfer_round {
     struct snapshot_transfer *transfer;
     struct varve_error *error;
     struct download download;
@@ -49,7 +49,8 @@ static enum varve_status explain_disk_status(struct varve_error *ret_error,
 
 /* Sets the job's error for a failure of the peer, and returns its status. That is never
  * VARVE_INVALID or VARVE_LOCKED, which tell the caller that the own directory is unusable. */
-static enum varve_status peer_failed(struct job *job, enum varve_status status, const char *text)
+static enum varve_status peer_failed(struct transfer_round *job, enum varve_status status,
+                                     const char *text)
 {
     if (atomic_load(job->transfer->stop_requested))
         status = VARVE_CANCELLED;
@@ -58,7 +59,7 @@ static enum varve_status peer_failed(struct job *job, enum varve_status status, 
     return error_set(job->error, status, "%s", text);
 }
 
-static enum varve_status request_failed(struct job *job, enum varve_status status)
+static enum varve_status request_failed(struct transfer_round *job, enum varve_status status)
 {
     return peer_failed(job, status, varve_client_failure(job->download.client)->text);
 }
@@ -82,7 +83,7 @@ static bool list_is_of_store(const struct download_list *list)
 }
 
 /* Creates the HTTP client for the peer, and sets up the job's download. */
-static enum varve_status open_client(struct job *job)
+static enum varve_status open_client(struct transfer_round *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     struct varve_client_options options;
@@ -107,7 +108,7 @@ static enum varve_status open_client(struct job *job)
 
 /* Asks the peer once to make a checkpoint, and puts the list of its files into the job.
  * `*ret_timed_out` says whether the request has failed for lack of time. */
-static enum varve_status request_checkpoint(struct job *job, bool *ret_timed_out)
+static enum varve_status request_checkpoint(struct transfer_round *job, bool *ret_timed_out)
 {
     struct snapshot_transfer *transfer = job->transfer;
     if (transfer->before_request != NULL)
@@ -128,7 +129,7 @@ static enum varve_status request_checkpoint(struct job *job, bool *ret_timed_out
 /* Asks the peer for a checkpoint until it has made one, for as long as it seems to be working on
  * one. Changing to another peer would not help, since that would have to read its whole store
  * too. */
-static enum varve_status await_checkpoint(struct job *job)
+static enum varve_status await_checkpoint(struct transfer_round *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     const uint64_t until_ms = monotonic_ms() + WAIT_MS_MAX;
@@ -158,7 +159,7 @@ static enum varve_status await_checkpoint(struct job *job)
     }
 }
 
-static enum varve_status get_file_list(struct job *job)
+static enum varve_status get_file_list(struct transfer_round *job)
 {
     RETURN_UNLESS_OK(await_checkpoint(job));
     if (!list_is_of_store(&job->list))
@@ -166,7 +167,7 @@ static enum varve_status get_file_list(struct job *job)
     return VARVE_OK;
 }
 
-static void job_deinit(struct job *job)
+static void job_deinit(struct transfer_round *job)
 {
     store_dir_close(&job->dir);
     download_list_deinit(&job->list);
@@ -177,7 +178,7 @@ static void job_deinit(struct job *job)
 enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
                                           struct varve_error *ret_error)
 {
-    struct job job = {.transfer = transfer, .error = ret_error};
+    struct transfer_round job = {.transfer = transfer, .error = ret_error};
     enum varve_status status = open_client(&job);
     if (status == VARVE_OK)
         status = get_file_list(&job);
@@ -228,7 +229,7 @@ enum varve_status snapshot_transfer_discard_store(const char *data_dir,
 
 /* Creates and locks the data directory, and marks it as an unfinished transfer. VARVE_INVALID: it
  * cannot be used, for example because it holds a store. */
-static enum varve_status prepare_dir(struct job *job)
+static enum varve_status prepare_dir(struct transfer_round *job)
 {
     uint64_t manifest_id = 0;
     enum varve_status status = store_dir_open(&job->dir, env_posix(), job->transfer->data_dir,
@@ -256,7 +257,7 @@ static enum varve_status prepare_dir(struct job *job)
 
 /* Writes the path to which a listed file is downloaded. CURRENT gets a temporary name until the
  * end. */
-static enum varve_status path_of(const struct job *job, const char *name,
+static enum varve_status path_of(const struct transfer_round *job, const char *name,
                                  char ret_path[FILENAME_BYTES_MAX])
 {
     enum file_kind kind = FILE_CURRENT;
@@ -270,7 +271,7 @@ static enum varve_status path_of(const struct job *job, const char *name,
  * callback of env_list. */
 static enum varve_status remove_if_stale(void *context, const char *name)
 {
-    const struct job *job = context;
+    const struct transfer_round *job = context;
     const struct download_file *file = download_list_find(&job->list, name);
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
@@ -290,7 +291,7 @@ static enum varve_status remove_if_stale(void *context, const char *name)
 }
 
 /* Downloads a listed file to `path`, unless a file with the right checksum is there. */
-static enum varve_status fetch_file(struct job *job, const struct download_file *file,
+static enum varve_status fetch_file(struct transfer_round *job, const struct download_file *file,
                                     const char *path)
 {
     const enum varve_status status = download_file(&job->download, &job->list, file, path);
@@ -300,7 +301,7 @@ static enum varve_status fetch_file(struct job *job, const struct download_file 
 }
 
 /* True if the previous round has already downloaded or verified this very file. */
-static bool is_in_place(const struct job *job, const struct download_file *file)
+static bool is_in_place(const struct transfer_round *job, const struct download_file *file)
 {
     const struct download_file *same =
         job->previous.count > 0 ? download_list_find(&job->previous, file->name) : NULL;
@@ -308,7 +309,7 @@ static bool is_in_place(const struct job *job, const struct download_file *file)
 }
 
 /* Makes the files in the data directory equal to those in the peer's list. */
-static enum varve_status fetch_files(struct job *job)
+static enum varve_status fetch_files(struct transfer_round *job)
 {
     char path[FILENAME_BYTES_MAX] = "";
     struct env_file_info info = {0};
@@ -341,7 +342,7 @@ static enum varve_status fetch_files(struct job *job)
 
 /* Downloads a checkpoint of the peer. If by then the log has been trimmed beyond it, repeats that
  * with a new one, of which only the changed files are needed. */
-static enum varve_status fetch_in_rounds(struct job *job)
+static enum varve_status fetch_in_rounds(struct transfer_round *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     for (;;) {
@@ -358,7 +359,7 @@ static enum varve_status fetch_in_rounds(struct job *job)
 
 /* Checks the downloaded manifest, tables and WAL as opening them would, so that a bad copy never
  * becomes this node's store. */
-static enum varve_status check_replica(struct job *job, const struct store_files *files,
+static enum varve_status check_replica(struct transfer_round *job, const struct store_files *files,
                                        uint64_t manifest_id)
 {
     struct manifest_state state = {0};
@@ -391,7 +392,7 @@ static enum varve_status check_replica(struct job *job, const struct store_files
 
 /* Checks the downloaded files, and makes them this node's store by renaming the peer's CURRENT over
  * the placeholder. */
-static enum varve_status install_current(struct job *job)
+static enum varve_status install_current(struct transfer_round *job)
 {
     char temporary[FILENAME_BYTES_MAX], current[FILENAME_BYTES_MAX];
     struct store_files files = {.env = job->dir.env, .dir = job->dir.path};
@@ -428,7 +429,7 @@ static enum varve_status install_current(struct job *job)
 enum varve_status snapshot_transfer_run(struct snapshot_transfer *transfer,
                                         struct varve_error *ret_error)
 {
-    struct job job = {.transfer = transfer, .error = ret_error};
+    struct transfer_round job = {.transfer = transfer, .error = ret_error};
     enum varve_status status = prepare_dir(&job);
     if (status == VARVE_OK)
         status = open_client(&job);

@@ -275,7 +275,7 @@ static enum varve_status find_next_change(struct varve_changes *changes, bool mu
         }
 
         /* Search the chunk's next batch, unless the subscriber has seen it already. */
-        if (chunk_take_batch(&changes->rest, &changes->reader)) {
+        if (wal_chunk_take_batch(&changes->rest, &changes->reader)) {
             searched += BATCH_HEADER_BYTES + changes->reader.rest.size;
             changes->revision++;
             if (changes->revision > subscriber->position)

@@ -33,7 +33,7 @@ struct subscriber {
 
     /* These belong to the subscriber's thread. */
     uint64_t position;          /* the last revision that it has consumed or skipped */
-    struct chunk *chunk;        /* the one that it holds, or NULL */
+    struct wal_chunk *chunk;    /* the one that it holds, or NULL */
     struct wal_place place;     /* the end of its last chunk */
     size_t refused_chunk_bytes; /* the size of its next chunk after VARVE_BUSY; else 0 */
     bool (*may_hold)(void *context, size_t bytes); /* see struct varve_changes_options */
@@ -55,10 +55,10 @@ struct feed {
         struct wal_place read; /* how far the reader has read */
         uint64_t matched;      /* every listener that a commit up to this one concerns is woken */
         bool is_reading;
-        uint64_t wakes;                        /* counts those by the reader */
-        struct chunk *recent[FEED_RECENT_MAX]; /* a ring, oldest first */
+        uint64_t wakes;                            /* counts those by the reader */
+        struct wal_chunk *recent[FEED_RECENT_MAX]; /* a ring, oldest first */
         size_t recent_first, recent_count, recent_bytes;
-        struct chunk *large; /* held chunks above CHUNK_BYTES */
+        struct wal_chunk *large; /* held chunks above CHUNK_BYTES */
         size_t large_bytes;
         uint64_t used_ms; /* the store time at which the last subscriber left */
     } mu GUARDED;

@@ -12,7 +12,7 @@
 #include "engine/wal/replay_reader.h"
 #include "engine/wal/wal.h"
 
-void chunk_free(struct core *core, struct chunk *chunk)
+void wal_chunk_free(struct core *core, struct wal_chunk *chunk)
 {
     memory_budget_charge(&core->memory, MEMORY_READS, -(int64_t)chunk->batches.capacity);
     buf_deinit(&chunk->batches);
@@ -28,7 +28,7 @@ static size_t batches_bytes(const struct wal_frame *frame)
 
 /* Appends the frame's batches to the chunk. A chunk keeps no frame headers, so each batch is
  * preceded by the wall-clock time of its commit, and then by its size. */
-static enum varve_status batches_append(struct chunk *chunk, const struct wal_frame *frame)
+static enum varve_status batches_append(struct wal_chunk *chunk, const struct wal_frame *frame)
 {
     struct buf *out = &chunk->batches;
     RETURN_UNLESS_OK(buf_reserve(out, batches_bytes(frame)));
@@ -44,7 +44,7 @@ static enum varve_status batches_append(struct chunk *chunk, const struct wal_fr
     return VARVE_OK;
 }
 
-bool chunk_take_batch(struct varve_slice *rest, struct batch_reader *ret_reader)
+bool wal_chunk_take_batch(struct varve_slice *rest, struct batch_reader *ret_reader)
 {
     uint64_t wall_ms = 0;
     struct varve_slice batch = {0};
@@ -84,7 +84,7 @@ static enum varve_status frame_bisect(struct wal_reader *reader, uint64_t revisi
  * Begins with the frame that has the commit after `position`. VARVE_CORRUPT: a commit is
  * missing. */
 static enum varve_status frames_read(struct wal_reader *reader, uint64_t position,
-                                     struct chunk *chunk)
+                                     struct wal_chunk *chunk)
 {
     struct wal_frame frame = {0};
     enum varve_status status = VARVE_OK;
@@ -139,7 +139,7 @@ static enum varve_status segment_open(struct core *core, const struct manifest_s
 /* Fills an empty chunk with the commits of the WAL segment that follow `from`. */
 static enum varve_status segment_read(struct core *core, const struct manifest_segment *segment,
                                       struct wal_reader *reader, struct wal_place from,
-                                      struct chunk *chunk)
+                                      struct wal_chunk *chunk)
 {
     RETURN_UNLESS_OK(segment_open(core, segment, reader));
     reader->limit = reader->file_bytes = segment->length; /* a writer may be busy beyond that */
@@ -178,15 +178,15 @@ static enum varve_status handle_read_failure(struct wal_set *wal, uint64_t id,
     return env_needed(status); /* a missing live segment is an I/O error */
 }
 
-enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader, struct wal_place from,
-                             struct chunk **ret_chunk)
+enum varve_status wal_chunk_read(struct wal_set *wal, struct wal_reader *reader,
+                                 struct wal_place from, struct wal_chunk **ret_chunk)
 {
     struct manifest_segment segment = {0};
 
     RETURN_UNLESS_OK(wal_segments_after(&wal->segments, from.revision, &segment));
     if (from.revision >= segment.last)
         return VARVE_END;
-    struct chunk *chunk = calloc(1, sizeof *chunk);
+    struct wal_chunk *chunk = calloc(1, sizeof *chunk);
     if (chunk == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
@@ -199,7 +199,7 @@ enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader, str
         status = segment_read(wal->core, &segment, reader, from, chunk);
     memory_budget_charge(&wal->core->memory, MEMORY_READS, (int64_t)chunk->batches.capacity);
     if (status != VARVE_OK) {
-        chunk_free(wal->core, chunk);
+        wal_chunk_free(wal->core, chunk);
         return handle_read_failure(wal, segment.id, status);
     }
     *ret_chunk = chunk;

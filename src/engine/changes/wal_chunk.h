@@ -26,33 +26,33 @@ struct wal_place {
 
 /* The commits after `before`, up to `end`. It has none if it only crosses a jump in the
  * revisions. */
-struct chunk {
+struct wal_chunk {
     uint64_t before;
     struct wal_place end;
-    struct buf batches; /* all are valid; read them with chunk_take_batch */
+    struct buf batches; /* all are valid; read them with wal_chunk_take_batch */
 
     /* Guarded by feed.lock. */
     size_t holders; /* subscribers that read it */
     bool is_recent;
-    struct chunk *next_large;
+    struct wal_chunk *next_large;
 };
 
-/* Reads consecutive commits from the WAL into a new chunk, which the caller frees with chunk_free.
- * It has the first commit after `from`, and may begin earlier. VARVE_END: there is no such commit.
- * VARVE_HISTORY_GONE: it is not kept any more, or its kept segment is damaged and has now been
- * dropped. VARVE_CORRUPT (a live segment), VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES. `reader`
- * begins zeroed and keeps the segment open for the next call; close it with wal_reader_close, also
- * after a failure. */
-MUST_CHECK enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader,
-                                        struct wal_place from, struct chunk **ret_chunk);
-void chunk_free(struct core *core, struct chunk *chunk);
+/* Reads consecutive commits from the WAL into a new chunk, which the caller frees with
+ * wal_chunk_free. It has the first commit after `from`, and may begin earlier. VARVE_END: there is
+ * no such commit. VARVE_HISTORY_GONE: it is not kept any more, or its kept segment is damaged and
+ * has now been dropped. VARVE_CORRUPT (a live segment), VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES.
+ * `reader` begins zeroed and keeps the segment open for the next call; close it with
+ * wal_reader_close, also after a failure. */
+MUST_CHECK enum varve_status wal_chunk_read(struct wal_set *wal, struct wal_reader *reader,
+                                            struct wal_place from, struct wal_chunk **ret_chunk);
+void wal_chunk_free(struct core *core, struct wal_chunk *chunk);
 
 /* Takes the next commit from `rest`, which begins as a chunk's `batches`, and sets up a reader for
  * its operations. False if there is none. */
-bool chunk_take_batch(struct varve_slice *rest, struct batch_reader *ret_reader);
+bool wal_chunk_take_batch(struct varve_slice *rest, struct batch_reader *ret_reader);
 
 /* True if a subscriber at `position` continues in this chunk. */
-static inline bool chunk_continues(const struct chunk *chunk, uint64_t position)
+static inline bool wal_chunk_continues(const struct wal_chunk *chunk, uint64_t position)
 {
     return chunk->before <= position && position < chunk->end.revision;
 }

@@ -118,7 +118,7 @@ static void set_time_range(const struct compaction_plan *plan, struct merge_job 
 /* Merges `job->input` into output tables, and frees it. Records whether an input may be damaged. */
 static enum varve_status input_merge(struct compaction *compaction, const struct merge_job *job)
 {
-    enum varve_status status = merge_run(job, &compaction->edit);
+    enum varve_status status = compaction_merge_run(job, &compaction->edit);
 
     /* Corruption can only come from the inputs. Other errors may also come from the outputs. */
     const bool read_failed = status == job->input->status && status_is_damage(status);
@@ -341,7 +341,8 @@ static enum varve_status compaction_install(struct compaction *compaction)
 static enum varve_status merge_and_install(struct compaction *compaction)
 {
     RETURN_UNLESS_OK(compaction_merge(compaction));
-    enum varve_status status = merge_outputs_verify(compaction->all->core, &compaction->edit);
+    enum varve_status status =
+        compaction_merge_verify_outputs(compaction->all->core, &compaction->edit);
     compaction->outputs_unreadable = status != VARVE_OK;
     if (status == VARVE_OK)
         status = compaction_install(compaction);
@@ -423,7 +424,7 @@ static enum varve_status plan_suspected(struct compaction *compaction,
 }
 
 /* Fills the picker's policy from the store's options, the task and the running compactions. */
-static void policy_fill(const struct compaction *compaction, const struct compaction_job *task,
+static void policy_fill(const struct compaction *compaction, const struct compaction_task *task,
                         struct compaction_policy *policy) REQUIRES(compaction->all->lock)
 {
     const struct running_compactions *all = compaction->all;
@@ -472,7 +473,7 @@ static void drop_plan_over_read_credit(struct core *core, struct compaction_plan
 /* Fills compaction->plan with the next piece of work for the task. The plan stays empty if there is
  * none, or if it has to wait for a running compaction, which sets *policy->blocked. */
 static enum varve_status plan_choose(struct compaction *compaction,
-                                     const struct compaction_job *task,
+                                     const struct compaction_task *task,
                                      const struct compaction_policy *policy)
 {
     struct compaction_plan *plan = &compaction->plan;
@@ -498,7 +499,7 @@ static enum varve_status plan_choose(struct compaction *compaction,
 }
 
 /* Completes a chosen plan and adds it to the running ones, so that later plans avoid its tables. */
-static void plan_register_locked(struct compaction *compaction, const struct compaction_job *task)
+static void plan_register_locked(struct compaction *compaction, const struct compaction_task *task)
     REQUIRES(compaction->all->lock)
 {
     struct running_compactions *all = compaction->all;
@@ -536,7 +537,7 @@ static bool is_inspecting_locked(const struct running_compactions *all) REQUIRES
 /* Chooses a plan for the task, and registers it unless it is empty. Sets *ret_is_unblocked if the
  * task has no running compaction to wait for. */
 static enum varve_status compaction_plan_locked(struct compaction *compaction,
-                                                const struct compaction_job *task,
+                                                const struct compaction_task *task,
                                                 bool *ret_is_unblocked)
     REQUIRES(compaction->all->lock)
 {
@@ -583,7 +584,7 @@ static void compaction_free(struct compaction *compaction)
 }
 
 enum varve_status compaction_begin(struct running_compactions *compactions,
-                                   const struct compaction_job *task,
+                                   const struct compaction_task *task,
                                    struct compaction **ret_compaction, bool *ret_is_unblocked)
 {
     enum varve_status status = VARVE_OK;

@@ -9,7 +9,7 @@
 #include "engine/compaction/running_compactions.h"
 
 /* What to plan; see struct compaction_policy in picker/plan.h. */
-struct compaction_job {
+struct compaction_task {
     enum compaction_mode mode;
     uint64_t load_bytes;
     bool has_manual_request;
@@ -27,7 +27,7 @@ struct compaction;
  * *ret_compaction is NULL. *ret_is_unblocked then says why: true if nothing is left to do, false if
  * the task has to wait for a running compaction. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status compaction_begin(struct running_compactions *compactions,
-                                              const struct compaction_job *task,
+                                              const struct compaction_task *task,
                                               struct compaction **ret_compaction,
                                               bool *ret_is_unblocked);
 

@@ -522,7 +522,7 @@ static void tombstones_seek_first(struct entry_iterator *base)
     tombstones_next(base);
 }
 
-static void tombstone_quota_deinit(struct entry_iterator *base)
+static void tombstones_free(struct entry_iterator *base)
 {
     struct tombstones *it = container_of(base, struct tombstones, base);
     entry_iterator_free(it->older);
@@ -535,9 +535,8 @@ static void tombstone_quota_deinit(struct entry_iterator *base)
  * entry_iterator_free frees what it allocates, but not the struct. */
 static struct tombstones tombstones_make(struct discard *discard)
 {
-    static const struct entry_iterator_ops ops = {.seek_first = tombstones_seek_first,
-                                                  .next = tombstones_next,
-                                                  .free = tombstone_quota_deinit};
+    static const struct entry_iterator_ops ops = {
+        .seek_first = tombstones_seek_first, .next = tombstones_next, .free = tombstones_free};
     return (struct tombstones){.base.ops = &ops, .discard = discard};
 }
 
@@ -697,7 +696,7 @@ static enum varve_status outputs_write(struct discard *discard, struct manifest_
     };
     enum varve_status status = merge_iterator_new(inputs, ARRAY_COUNT(inputs), &job.input);
     if (status == VARVE_OK)
-        status = merge_run(&job, edit);
+        status = compaction_merge_run(&job, edit);
 
     /* Making the tombstones reads the older tables. If that has met damage or an I/O error, return
      * VARVE_CORRUPT, by which varve_discard_damaged tells its caller that there is new damage, and
@@ -716,7 +715,7 @@ static enum varve_status outputs_install(struct discard *discard, struct manifes
 {
     const struct manifest_table *meta = &discard->table->meta;
     const size_t losses_size = losses->size;
-    enum varve_status status = merge_outputs_verify(discard->all->core, edit);
+    enum varve_status status = compaction_merge_verify_outputs(discard->all->core, edit);
     if (status == VARVE_OK)
         status = manifest_edit_remove_table(edit, meta->level, meta->file_id);
     if (status == VARVE_OK)
@@ -770,7 +769,7 @@ static enum varve_status table_preview(struct discard *discard, struct buf *loss
     while (tombstones.base.valid)
         tombstones_next(&tombstones.base);
     const enum varve_status status = tombstones.base.status;
-    tombstone_quota_deinit(&tombstones.base);
+    tombstones_free(&tombstones.base);
     RETURN_UNLESS_OK(status);
     return losses_append(discard, losses);
 }

@@ -45,7 +45,7 @@ static enum varve_status tables_write(struct merge_job job, const struct buf *re
      * it must not make the merge drop any of those. */
     if (job.ranges.count == 0) /* there is no input->all_ranges */
         job.ranges = tombstone_view_of(&ranges, job.keep.sequence);
-    const enum varve_status status = merge_run(&job, edit);
+    const enum varve_status status = compaction_merge_run(&job, edit);
     tombstone_list_unref(ranges);
     return status;
 }
@@ -164,7 +164,7 @@ static enum varve_status table_room_make(const struct flush *flush, const struct
 {
     const struct merge_job job = job_make(flush->versions, input);
     struct merge_size size = {0};
-    RETURN_UNLESS_OK(merge_measure(&job, &size));
+    RETURN_UNLESS_OK(compaction_merge_measure(&job, &size));
     if (reserve_make_room(flush->reserve, size.disk_bytes))
         return VARVE_OK;
     *ret_too_large = true;

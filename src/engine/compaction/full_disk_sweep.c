@@ -148,7 +148,7 @@ static enum varve_status table_replace(struct sweep_job *job, const struct merge
     const struct manifest_table *meta = &job->table->meta;
     enum varve_status status = version_set_repair(versions);
     if (status == VARVE_OK)
-        status = merge_run(merge, &edit);
+        status = compaction_merge_run(merge, &edit);
     if (status != VARVE_OK)
         goto out;
 
@@ -156,7 +156,7 @@ static enum varve_status table_replace(struct sweep_job *job, const struct merge
      * write, so that recovery does not accept a WAL that ends before it. */
     edit.needed_sequence =
         max_u64(unhidden_iterator_needed_sequence(merge->input), job->wal_range_sequence);
-    status = merge_outputs_verify(core, &edit);
+    status = compaction_merge_verify_outputs(core, &edit);
     if (status == VARVE_OK)
         status = manifest_edit_remove_table(&edit, job->source.level, meta->file_id);
     if (status == VARVE_OK)
@@ -219,7 +219,7 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
 
     /* Measure the output without writing it, and skip the table if that frees too little. */
     struct merge_size size = {0};
-    RETURN_UNLESS_OK(merge_measure(&merge, &size));
+    RETURN_UNLESS_OK(compaction_merge_measure(&merge, &size));
     if (!rewrite_is_worthwhile(job, &size))
         return VARVE_OK;
 

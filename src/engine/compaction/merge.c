@@ -265,7 +265,7 @@ static bool output_should_stop_before(struct merge_output *output, struct varve_
     while (output->next_boundary < job->boundary_count &&
            varve_slice_compare(user_key, job->boundaries[output->next_boundary]) > 0) {
         if (!passed_shared_boundary)
-            passed_shared_boundary = merge_boundary_is_shared(
+            passed_shared_boundary = compaction_merge_shares_boundary(
                 job->boundaries[output->next_boundary], job->boundary_mask);
         passed_boundary = true;
         output->next_boundary++;
@@ -350,7 +350,7 @@ static enum varve_status merge_all(struct merge_output *output)
     return status;
 }
 
-enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit)
+enum varve_status compaction_merge_run(const struct merge_job *job, struct manifest_edit *edit)
 {
     struct merge_output output = {.job = job, .edit = edit};
     size_t added_before = edit->added_count;
@@ -362,7 +362,7 @@ enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *e
     return status;
 }
 
-enum varve_status merge_measure(const struct merge_job *job, struct merge_size *ret_size)
+enum varve_status compaction_merge_measure(const struct merge_job *job, struct merge_size *ret_size)
 {
     struct merge_output output = {.job = job};
     enum varve_status status = merge_all(&output);
@@ -370,7 +370,8 @@ enum varve_status merge_measure(const struct merge_job *job, struct merge_size *
     return status;
 }
 
-enum varve_status merge_outputs_verify(struct core *core, const struct manifest_edit *edit)
+enum varve_status compaction_merge_verify_outputs(struct core *core,
+                                                  const struct manifest_edit *edit)
 {
     enum varve_status status = VARVE_OK;
 

@@ -31,8 +31,8 @@ struct merge_job {
     uint64_t run_id;
     uint64_t table_bytes; /* a table ends at this size, or at its share of a small disk */
     /* Output boundaries (user keys, ascending). A table also ends before the first key above a
-     * boundary if the table has reached boundary_bytes, or if merge_boundary_is_shared is true for
-     * that boundary. */
+     * boundary if the table has reached boundary_bytes, or if compaction_merge_shares_boundary is
+     * true for that boundary. */
     const struct varve_slice *boundaries;
     size_t boundary_count;
     uint64_t boundary_bytes;
@@ -47,7 +47,8 @@ struct merge_job {
 /* True if all compactions end their output tables at `boundary`. The key's hash selects one out of
  * every boundary_mask + 1 boundaries (a power of two). A smaller mask also selects all boundaries
  * that a larger one selects. */
-static inline bool merge_boundary_is_shared(struct varve_slice boundary, uint64_t boundary_mask)
+static inline bool compaction_merge_shares_boundary(struct varve_slice boundary,
+                                                    uint64_t boundary_mask)
 {
     return (hash_slice(boundary) & boundary_mask) == 0;
 }
@@ -55,19 +56,20 @@ static inline bool merge_boundary_is_shared(struct varve_slice boundary, uint64_
 /* Writes the output tables and adds them to `edit`. Files and names are durable on return. All
  * entries of a key are in one table. On failure all outputs are removed, and `edit` must not be
  * used. VARVE_CANCELLED if cancelled. */
-MUST_CHECK enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit);
+MUST_CHECK enum varve_status compaction_merge_run(const struct merge_job *job,
+                                                  struct manifest_edit *edit);
 
 struct merge_size {
     uint64_t entries, file_bytes;
     uint64_t disk_bytes; /* files take whole blocks */
 };
-/* Computes what merge_run would write, and writes nothing. */
-MUST_CHECK enum varve_status merge_measure(const struct merge_job *job,
-                                           struct merge_size *ret_size);
+/* Computes what compaction_merge_run would write, and writes nothing. */
+MUST_CHECK enum varve_status compaction_merge_measure(const struct merge_job *job,
+                                                      struct merge_size *ret_size);
 
 /* Opens the tables that `edit` adds and verifies their indexes and filters. Called before the
  * inputs are removed. */
-MUST_CHECK enum varve_status merge_outputs_verify(struct core *core,
-                                                  const struct manifest_edit *edit);
+MUST_CHECK enum varve_status compaction_merge_verify_outputs(struct core *core,
+                                                             const struct manifest_edit *edit);
 
 #endif

@@ -7,6 +7,7 @@
 #include <assert.h>
 
 #include "base/minmax.h"
+#include "os/thread.h"
 
 void snapshots_init(struct snapshots *snapshots)
 {

@@ -13,6 +13,7 @@
 #include "base/cache_line.h"
 #include "base/status.h"
 #include "os/mutex.h"
+#include "os/thread.h"
 
 struct varve_snapshot {
     struct varve_snapshot *older, *newer;

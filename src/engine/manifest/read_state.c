@@ -12,6 +12,8 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "os/thread.h"
+
 enum varve_status read_state_new(struct read_state **ret_read_state)
 {
     struct read_state *read_state = calloc(1, sizeof *read_state);

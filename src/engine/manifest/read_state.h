@@ -12,6 +12,7 @@
 #include "engine/memtable/memtable.h"
 #include "engine/table/version.h"
 #include "os/mutex.h"
+#include "os/thread.h"
 
 /* Far more than the option max_memtables allows, because a memtable is rotated early when a frame
  * cannot be written completely on a full disk. */

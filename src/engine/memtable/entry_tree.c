@@ -47,7 +47,7 @@
 
 #define FANOUT 32u
 
-struct slot {
+struct tree_slot {
     _Atomic uint64_t prefix; /* the 8 key bytes that follow the expected common prefix */
     union {
         _Atomic(struct tree_entry *) entry; /* used in leaves only */
@@ -59,7 +59,7 @@ struct tree_node {
     _Atomic uint32_t count;
     bool is_leaf;
     uint16_t skipped; /* if not 0, the prefixes begin at this offset in the keys */
-    struct slot slots[FANOUT];
+    struct tree_slot slots[FANOUT];
     _Atomic(struct tree_entry *) first_entries[]; /* of the children; inner nodes only */
 };
 

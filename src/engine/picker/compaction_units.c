@@ -100,36 +100,36 @@ struct key_range level0_range(const struct version *version, const struct compac
 }
 
 /* The tables of a run that have not been visited yet. */
-struct cursor {
+struct run_cursor {
     struct table_list left;
     struct varve_slice smallest; /* the smallest user key of the next table */
     bool upper;
     bool is_in_unit; /* the run has tables in the current unit */
 };
 
-static void cursor_update(struct cursor *cursor)
+static void cursor_update(struct run_cursor *cursor)
 {
     if (cursor->left.count > 0)
         cursor->smallest = table_first_key(cursor->left.tables[0]);
 }
 
 /* Sets a cursor on each run of the level, and returns their number: 0 for VARVE_LEVELS_MAX. */
-static size_t cursors_fill(struct cursor *cursors, const struct version *version, size_t level,
+static size_t cursors_fill(struct run_cursor *cursors, const struct version *version, size_t level,
                            bool upper)
 {
     size_t count = level < VARVE_LEVELS_MAX ? version->levels[level].run_count : 0;
     for (size_t r = 0; r < count; r++) {
         const struct run *run = &version->levels[level].runs[r];
-        cursors[r] = (struct cursor){.left = {run->tables, run->table_count}, .upper = upper};
+        cursors[r] = (struct run_cursor){.left = {run->tables, run->table_count}, .upper = upper};
         cursor_update(&cursors[r]);
     }
     return count;
 }
 
 /* The cursor with the smallest key; NULL at the end. */
-static struct cursor *cursors_smallest(struct cursor *cursors, size_t count)
+static struct run_cursor *cursors_smallest(struct run_cursor *cursors, size_t count)
 {
-    struct cursor *first = NULL;
+    struct run_cursor *first = NULL;
     for (size_t i = 0; i < count; i++)
         if (cursors[i].left.count > 0 &&
             (first == NULL || varve_slice_compare(cursors[i].smallest, first->smallest) < 0))
@@ -139,7 +139,7 @@ static struct cursor *cursors_smallest(struct cursor *cursors, size_t count)
 
 /* Adds the cursor's next table to the unit's key range and sizes, and advances the cursor. A cursor
  * walks through one run. */
-static void unit_add_next_table(struct unit *unit, struct cursor *cursor)
+static void unit_add_next_table(struct unit *unit, struct run_cursor *cursor)
 {
     const struct table *table = cursor->left.tables[0];
     key_range_add(&unit->range, table);
@@ -164,7 +164,7 @@ enum varve_status units_walk(const struct version *version, size_t upper, size_t
     if (runs == 0)
         return VARVE_OK;
     runs += lower < VARVE_LEVELS_MAX ? version->levels[lower].run_count : 0;
-    struct cursor *cursors = calloc(runs, sizeof *cursors);
+    struct run_cursor *cursors = calloc(runs, sizeof *cursors);
     if (cursors == NULL)
         return status_raise(VARVE_NO_MEMORY);
     size_t filled = cursors_fill(cursors, version, upper, /* upper */ true);
@@ -172,7 +172,7 @@ enum varve_status units_walk(const struct version *version, size_t upper, size_t
 
     /* Each run has a cursor. Visit the tables of all runs in the order of their smallest keys. A
      * unit ends when the next table begins after the unit's largest key. */
-    for (struct cursor *next = cursors_smallest(cursors, filled); next != NULL;) {
+    for (struct run_cursor *next = cursors_smallest(cursors, filled); next != NULL;) {
         struct unit unit = {0};
         do {
             unit_add_next_table(&unit, next);

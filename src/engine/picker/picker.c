@@ -272,9 +272,9 @@ enum varve_status compaction_plan_around(const struct version *version,
  */
 
 /* Asks the pickers in the order of their priority, until one fills `plan`. */
-static enum varve_status planners_try(const struct version *version,
-                                      const struct compaction_policy *policy,
-                                      struct compaction_plan *plan)
+static enum varve_status run_pickers(const struct version *version,
+                                     const struct compaction_policy *policy,
+                                     struct compaction_plan *plan)
 {
     const bool is_manual = policy->mode == COMPACTION_ON_REQUEST;
 
@@ -310,7 +310,7 @@ enum varve_status compaction_plan_make(const struct version *version,
                                        struct compaction_plan *ret_plan)
 {
     struct compaction_plan plan = {0};
-    const enum varve_status status = planners_try(version, policy, &plan);
+    const enum varve_status status = run_pickers(version, policy, &plan);
     if (status != VARVE_OK) {
         compaction_plan_deinit(&plan);
         return status;

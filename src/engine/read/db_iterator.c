@@ -35,7 +35,7 @@
 #include "engine/core/store_clock.h"
 #include "format/block.h"
 #include "os/memory/heap.h"
-#include "os/process_fork_safety.h"
+#include "os/process/fork_safety.h"
 
 #define HIDDEN_STEPS_MAX 8u
 

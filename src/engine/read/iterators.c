@@ -13,6 +13,7 @@
 #include "engine/read/lookup.h"
 #include "engine/table/merge_iterator.h"
 #include "os/memory/heap.h"
+#include "os/thread.h"
 
 /* New iterators are refused if the memory budget is exceeded and idle readers hold more than a
  * quarter of it in flushed memtables. */

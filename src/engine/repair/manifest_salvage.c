@@ -18,8 +18,8 @@ void manifest_salvage_deinit(struct manifest_salvage *salvage)
     buf_deinit(&salvage->tables);
 }
 
-static enum varve_status trace_add(struct manifest_salvage *salvage,
-                                   struct salvaged_table_info salvaged)
+static enum varve_status remember_table(struct manifest_salvage *salvage,
+                                        struct salvaged_table_info salvaged)
 {
     salvaged.order = salvage->tables.size;
     salvaged.gaps = salvage->gaps;
@@ -47,13 +47,13 @@ static enum varve_status edit_record(void *context, const struct manifest_edit *
     RETURN_UNLESS_OK(status);
 
     for (size_t i = 0; i < edit->removed_count; i++)
-        RETURN_UNLESS_OK(
-            trace_add(salvage, (struct salvaged_table_info){.file_id = edit->removed[i].file_id,
-                                                            .is_removed = true}));
+        RETURN_UNLESS_OK(remember_table(
+            salvage,
+            (struct salvaged_table_info){.file_id = edit->removed[i].file_id, .is_removed = true}));
     for (size_t i = 0; i < edit->added_count; i++) {
         const struct salvaged_table_info salvaged = {.file_id = edit->added[i].file_id,
                                                      .replaces_tables = edit->removed_count > 0};
-        RETURN_UNLESS_OK(trace_add(salvage, salvaged));
+        RETURN_UNLESS_OK(remember_table(salvage, salvaged));
         RETURN_UNLESS_OK(manifest_edit_add_table(&salvage->edit, &edit->added[i]));
     }
     return VARVE_OK;

@@ -12,15 +12,15 @@
 #define TABLE_BYTES ((uint64_t)64 << 20)
 #define LEVEL (VARVE_LEVELS_MAX - 1)
 
-struct input {
+struct open_input {
     struct sstable_reader *reader;
     struct entry_iterator *it;
 };
 
-struct merge {
+struct repair_merge {
     struct repair_job *job;
     struct direct_fetcher fetcher;
-    struct input *open;
+    struct open_input *open;
     size_t open_count;
     uint64_t run_id;
     struct tombstone_list *ranges;
@@ -35,13 +35,13 @@ static int smallest_compare(const void *a, const void *b)
 
 /* Opens a table as an input of the merge, at its first entry. The caller closes the input, also
  * after a failure. */
-static enum varve_status input_open(struct merge *merge, const struct manifest_table *table)
+static enum varve_status input_open(struct repair_merge *merge, const struct manifest_table *table)
 {
     struct repair_job *job = merge->job;
-    struct input *input = &merge->open[merge->open_count++];
+    struct open_input *input = &merge->open[merge->open_count++];
     /* A table that this repair has written is still in the staging directory. */
     const char *dir = table->file_id >= job->first_new_id ? job->staging : job->files.dir;
-    *input = (struct input){0};
+    *input = (struct open_input){0};
     RETURN_UNLESS_OK(table_open(job->env, dir, table, &input->reader, job->error));
     RETURN_UNLESS_OK(
         sstable_iterator_new(input->reader, &merge->fetcher.base, /* fill */ false, &input->it));
@@ -49,7 +49,7 @@ static enum varve_status input_open(struct merge *merge, const struct manifest_t
     return input->it->status;
 }
 
-static void input_close(struct merge *merge, struct input *input)
+static void input_close(struct repair_merge *merge, struct open_input *input)
 {
     entry_iterator_free(input->it);
     sstable_reader_free(input->reader);
@@ -57,9 +57,9 @@ static void input_close(struct merge *merge, struct input *input)
 }
 
 /* Returns the open input with the smallest current key, or NULL if no input is open. */
-static struct input *input_first(const struct merge *merge)
+static struct open_input *input_first(const struct repair_merge *merge)
 {
-    struct input *first = NULL;
+    struct open_input *first = NULL;
     for (size_t i = 0; i < merge->open_count; i++)
         if (first == NULL || entry_key_compare(merge->open[i].it->key, first->it->key) < 0)
             first = &merge->open[i];
@@ -69,7 +69,7 @@ static struct input *input_first(const struct merge *merge)
 /* Writes the iterator's entry to the output if it is the newest of its key, and not deleted.
  * Tombstones, also those of ranges, are dropped with what they hide, because no older data
  * remains. */
-static enum varve_status entry_write(struct merge *merge, struct entry_iterator *it)
+static enum varve_status entry_write(struct repair_merge *merge, struct entry_iterator *it)
 {
     const struct varve_slice key = entry_user_key(it->key);
     const uint64_t tag = entry_key_tag(it->key);
@@ -87,7 +87,7 @@ static enum varve_status entry_write(struct merge *merge, struct entry_iterator 
     return VARVE_OK;
 }
 
-static enum varve_status input_advance(struct merge *merge, struct input *input)
+static enum varve_status input_advance(struct repair_merge *merge, struct open_input *input)
 {
     RETURN_UNLESS_OK(entry_write(merge, input->it));
     input->it->ops->next(input->it);
@@ -103,10 +103,10 @@ enum varve_status repair_merge(struct repair_job *job)
     struct manifest_edit inputs = job->tables;
     if (inputs.added_count == 0)
         return VARVE_OK;
-    struct merge merge = {.job = job,
-                          .fetcher = direct_fetcher_make(),
-                          .open = calloc(inputs.added_count, sizeof *merge.open),
-                          .run_id = job->state.next_run_id++};
+    struct repair_merge merge = {.job = job,
+                                 .fetcher = direct_fetcher_make(),
+                                 .open = calloc(inputs.added_count, sizeof *merge.open),
+                                 .run_id = job->state.next_run_id++};
     if (merge.open == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
@@ -120,7 +120,7 @@ enum varve_status repair_merge(struct repair_job *job)
     /* Write the smallest entry of the open inputs, again and again. Open the next table only when
      * the merge reaches its first key, so that few are open at a time. */
     while (status == VARVE_OK && (next < end || merge.open_count > 0)) {
-        struct input *first = input_first(&merge);
+        struct open_input *first = input_first(&merge);
         if (first == NULL ||
             (next < end && entry_key_compare(buf_slice(&next->smallest), first->it->key) <= 0))
             status = input_open(&merge, next++);

@@ -235,7 +235,7 @@ static enum varve_status tables_keep_exactly(struct repair_job *job)
 }
 
 /* Does the steps of a repair: keeps the intact parts of the old store, reports the rest, and writes
- * the new store to job->stage. `live` is a buffer for the file LIVE. */
+ * the new store to job->staging. `live` is a buffer for the file LIVE. */
 static enum varve_status store_rebuild(struct repair_job *job, struct buf *live)
 {
     /* Find out how far the manifest can be trusted. New files get ids that no old one has had. */

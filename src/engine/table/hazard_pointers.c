@@ -5,6 +5,8 @@
  */
 #include "engine/table/hazard_pointers.h"
 
+#include "os/thread.h"
+
 void *hazards_pin(struct hazards *hazards, _Atomic(void *) *hint, bool counts)
 {
     struct hazard_object *object = atomic_load_explicit(hint, memory_order_acquire);

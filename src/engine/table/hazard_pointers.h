@@ -10,7 +10,7 @@
 #include <stdint.h>
 
 #include "base/cache_line.h"
-#include "os/mutex.h"
+#include "os/thread.h"
 
 #define HAZARD_SLOTS 16u /* for each processor */
 

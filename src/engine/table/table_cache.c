@@ -28,7 +28,7 @@
 #include "engine/table/hazard_pointers.h"
 #include "engine/table/table_open.h"
 #include "os/mutex.h"
-#include "os/process_fork_safety.h"
+#include "os/process/fork_safety.h"
 
 #define SHARD_COUNT 16u
 #define BUCKET_COUNT 256u /* per shard; about one table per bucket with 4,000 open tables */

@@ -9,6 +9,7 @@
 #include "engine/core/background_scheduler.h"
 #include "engine/core/core.h"
 #include "engine/write/stall.h"
+#include "os/clock.h"
 
 /* At 100 % of compaction debt, a MiB takes one of these times. The steep one admits 4 MiB/s. */
 #define MIB_BYTES ((size_t)1 << 20)

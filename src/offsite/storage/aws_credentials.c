@@ -14,7 +14,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "format/filename.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "os/secret_file.h"
 #include "os/utc.h"
 #include "json/jansson_tree.h"

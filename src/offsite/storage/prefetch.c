@@ -25,7 +25,7 @@ struct wanted {
     size_t max_bytes;
 };
 
-struct slot {
+struct prefetch_slot {
     struct thread_job job;
     struct prefetch *prefetch;
     struct bucket bucket;
@@ -50,14 +50,14 @@ struct prefetch {
 
     struct mutex lock; /* a leaf */
     struct cond slot_is_done;
-    struct slot slots[SLOTS];
+    struct prefetch_slot slots[SLOTS];
 };
 
 /* Passes on a slot's message about a retry only if the caller needs that object next. In an outage,
  * all slots have the same to say. */
 static void slot_log(void *context, enum varve_log_level level, const char *text)
 {
-    const struct slot *slot = context;
+    const struct prefetch_slot *slot = context;
     const struct prefetch *prefetch = slot->prefetch;
     if (slot == &prefetch->slots[atomic_load(&prefetch->taken) % SLOTS])
         log_write(&prefetch->bucket->retry.log, level, "%s", text);
@@ -66,7 +66,7 @@ static void slot_log(void *context, enum varve_log_level level, const char *text
 /* Downloads the slot's object, on a worker. */
 static void slot_run(struct thread_job *job)
 {
-    struct slot *slot = container_of(job, struct slot, job);
+    struct prefetch_slot *slot = container_of(job, struct prefetch_slot, job);
     struct prefetch *prefetch = slot->prefetch;
     slot->status = bucket_get(&slot->bucket, slot->wanted.name, slot->wanted.max_bytes,
                               &slot->content, &slot->error);
@@ -93,11 +93,11 @@ enum varve_status prefetch_new(struct bucket *bucket, struct prefetch **ret_pref
     if (status != VARVE_OK)
         (void)error_set(ret_error, status, "%s", status_reason(status));
     for (size_t i = 0; status == VARVE_OK && i < SLOTS; i++) {
-        struct slot *slot = &prefetch->slots[i];
+        struct prefetch_slot *slot = &prefetch->slots[i];
         const struct retry_policy policy = {.patience_ms = bucket->retry.patience_ms,
                                             .log = {.write = slot_log, .context = slot},
                                             .stop_requested = &prefetch->stop_requested};
-        *slot = (struct slot){.job.run = slot_run, .prefetch = prefetch};
+        *slot = (struct prefetch_slot){.job.run = slot_run, .prefetch = prefetch};
         status = bucket_copy(bucket, &policy, &slot->bucket, ret_error);
     }
 
@@ -139,7 +139,7 @@ static void window_fill(struct prefetch *prefetch, bool is_caller_waiting)
 
         /* Allocate on this thread, or malloc would keep freed buffers for each worker. After a
          * failure the download tries again, and reports it. */
-        struct slot *slot = &prefetch->slots[prefetch->started % SLOTS];
+        struct prefetch_slot *slot = &prefetch->slots[prefetch->started % SLOTS];
         if (next->bytes <= WINDOW_BYTES)
             (void)!buf_reserve(&slot->content, next->bytes + CIPHER_OVERHEAD_BYTES);
         slot->wanted = *next;
@@ -164,7 +164,7 @@ enum varve_status prefetch_add(struct prefetch *prefetch, const char *name, uint
 
 /* Waits until the slot's download has ended. A signal handler cannot wake this thread, so it polls
  * for a stop, and passes that on to the workers. */
-static void slot_wait(struct prefetch *prefetch, const struct slot *slot)
+static void slot_wait(struct prefetch *prefetch, const struct prefetch_slot *slot)
 {
     mutex_lock(&prefetch->lock);
     for (;;) {
@@ -184,7 +184,7 @@ enum varve_status prefetch_get(struct prefetch *prefetch, const char *name, size
     window_fill(prefetch, /* is_caller_waiting */ true);
 
     const size_t taken = atomic_load(&prefetch->taken);
-    struct slot *slot = &prefetch->slots[taken % SLOTS];
+    struct prefetch_slot *slot = &prefetch->slots[taken % SLOTS];
     if (taken == prefetch->started || strcmp(slot->wanted.name, name) != 0)
         return bucket_get(prefetch->bucket, name, max_bytes, out, ret_error);
 

@@ -2,7 +2,7 @@
 #include "offsite/storage/retry.h"
 
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define TRIES_MIN 5u
 #define TICK_US 100000u

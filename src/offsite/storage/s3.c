@@ -18,6 +18,7 @@
 #include "client/request.h"
 #include "offsite/storage/aws_credentials.h"
 #include "offsite/storage/xml.h"
+#include "os/clock.h"
 #include "os/env.h"
 #include "os/mutex.h"
 #include "os/utc.h"
@@ -276,14 +277,14 @@ static enum varve_status fail_with_response(struct s3 *s3)
                         nodes_url(client->nodes), http_status, code, hint);
 }
 
-struct receiver {
+struct body_receiver {
     struct buf *out;
     size_t max_bytes;
 };
 
 static enum varve_status receive(void *context, struct varve_slice part)
 {
-    struct receiver *to = context;
+    struct body_receiver *to = context;
     if (part.size > to->max_bytes - to->out->size)
         return status_raise(VARVE_TOO_LARGE);
     return buf_append_slice(to->out, part);
@@ -317,7 +318,7 @@ static enum varve_status send_signed(struct s3 *s3, struct request request)
         request.headers[REQUEST_HEADERS_MAX - 1] = session;
 
     /* Drop what an earlier attempt has received. */
-    struct receiver *to = request.context;
+    struct body_receiver *to = request.context;
     if (to != NULL)
         buf_clear(to->out);
     const enum varve_status status = request_perform(s3->client, &request);
@@ -424,7 +425,7 @@ enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice byt
 
 enum varve_status s3_get(struct s3 *s3, const char *name, size_t max_bytes, struct buf *out)
 {
-    struct receiver to = {.out = out, .max_bytes = max_bytes};
+    struct body_receiver to = {.out = out, .max_bytes = max_bytes};
     return send_for_object(s3, name,
                            &(struct request){.method = "GET", .part = receive, .context = &to});
 }
@@ -435,7 +436,7 @@ enum varve_status s3_remove(struct s3 *s3, const char *name)
 }
 
 /* A page of a listing while it is read. */
-struct page {
+struct listing_page {
     const char *prefix;
     s3_entry_fn each;
     void *context;
@@ -451,7 +452,7 @@ struct page {
 
 /* Handles the end of an entry in a listing: passes it to the callback, without the prefix, and
  * resets `page` for the next one. VARVE_CORRUPT: it lacks its key, size or time. */
-static enum varve_status entry_finish(struct page *page)
+static enum varve_status entry_finish(struct listing_page *page)
 {
     char name[OBJECT_NAME_BYTES];
     struct varve_slice key = buf_slice(&page->key);
@@ -478,7 +479,7 @@ static enum varve_status entry_finish(struct page *page)
 static enum varve_status on_page_element(void *context, struct varve_slice path,
                                          struct varve_slice text)
 {
-    struct page *page = context;
+    struct listing_page *page = context;
     if (slice_is(path, "/ListBucketResult/Contents"))
         return entry_finish(page);
     if (slice_is(path, "/ListBucketResult/Contents/Key"))
@@ -502,7 +503,8 @@ static enum varve_status on_page_element(void *context, struct varve_slice path,
 enum varve_status s3_page_decode(struct varve_slice xml, const char *prefix, s3_entry_fn each,
                                  void *context, struct buf *ret_token)
 {
-    struct page page = {.prefix = prefix, .each = each, .context = context, .token = ret_token};
+    struct listing_page page = {
+        .prefix = prefix, .each = each, .context = context, .token = ret_token};
     buf_clear(ret_token);
     const enum varve_status status = xml_read(xml, on_page_element, &page);
     buf_deinit(&page.key);
@@ -530,7 +532,7 @@ static enum varve_status query_append(struct buf *out, const char *text, struct 
 }
 
 /* A listing while it is read. Names are without the prefix. */
-struct listing {
+struct object_listing {
     s3_entry_fn each;
     void *context;
     struct buf token;              /* asks for the next page; empty: begin after `after` */
@@ -542,7 +544,7 @@ struct listing {
 /* The callback for each entry of a page: notes its name, and passes it on. */
 static enum varve_status on_entry(void *context, const struct s3_entry *entry)
 {
-    struct listing *listing = context;
+    struct object_listing *listing = context;
     if (strcmp(entry->name, listing->after) <= 0)
         return VARVE_OK; /* a server that ignores start-after begins anew */
     listing->is_unsorted |= strcmp(entry->name, listing->last) < 0;
@@ -551,7 +553,7 @@ static enum varve_status on_entry(void *context, const struct s3_entry *entry)
 }
 
 /* Makes the listing continue after a later name than its last one, if `skip` asks for that. */
-static void listing_skip(struct listing *listing, s3_skip_fn skip)
+static void listing_skip(struct object_listing *listing, s3_skip_fn skip)
 {
     char name[OBJECT_NAME_BYTES];
     memcpy(name, listing->last, sizeof name);
@@ -565,11 +567,12 @@ static void listing_skip(struct listing *listing, s3_skip_fn skip)
 
 /* Fetches the next page of the listing (ListObjectsV2) into `out`. The parameters are sorted by
  * name, as the signature demands. */
-static enum varve_status page_get(struct s3 *s3, const struct listing *listing, struct buf *out)
+static enum varve_status page_get(struct s3 *s3, const struct object_listing *listing,
+                                  struct buf *out)
 {
     const struct varve_slice token = buf_slice(&listing->token);
     struct buf *target = &s3->client->target;
-    struct receiver to = {.out = out, .max_bytes = PAGE_BYTES_MAX};
+    struct body_receiver to = {.out = out, .max_bytes = PAGE_BYTES_MAX};
     buf_clear(target);
     enum varve_status status =
         buf_append_format(target, "%s?", s3->root[0] != '\0' ? s3->root : "/");
@@ -593,7 +596,7 @@ static enum varve_status page_get(struct s3 *s3, const struct listing *listing, 
 enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip, void *context)
 {
     struct buf page = {0};
-    struct listing listing = {.each = each, .context = context};
+    struct object_listing listing = {.each = each, .context = context};
     enum varve_status status = VARVE_OK;
     for (unsigned pages = 0; status == VARVE_OK && (pages == 0 || listing.token.size > 0);
          pages++) {

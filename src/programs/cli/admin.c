@@ -11,7 +11,7 @@
 #include <varve/db.h>
 
 #include "base/text/log_escape.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "os/system_info.h"
 #include "programs/cli/api_request.h"
 #include "programs/cli/command.h"

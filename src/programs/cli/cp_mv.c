@@ -18,24 +18,24 @@
 #define OPS_PER_KEY_MAX 4u
 #define SHOWN_KEYS 5u /* by a dry run */
 
-struct page {
+struct copy_page {
     struct varve_client_op ops[OPS_PER_KEY_MAX * PAGE_KEYS];
     struct buf copies[PAGE_KEYS]; /* the old key, the new key and the value, for `ops` */
     size_t op_count, key_count, bytes;
 };
 
-struct copy {
+struct key_copy {
     struct cli *cli;
     bool is_move;
     struct varve_slice from, to; /* two keys, or two prefixes */
-    struct page page;
+    struct copy_page page;
     struct key_bound next; /* the first key after those that were read */
     uint64_t read, skipped;
     uint64_t would_replace; /* by a dry run with --overwrite */
     struct cli_bulk bulk;
 };
 
-static void report_skipped(struct copy *copy, struct varve_slice key, const char *reason)
+static void report_skipped(struct key_copy *copy, struct varve_slice key, const char *reason)
 {
     progress_clear_line();
     cli_note_key(key, reason);
@@ -45,7 +45,7 @@ static void report_skipped(struct copy *copy, struct varve_slice key, const char
 /* Reports a key that cli_write_bulk has left out. `ops` are those that add_ops has made for it. */
 static void on_skipped(void *context, const struct varve_client_op *ops, enum varve_status status)
 {
-    struct copy *copy = context;
+    struct key_copy *copy = context;
     const struct varve_slice new_key = ops[copy->bulk.ops_per_key - 1].key;
     const bool has_source_changed = copy->is_move && ops[0].failed;
     if (status == VARVE_TOO_LARGE)
@@ -65,7 +65,7 @@ static void on_skipped(void *context, const struct varve_client_op *ops, enum va
 /* Adds the operations for one key to the page. They borrow the bytes of `item` and `new_key`. The
  * first operation of a move is about the source, and the last one is always about the destination.
  */
-static void add_ops(struct copy *copy, const struct varve_client_item *item,
+static void add_ops(struct key_copy *copy, const struct varve_client_item *item,
                     struct varve_slice new_key)
 {
     struct varve_client_op *ops = &copy->page.ops[copy->page.op_count];
@@ -100,8 +100,8 @@ static void add_ops(struct copy *copy, const struct varve_client_item *item,
 /* Copies an item into the page. VARVE_END: the page is full now. */
 static enum varve_status add_item(void *context, const struct varve_client_item *item)
 {
-    struct copy *copy = context;
-    struct page *page = &copy->page;
+    struct key_copy *copy = context;
+    struct copy_page *page = &copy->page;
     if (!slice_begins(item->key, copy->from)) /* the server has sent a key that was not asked for */
         return status_raise(VARVE_CORRUPT);
     const struct varve_slice suffix = slice_skip(item->key, copy->from.size);
@@ -133,14 +133,14 @@ static enum varve_status add_item(void *context, const struct varve_client_item 
     return page->key_count == PAGE_KEYS || page->bytes >= PAGE_BYTES ? VARVE_END : VARVE_OK;
 }
 
-static void clear_page(struct page *page)
+static void clear_page(struct copy_page *page)
 {
     for (size_t i = 0; i < page->key_count; i++)
         buf_deinit(&page->copies[i]);
     page->op_count = page->key_count = page->bytes = 0;
 }
 
-static enum cli_exit write_page(struct copy *copy)
+static enum cli_exit write_page(struct key_copy *copy)
 {
     const enum cli_exit result = cli_write_bulk(&copy->bulk, copy->page.ops, copy->page.op_count);
     if (result == CLI_REFUSED && strcmp(store_failure(copy->cli->store)->code, "cross_slot") == 0)
@@ -148,7 +148,7 @@ static enum cli_exit write_page(struct copy *copy)
     return result;
 }
 
-static enum cli_exit copy_key(struct copy *copy)
+static enum cli_exit copy_key(struct key_copy *copy)
 {
     /* Unlike a plain get, one in a batch returns the expiry. */
     struct cli *cli = copy->cli;
@@ -167,7 +167,7 @@ static enum cli_exit copy_key(struct copy *copy)
     return write_page(copy);
 }
 
-static enum cli_exit copy_pages(struct copy *copy, struct progress *progress)
+static enum cli_exit copy_pages(struct key_copy *copy, struct progress *progress)
 {
     struct cli *cli = copy->cli;
     for (;;) {
@@ -208,7 +208,7 @@ static enum varve_status save_item(void *context, const struct varve_client_item
 
 /* Reads the next item that save_item has written, by way of `bytes`, and adds it to the page.
  * VARVE_END: the page is full, or the file has ended. */
-static enum varve_status add_saved_item(struct copy *copy, FILE *file, struct buf *bytes)
+static enum varve_status add_saved_item(struct key_copy *copy, FILE *file, struct buf *bytes)
 {
     struct varve_client_item item;
     if (fread(&item, sizeof item, 1, file) != 1)
@@ -229,7 +229,7 @@ static enum cli_exit fail_temporary_file(enum varve_status status)
 
 /* Saves one snapshot of the prefix, or one of each group, in the empty `file`, and only then writes
  * the copies. Writing in between would hold up the stream, which the server would then cut off. */
-static enum cli_exit copy_through_file(struct copy *copy, FILE *file, struct progress *progress)
+static enum cli_exit copy_through_file(struct key_copy *copy, FILE *file, struct progress *progress)
 {
     const struct varve_client_range range = {.prefix = copy->from};
     enum varve_status status = STORE_CALL(copy->cli->store, range, &range, save_item, file, NULL);
@@ -256,7 +256,7 @@ static enum cli_exit copy_through_file(struct copy *copy, FILE *file, struct pro
     return result;
 }
 
-static enum cli_exit copy_snapshot(struct copy *copy, struct progress *progress)
+static enum cli_exit copy_snapshot(struct key_copy *copy, struct progress *progress)
 {
     FILE *file = scratch_file_open();
     if (file == NULL)
@@ -266,7 +266,7 @@ static enum cli_exit copy_snapshot(struct copy *copy, struct progress *progress)
     return result;
 }
 
-static enum cli_exit copy_prefix(struct copy *copy)
+static enum cli_exit copy_prefix(struct key_copy *copy)
 {
     struct cli *cli = copy->cli;
     struct progress progress;
@@ -296,7 +296,7 @@ static enum cli_exit copy_prefix(struct copy *copy)
 
 /* Prints how many keys were written or skipped, also after a failure. Returns `result`, or
  * CLI_OTHER if only the printing has failed. */
-static enum cli_exit print_summary(const struct copy *copy, enum cli_exit result)
+static enum cli_exit print_summary(const struct key_copy *copy, enum cli_exit result)
 {
     const bool is_dry = GIVEN(copy->cli, dry_run);
     const uint64_t written = copy->bulk.written + copy->would_replace;
@@ -333,7 +333,7 @@ static enum cli_exit copy_or_move(struct cli *cli, char **operands, bool is_move
     if (is_prefix && (slice_begins(from, to) || slice_begins(to, from)))
         return cli_fail(CLI_USAGE, "the prefixes overlap; go through a third prefix, in two steps");
 
-    struct copy copy = {
+    struct key_copy copy = {
         .cli = cli,
         .is_move = is_move,
         .from = from,

@@ -13,7 +13,7 @@
 #define COLUMN_BYTES 32u
 #define LONG_FORMAT "%9s %16s  %-20s  %-20s  "
 
-struct listing {
+struct key_listing {
     const struct cli *cli;
     struct buf line;
     bool needs_heading;
@@ -56,7 +56,8 @@ static enum varve_status print_long(const struct varve_client_item *item)
 }
 
 /* Prints the item as a line of JSON, with its value only if --values is given. */
-static enum varve_status print_json(struct listing *listing, const struct varve_client_item *item)
+static enum varve_status print_json(struct key_listing *listing,
+                                    const struct varve_client_item *item)
 {
     struct item_writer writer;
     buf_clear(&listing->line);
@@ -89,7 +90,7 @@ static enum varve_status print_field(const struct cli *cli, struct varve_slice f
 /* Prints one line of `varve ls`, in the form that the options select. */
 static enum varve_status print_item(void *context, const struct varve_client_item *item)
 {
-    struct listing *listing = context;
+    struct key_listing *listing = context;
     const struct cli *cli = listing->cli;
     if (GIVEN(cli, json))
         return print_json(listing, item);
@@ -116,7 +117,7 @@ static struct varve_slice folder_of(struct varve_slice key, size_t prefix_size)
 }
 
 /* Sets the folder whose keys are skipped from now on. */
-static void set_folder(struct listing *listing, struct varve_slice folder)
+static void set_folder(struct key_listing *listing, struct varve_slice folder)
 {
     listing->folder.size = min_u64(folder.size, sizeof listing->folder.data);
     memcpy(listing->folder.data, folder.data, listing->folder.size);
@@ -128,7 +129,7 @@ static void set_folder(struct listing *listing, struct varve_slice folder)
  * large, so the caller should seek past it. VARVE_BUSY: --limit is reached. */
 static enum varve_status print_folder_or_key(void *context, const struct varve_client_item *item)
 {
-    struct listing *listing = context;
+    struct key_listing *listing = context;
     const struct key_bound *last = &listing->folder;
     if (last->size > 0 && slice_begins(item->key, key_bound_slice(last))) {
         listing->folder_keys++;
@@ -145,7 +146,7 @@ static enum varve_status print_folder_or_key(void *context, const struct varve_c
 
 /* Prints the range for --dirs: each folder once, and the keys that are in no folder. To skip a
  * large folder, it ends the scan and starts a new one after that folder. */
-static enum varve_status list_folders(struct cli *cli, struct listing *listing,
+static enum varve_status list_folders(struct cli *cli, struct key_listing *listing,
                                       struct varve_client_range range)
 {
     /* The limit counts printed lines, not scanned keys. */
@@ -183,8 +184,8 @@ static enum varve_status list_folders(struct cli *cli, struct listing *listing,
 /* Runs `varve ls`: prints the keys of a range, or with --dirs its folders. */
 static enum cli_exit ls(struct cli *cli, int count, char **operands)
 {
-    struct listing listing = {.cli = cli,
-                              .needs_heading = GIVEN(cli, long) && output_is_terminal()};
+    struct key_listing listing = {.cli = cli,
+                                  .needs_heading = GIVEN(cli, long) && output_is_terminal()};
     struct varve_client_range range = {
         .limit = NUMBER_OF(cli, limit),
         .reverse = GIVEN(cli, reverse),

@@ -37,21 +37,21 @@ struct embedded_store {
 
 /* Records a failure for embedded_store_failure, and returns `status`. Without a `text`, it uses a
  * general one for the status. */
-static enum varve_status fail(struct embedded_store *dir, enum varve_status status,
+static enum varve_status fail(struct embedded_store *store, enum varve_status status,
                               const char *text)
 {
     if (text == NULL || text[0] == '\0')
         text = status == VARVE_CORRUPT ? "damaged data: run varve-tool verify to locate it"
                                        : status_reason(status);
-    dir->failure = (struct varve_client_failure){.status = status};
-    snprintf(dir->failure.text, sizeof dir->failure.text, "%s", text);
+    store->failure = (struct varve_client_failure){.status = status};
+    snprintf(store->failure.text, sizeof store->failure.text, "%s", text);
     return status;
 }
 
-static enum varve_status fail_unless_ok(struct embedded_store *dir, enum varve_status status)
+static enum varve_status fail_unless_ok(struct embedded_store *store, enum varve_status status)
 {
     if (status != VARVE_OK)
-        return fail(dir, status, NULL);
+        return fail(store, status, NULL);
     return VARVE_OK;
 }
 
@@ -64,35 +64,35 @@ static enum varve_sync sync_of(enum varve_client_sync sync)
 
 /* Begins a new transaction. Releases the values that the last request has returned, and makes room
  * in dir->pinned for `count` new ones. */
-static enum varve_status begin_request(struct embedded_store *dir, size_t count)
+static enum varve_status begin_request(struct embedded_store *store, size_t count)
 {
-    transaction_clear(&dir->transaction, SIZE_MAX);
-    dir->transaction.will_write = false;
-    dir->refusal = NULL;
-    for (size_t i = 0; i < dir->pinned_count; i++)
-        varve_value_release(&dir->pinned[i]);
-    free(dir->pinned);
-    dir->pinned_count = 0;
-    dir->pinned = NULL;
+    transaction_clear(&store->transaction, SIZE_MAX);
+    store->transaction.will_write = false;
+    store->refusal = NULL;
+    for (size_t i = 0; i < store->pinned_count; i++)
+        varve_value_release(&store->pinned[i]);
+    free(store->pinned);
+    store->pinned_count = 0;
+    store->pinned = NULL;
     if (count == 0)
         return VARVE_OK;
 
-    dir->pinned = calloc(count, sizeof *dir->pinned);
-    if (dir->pinned == NULL)
+    store->pinned = calloc(count, sizeof *store->pinned);
+    if (store->pinned == NULL)
         return status_raise(VARVE_NO_MEMORY);
     return VARVE_OK;
 }
 
-enum varve_status embedded_store_get(struct embedded_store *dir, struct varve_slice key,
+enum varve_status embedded_store_get(struct embedded_store *store, struct varve_slice key,
                                      struct varve_slice *ret_value, uint64_t *ret_revision)
 {
-    enum varve_status status = begin_request(dir, 1);
-    struct varve_value *value = dir->pinned;
+    enum varve_status status = begin_request(store, 1);
+    struct varve_value *value = store->pinned;
     if (status == VARVE_OK)
-        status = transaction_read(&dir->transaction, key, value);
+        status = transaction_read(&store->transaction, key, value);
     if (status != VARVE_OK)
-        return fail(dir, status, NULL);
-    dir->pinned_count = 1;
+        return fail(store, status, NULL);
+    store->pinned_count = 1;
     *ret_value = value->data;
     if (ret_revision != NULL)
         *ret_revision = value->revision;
@@ -100,23 +100,23 @@ enum varve_status embedded_store_get(struct embedded_store *dir, struct varve_sl
 }
 
 /* Returns the time at which the key that `op` writes expires, or 0 for never. */
-static uint64_t expiry_of(struct embedded_store *dir, const struct varve_client_op *op)
+static uint64_t expiry_of(struct embedded_store *store, const struct varve_client_op *op)
 {
     /* Only some operations take an expiry. In others it is a result, maybe of an earlier try. */
     if ((operation_type_of(op->kind)->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0)
         return op->attributes.expires_at_ms;
-    return op->ttl_ms != 0 ? transaction_expiry_after(&dir->transaction, op->ttl_ms) : 0;
+    return op->ttl_ms != 0 ? transaction_expiry_after(&store->transaction, op->ttl_ms) : 0;
 }
 
 /* Executes one operation of a batch in the transaction. If it has a result, stores that in `op`.
  * The value stays pinned until the next request. */
-static enum varve_status execute_op(struct embedded_store *dir, struct varve_client_op *op)
+static enum varve_status execute_op(struct embedded_store *store, struct varve_client_op *op)
 {
     struct operation_result result;
     enum varve_status status =
-        operation_execute(&dir->transaction, op, expiry_of(dir, op), &result);
-    dir->pinned[dir->pinned_count++] = result.value;
-    dir->refusal = result.refusal;
+        operation_execute(&store->transaction, op, expiry_of(store, op), &result);
+    store->pinned[store->pinned_count++] = result.value;
+    store->refusal = result.refusal;
 
     if (operation_type_of(op->kind)->result != RESULT_NOTHING) {
         op->value = result.value.data;
@@ -128,50 +128,52 @@ static enum varve_status execute_op(struct embedded_store *dir, struct varve_cli
 
 /* Executes and commits a batch once. VARVE_CONFLICT: a condition does not hold, or another commit
  * has changed a key that the batch has read. */
-static enum varve_status attempt_batch(struct embedded_store *dir, struct varve_client_op *ops,
+static enum varve_status attempt_batch(struct embedded_store *store, struct varve_client_op *ops,
                                        size_t count, enum varve_sync sync, uint64_t *ret_revision)
 {
-    RETURN_UNLESS_OK(begin_request(dir, count));
-    RETURN_UNLESS_OK(operations_begin(&dir->transaction, ops, count, batch_traits_of(ops, count)));
+    RETURN_UNLESS_OK(begin_request(store, count));
+    RETURN_UNLESS_OK(
+        operations_begin(&store->transaction, ops, count, batch_traits_of(ops, count)));
     for (size_t i = 0; i < count; i++)
-        RETURN_UNLESS_OK(execute_op(dir, &ops[i]));
-    return transaction_commit(&dir->transaction, sync, ret_revision);
+        RETURN_UNLESS_OK(execute_op(store, &ops[i]));
+    return transaction_commit(&store->transaction, sync, ret_revision);
 }
 
 /* Abandons the transaction, and records the failure of a batch in the form that the client library
  * gives it. Returns `status`. */
-static enum varve_status fail_batch(struct embedded_store *dir, enum varve_status status,
+static enum varve_status fail_batch(struct embedded_store *store, enum varve_status status,
                                     const struct varve_client_op *ops, size_t count)
 {
-    transaction_clear(&dir->transaction, SIZE_MAX);
-    (void)fail(dir, status, status == VARVE_CONFLICT ? "a condition does not hold" : dir->refusal);
-    if (dir->refusal != NULL && status == VARVE_INVALID)
-        snprintf(dir->failure.code, sizeof dir->failure.code, "not_a_number");
+    transaction_clear(&store->transaction, SIZE_MAX);
+    (void)fail(store, status,
+               status == VARVE_CONFLICT ? "a condition does not hold" : store->refusal);
+    if (store->refusal != NULL && status == VARVE_INVALID)
+        snprintf(store->failure.code, sizeof store->failure.code, "not_a_number");
     for (size_t i = 0; status == VARVE_CONFLICT && i < count; i++) {
         if (ops[i].failed)
-            dir->failure.revision = ops[i].revision;
+            store->failure.revision = ops[i].revision;
     }
     return status;
 }
 
-enum varve_status embedded_store_batch(struct embedded_store *dir, struct varve_client_op *ops,
+enum varve_status embedded_store_batch(struct embedded_store *store, struct varve_client_op *ops,
                                        size_t count, enum varve_client_sync sync,
                                        uint64_t *ret_revision)
 {
     uint64_t revision = 0;
     enum varve_status status = VARVE_OK;
     for (;;) {
-        status = attempt_batch(dir, ops, count, sync_of(sync), &revision);
+        status = attempt_batch(store, ops, count, sync_of(sync), &revision);
         if (status != VARVE_CONFLICT)
             break;
 
         /* A condition of the caller's that does not hold is final. If there is none, another thread
          * has changed a key that the batch has read, so the batch is executed again. */
-        if (operations_mark_failed(&dir->transaction, ops, count))
+        if (operations_mark_failed(&store->transaction, ops, count))
             break;
     }
     if (status != VARVE_OK)
-        return fail_batch(dir, status, ops, count);
+        return fail_batch(store, status, ops, count);
 
     /* Values that the batch itself has written get their revision only now. The transaction is not
      * cleared, because results may borrow from it. */
@@ -186,45 +188,45 @@ enum varve_status embedded_store_batch(struct embedded_store *dir, struct varve_
 
 /* Writes a put or a delete as a batch. `how` may be NULL. If it has a condition, a check of the key
  * comes first in the batch. */
-static enum varve_status write_one(struct embedded_store *dir, struct varve_client_op op,
+static enum varve_status write_one(struct embedded_store *store, struct varve_client_op op,
                                    const struct varve_client_write *how, uint64_t *ret_revision)
 {
     if (how == NULL)
-        return embedded_store_batch(dir, &op, 1, VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
+        return embedded_store_batch(store, &op, 1, VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
     op.ttl_ms = how->ttl_ms;
     if (!how->if_absent && how->if_revision == 0)
-        return embedded_store_batch(dir, &op, 1, how->sync, ret_revision);
+        return embedded_store_batch(store, &op, 1, how->sync, ret_revision);
 
     /* A check for revision 0 demands that the key is absent. */
     struct varve_client_op ops[] = {
         {.kind = VARVE_CLIENT_CHECK, .key = op.key, .revision = how->if_revision}, op};
-    return embedded_store_batch(dir, ops, ARRAY_COUNT(ops), how->sync, ret_revision);
+    return embedded_store_batch(store, ops, ARRAY_COUNT(ops), how->sync, ret_revision);
 }
 
-enum varve_status embedded_store_put(struct embedded_store *dir, struct varve_slice key,
+enum varve_status embedded_store_put(struct embedded_store *store, struct varve_slice key,
                                      struct varve_slice value, const struct varve_client_write *how,
                                      uint64_t *ret_revision)
 {
-    return write_one(dir,
+    return write_one(store,
                      (struct varve_client_op){.kind = VARVE_CLIENT_PUT, .key = key, .value = value},
                      how, ret_revision);
 }
 
-enum varve_status embedded_store_delete(struct embedded_store *dir, struct varve_slice key,
+enum varve_status embedded_store_delete(struct embedded_store *store, struct varve_slice key,
                                         const struct varve_client_write *how,
                                         uint64_t *ret_revision)
 {
-    return write_one(dir, (struct varve_client_op){.kind = VARVE_CLIENT_DELETE, .key = key}, how,
+    return write_one(store, (struct varve_client_op){.kind = VARVE_CLIENT_DELETE, .key = key}, how,
                      ret_revision);
 }
 
-enum varve_status embedded_store_range(struct embedded_store *dir,
+enum varve_status embedded_store_range(struct embedded_store *store,
                                        const struct varve_client_range *range,
                                        varve_client_item_fn each, void *context,
                                        uint64_t *ret_revision)
 {
     if (range->end.size > 0 && varve_slice_compare(range->start, range->end) > 0)
-        return fail(dir, VARVE_INVALID, "the start is greater than the end");
+        return fail(store, VARVE_INVALID, "the start is greater than the end");
 
     struct key_bound prefix_end;
     key_bound_after_prefix(&prefix_end, range->prefix);
@@ -236,9 +238,9 @@ enum varve_status embedded_store_range(struct embedded_store *dir,
     };
     struct varve_iterator *it = NULL;
 
-    enum varve_status status = transaction_iterate(&dir->transaction, &options, &it);
+    enum varve_status status = transaction_iterate(&store->transaction, &options, &it);
     if (status != VARVE_OK)
-        return fail(dir, status, NULL);
+        return fail(store, status, NULL);
     if (ret_revision != NULL)
         *ret_revision = varve_iterator_view_revision(it);
 
@@ -257,7 +259,7 @@ enum varve_status embedded_store_range(struct embedded_store *dir,
         status = each(context, &item);
         if (status != VARVE_OK) { /* the caller stops the scan */
             varve_iterator_free(it);
-            return fail(dir, status, NULL);
+            return fail(store, status, NULL);
         }
 
         /* Stop before the next move, which would read a value in vain. A limit of 0 means none. */
@@ -272,7 +274,7 @@ enum varve_status embedded_store_range(struct embedded_store *dir,
     if (range->ret_damaged != NULL)
         *range->ret_damaged = varve_iterator_skipped(it);
     varve_iterator_free(it);
-    return fail_unless_ok(dir, status == VARVE_END ? VARVE_OK : status);
+    return fail_unless_ok(store, status == VARVE_END ? VARVE_OK : status);
 }
 
 static enum varve_status count_item(void *context, const struct varve_client_item *item)
@@ -282,20 +284,20 @@ static enum varve_status count_item(void *context, const struct varve_client_ite
     return VARVE_OK;
 }
 
-enum varve_status embedded_store_count(struct embedded_store *dir,
+enum varve_status embedded_store_count(struct embedded_store *store,
                                        const struct varve_client_range *range, uint64_t *ret_count)
 {
     struct varve_client_range all = {
         .prefix = range->prefix, .start = range->start, .end = range->end, .keys_only = true};
     *ret_count = 0;
-    return embedded_store_range(dir, &all, count_item, ret_count, NULL);
+    return embedded_store_range(store, &all, count_item, ret_count, NULL);
 }
 
-enum varve_status embedded_store_follow(struct embedded_store *dir,
+enum varve_status embedded_store_follow(struct embedded_store *store,
                                         const struct varve_client_follow *follow,
                                         varve_client_change_fn each, void *context)
 {
-    return fail(dir, VARVE_INVALID,
+    return fail(store, VARVE_INVALID,
                 "only a server can be watched: nobody else can write to an open directory");
 }
 
@@ -312,64 +314,66 @@ static enum varve_status write_health(struct buf *out, const struct varve_stats 
     return tree_write(health, out);
 }
 
-enum varve_status embedded_store_read(struct embedded_store *dir, enum varve_client_document which,
+enum varve_status embedded_store_read(struct embedded_store *store,
+                                      enum varve_client_document which,
                                       struct varve_slice *ret_json)
 {
     struct metrics *metrics = calloc(1, sizeof *metrics);
     if (metrics == NULL)
-        return fail(dir, status_raise(VARVE_NO_MEMORY), NULL);
-    metrics_read_store(metrics, dir->db);
+        return fail(store, status_raise(VARVE_NO_MEMORY), NULL);
+    metrics_read_store(metrics, store->db);
 
     enum varve_status status = VARVE_OK;
-    buf_clear(&dir->document);
+    buf_clear(&store->document);
     if (which == VARVE_CLIENT_STATS)
-        status = metrics_write_json(metrics, &dir->document);
+        status = metrics_write_json(metrics, &store->document);
     else if (which == VARVE_CLIENT_HEALTH)
-        status = write_health(&dir->document, &metrics->stats);
+        status = write_health(&store->document, &metrics->stats);
     else /* VARVE_CLIENT_VERSION */
         status = tree_write(json_pack("{s:s, s:o}", "version", varve_version(), "format_version",
                                       tree_uint(varve_format_version())),
-                            &dir->document);
-    *ret_json = buf_slice(&dir->document);
+                            &store->document);
+    *ret_json = buf_slice(&store->document);
 
     /* Like a server, a store that is not healthy gives VARVE_BUSY together with the document. */
     if (status != VARVE_OK)
-        (void)fail(dir, status, NULL);
+        (void)fail(store, status, NULL);
     else if (which == VARVE_CLIENT_HEALTH && metrics->stats.state != VARVE_STATE_OK)
-        status = fail(dir, VARVE_BUSY, metrics->stats.state_reason);
+        status = fail(store, VARVE_BUSY, metrics->stats.state_reason);
     free(metrics);
     return status;
 }
 
-enum varve_status embedded_store_flush(struct embedded_store *dir)
+enum varve_status embedded_store_flush(struct embedded_store *store)
 {
-    return fail_unless_ok(dir, varve_flush(dir->db, /* wait */ true));
+    return fail_unless_ok(store, varve_flush(store->db, /* wait */ true));
 }
 
-enum varve_status embedded_store_compact(struct embedded_store *dir, struct varve_slice start,
+enum varve_status embedded_store_compact(struct embedded_store *store, struct varve_slice start,
                                          struct varve_slice end)
 {
     if (start.size == 0 && end.size == 0)
-        return fail_unless_ok(dir, varve_compact(dir->db, /* wait */ true));
-    return fail_unless_ok(dir, varve_compact_range(dir->db, start, end, /* wait */ true));
+        return fail_unless_ok(store, varve_compact(store->db, /* wait */ true));
+    return fail_unless_ok(store, varve_compact_range(store->db, start, end, /* wait */ true));
 }
 
-enum varve_status embedded_store_discard_damaged(struct embedded_store *dir, bool accept_data_loss,
-                                                 varve_loss_fn each, void *context)
+enum varve_status embedded_store_discard_damaged(struct embedded_store *store,
+                                                 bool accept_data_loss, varve_loss_fn each,
+                                                 void *context)
 {
-    return fail_unless_ok(dir, varve_discard_damaged(dir->db, accept_data_loss, each, context));
+    return fail_unless_ok(store, varve_discard_damaged(store->db, accept_data_loss, each, context));
 }
 
-enum varve_status embedded_store_backup(struct embedded_store *dir, const char *name,
+enum varve_status embedded_store_backup(struct embedded_store *store, const char *name,
                                         unsigned flags, struct varve_client_backup *ret_backup)
 {
     const bool salvage = (flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0;
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
     enum varve_status status =
-        varve_backup_create(dir->db, name, salvage ? VARVE_BACKUP_SALVAGE : 0, &info, &error);
+        varve_backup_create(store->db, name, salvage ? VARVE_BACKUP_SALVAGE : 0, &info, &error);
     if (status != VARVE_OK)
-        return fail(dir, status, error.text);
+        return fail(store, status, error.text);
     *ret_backup = (struct varve_client_backup){.revision = info.revision,
                                                .files = info.files,
                                                .bytes = info.bytes,
@@ -378,69 +382,70 @@ enum varve_status embedded_store_backup(struct embedded_store *dir, const char *
     return VARVE_OK;
 }
 
-const struct varve_client_failure *embedded_store_failure(const struct embedded_store *dir)
+const struct varve_client_failure *embedded_store_failure(const struct embedded_store *store)
 {
-    return &dir->failure;
+    return &store->failure;
 }
 
-enum varve_status embedded_store_close(struct embedded_store *dir)
+enum varve_status embedded_store_close(struct embedded_store *store)
 {
     enum varve_status status = VARVE_OK;
-    (void)begin_request(dir, 0); /* releases the values of the last request */
-    transaction_deinit(&dir->transaction);
-    buf_deinit(&dir->document);
-    if (atomic_fetch_sub(&dir->shared->users, 1) == 1) { /* this was the last handle */
-        status = varve_close(dir->db);
-        free(dir->shared);
+    (void)begin_request(store, 0); /* releases the values of the last request */
+    transaction_deinit(&store->transaction);
+    buf_deinit(&store->document);
+    if (atomic_fetch_sub(&store->shared->users, 1) == 1) { /* this was the last handle */
+        status = varve_close(store->db);
+        free(store->shared);
     }
-    free(dir);
+    free(store);
     return status;
 }
 
 static struct embedded_store *new_handle(void)
 {
-    struct embedded_store *dir = calloc(1, sizeof *dir);
-    if (dir == NULL)
+    struct embedded_store *store = calloc(1, sizeof *store);
+    if (store == NULL)
         return NULL;
-    dir->work.place = WORK_UNBOUNDED;
-    dir->transaction.work = &dir->work;
-    dir->transaction.max_value_bytes = VARVE_VALUE_BYTES_MAX; /* the store has its own limit */
-    return dir;
+    store->work.place = WORK_UNBOUNDED;
+    store->transaction.work = &store->work;
+    store->transaction.max_value_bytes = VARVE_VALUE_BYTES_MAX; /* the store has its own limit */
+    return store;
 }
 
-enum varve_status embedded_store_share(struct embedded_store *dir, struct embedded_store **ret_dir)
+enum varve_status embedded_store_share(struct embedded_store *store,
+                                       struct embedded_store **ret_store)
 {
     struct embedded_store *other = new_handle();
     if (other == NULL)
-        return fail(dir, status_raise(VARVE_NO_MEMORY), NULL);
-    other->shared = dir->shared;
-    other->db = other->transaction.db = dir->db;
-    atomic_fetch_add(&dir->shared->users, 1);
-    *ret_dir = other;
+        return fail(store, status_raise(VARVE_NO_MEMORY), NULL);
+    other->shared = store->shared;
+    other->db = other->transaction.db = store->db;
+    atomic_fetch_add(&store->shared->users, 1);
+    *ret_store = other;
     return VARVE_OK;
 }
 
 enum varve_status embedded_store_open(const char *path, const struct varve_options *options,
-                                      struct embedded_store **ret_dir,
+                                      struct embedded_store **ret_store,
                                       struct varve_error *ret_error)
 {
-    struct embedded_store *dir = new_handle();
+    struct embedded_store *store = new_handle();
     struct shared *shared = calloc(1, sizeof *shared);
     enum varve_status status;
-    if (dir == NULL || shared == NULL)
+    if (store == NULL || shared == NULL)
         status = error_no_memory(ret_error);
     else
         status = varve_open(path, options, &shared->db, ret_error);
     if (status != VARVE_OK) {
         free(shared);
-        free(dir); /* a new handle owns no other memory */
+        free(store); /* a new handle owns no other memory */
         return status;
     }
 
-    assert(dir != NULL && shared != NULL); /* error_no_memory is a failure */
-    dir->shared = shared;
-    dir->db = dir->transaction.db = shared->db;
+    assert(store != NULL && shared != NULL); /* error_no_memory is a failure */
+    store->shared = shared;
+    store->db = store->transaction.db = shared->db;
     atomic_init(&shared->users, 1);
-    *ret_dir = dir;
+    *ret_store = store;
     return VARVE_OK;
 }

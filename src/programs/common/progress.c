@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define DRAW_MS 100u
 #define MIB 1048576.0

@@ -4,7 +4,7 @@
 #include <libgen.h>
 #include <stdio.h>
 
-#include "os/subprocess.h"
+#include "os/process/subprocess.h"
 
 #define CONFIG_FLAG "--config="
 #define VARIABLES_MAX 128u

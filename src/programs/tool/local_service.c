@@ -16,8 +16,8 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "os/env.h"
+#include "os/process/subprocess.h"
 #include "os/secret_file.h"
-#include "os/subprocess.h"
 #include "os/system_info.h"
 #include "programs/common/print_line.h"
 #include "programs/common/systemd_unit_query.h"
@@ -81,7 +81,7 @@ static enum varve_status read_without_unit(struct local_service *service, const 
             ", unset VARVE_DATA_DIR");
 
     snprintf(service->secret_path, sizeof service->secret_path, "%s", config->secret_file);
-    etcd_dir_locate(&service->folder, config->data_dir);
+    etcd_dir_locate(&service->etcd_dir, config->data_dir);
     return secret_file_read(service->secret_path, SECRET_FILE_ANY, FILE_BYTES_MAX,
                             &service->old_secret, ret_error);
 }
@@ -125,7 +125,7 @@ enum varve_status local_service_read(struct local_service *ret_service, const ch
     snprintf(ret_service->secret_path, sizeof ret_service->secret_path, "%s/" UNIT_SECRET, dir);
     snprintf(ret_service->tokens_path, sizeof ret_service->tokens_path, "%s/tokens", dir);
     snprintf(ret_service->ca_path, sizeof ret_service->ca_path, "%s/" UNIT_CA, dir);
-    etcd_dir_locate(&ret_service->folder, ret_service->config.data_dir);
+    etcd_dir_locate(&ret_service->etcd_dir, ret_service->config.data_dir);
 
     /* Remember what local_service_revert has to restore. */
     RETURN_UNLESS_OK(read_unit_states(ret_service, ret_error));
@@ -344,12 +344,12 @@ enum varve_status local_service_stop(const struct local_service *service,
 
     /* In a user's new volume, etcd_dir_open would create a folder that only root can use. */
     if (geteuid() == 0)
-        RETURN_UNLESS_OK(local_service_ensure_folder(service->folder.path, ret_error));
+        RETURN_UNLESS_OK(local_service_ensure_folder(service->etcd_dir.path, ret_error));
 
     /* Try the lock of etcd's folder, which a running node holds even if it has no store. */
-    struct etcd_dir folder = service->folder;
-    const enum varve_status status = etcd_dir_open(&folder, ret_error);
-    etcd_dir_close(&folder);
+    struct etcd_dir etcd_dir = service->etcd_dir;
+    const enum varve_status status = etcd_dir_open(&etcd_dir, ret_error);
+    etcd_dir_close(&etcd_dir);
     if (status == VARVE_LOCKED)
         return error_set(ret_error, status,
                          "varved is running; stop it first, as containers.md shows");
@@ -399,7 +399,7 @@ static enum varve_status apply_settings(const struct local_service *service,
     const struct managed_file tokens = managed_file_locate(data_dir);
     RETURN_UNLESS_OK(grant_folder(data_dir, tokens.dir, drop_in, ret_error));
     if (settings->cluster[0] != '\0')
-        RETURN_UNLESS_OK(grant_folder(data_dir, service->folder.path, drop_in, ret_error));
+        RETURN_UNLESS_OK(grant_folder(data_dir, service->etcd_dir.path, drop_in, ret_error));
 
     if (varve_slice_compare(buf_slice(secret), buf_slice(&service->old_secret)) != 0)
         RETURN_UNLESS_OK(keep_old_secret(service, ret_error));
@@ -505,28 +505,28 @@ void local_service_print_log(const struct local_service *service)
 
 enum varve_status local_service_check_etcd(const char *data_dir, struct varve_error *ret_error)
 {
-    struct etcd_dir folder;
-    etcd_dir_locate(&folder, data_dir);
-    folder.fd = env_posix_open_dir(folder.path);
-    if (folder.fd < 0 && errno == ELOOP)
+    struct etcd_dir etcd_dir;
+    etcd_dir_locate(&etcd_dir, data_dir);
+    etcd_dir.fd = env_posix_open_dir(etcd_dir.path);
+    if (etcd_dir.fd < 0 && errno == ELOOP)
         return error_set_path(
-            ret_error, VARVE_IO, folder.path,
+            ret_error, VARVE_IO, etcd_dir.path,
             "a user's link leads to a folder that is not theirs, so root does not follow it");
-    etcd_dir_close(&folder);
+    etcd_dir_close(&etcd_dir);
     return VARVE_OK;
 }
 
 enum varve_status local_service_clear_etcd(const char *data_dir, struct varve_error *ret_error)
 {
-    struct etcd_dir folder;
-    etcd_dir_locate(&folder, data_dir);
-    if (access(folder.path, F_OK) != 0 && errno == ENOENT)
+    struct etcd_dir etcd_dir;
+    etcd_dir_locate(&etcd_dir, data_dir);
+    if (access(etcd_dir.path, F_OK) != 0 && errno == ENOENT)
         return VARVE_OK;
 
-    enum varve_status status = etcd_dir_open(&folder, ret_error);
+    enum varve_status status = etcd_dir_open(&etcd_dir, ret_error);
     if (status == VARVE_OK)
-        status = etcd_dir_clear(&folder, ret_error);
-    etcd_dir_close(&folder);
+        status = etcd_dir_clear(&etcd_dir, ret_error);
+    etcd_dir_close(&etcd_dir);
     return status;
 }
 
@@ -534,7 +534,7 @@ enum varve_status local_service_request_cluster(const struct local_service *serv
                                                 struct varve_error *ret_error)
 {
     assert(!service->has_unit); /* under systemd, the running varved is asked instead */
-    return etcd_dir_write(&service->folder, &(struct membership){.must_create = true}, ret_error);
+    return etcd_dir_write(&service->etcd_dir, &(struct membership){.must_create = true}, ret_error);
 }
 
 /* Creates the folder `path` as the owner of its parent folder, if root calls this. */

@@ -17,7 +17,7 @@ struct local_service {
     struct service_config config; /* as the unit would start with it now */
     char secret_path[CONFIG_TEXT_BYTES + 16], tokens_path[CONFIG_TEXT_BYTES + 16];
     char ca_path[CONFIG_TEXT_BYTES + 16];
-    struct etcd_dir folder;                     /* of its etcd; not open */
+    struct etcd_dir etcd_dir;                   /* of its etcd; not open */
     struct buf old_drop_in, old_secret, old_ca; /* as they were found; empty: there was none */
     time_t started_at; /* when local_service_configure has started varved; 0: it has not */
     bool was_running;

@@ -271,7 +271,7 @@ static enum varve_status check_may_init(struct setup_job *job)
         return VARVE_OK;
 
     /* With etcd's data, the node simply stays in its cluster. */
-    if (etcd_dir_has_data(&service->folder)) {
+    if (etcd_dir_has_data(&service->etcd_dir)) {
         if (strcmp(job->settings.cluster, service->config.cluster) == 0)
             return VARVE_OK;
         return REFUSE(job, "this machine is in the cluster %s; another name needs --again",
@@ -498,7 +498,7 @@ static enum varve_status put_data_aside_if_needed(struct setup_job *job, const s
                       "or a restore; with --yes, its data is put aside",
                       host->name);
 
-    const bool is_member = !has_foreign_data && etcd_dir_has_data(&job->service.folder);
+    const bool is_member = !has_foreign_data && etcd_dir_has_data(&job->service.etcd_dir);
     return put_data_aside(job, host, is_member);
 }
 

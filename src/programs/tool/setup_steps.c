@@ -10,7 +10,7 @@
 #include "cluster/etcd/replicated_log.h"
 #include "cluster/supervision/disk_space.h"
 #include "cluster/supervision/etcd_program.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/address_check.h"
 #include "programs/tool/cluster_recovery.h"
@@ -157,9 +157,9 @@ static enum varve_status check_settings(struct setup_job *job)
 static enum varve_status read_membership(struct setup_job *job)
 {
     struct membership saved;
-    const enum varve_status status = etcd_dir_read(&job->service.folder, &saved, &job->error);
+    const enum varve_status status = etcd_dir_read(&job->service.etcd_dir, &saved, &job->error);
     job->last_list = saved.list;
-    if (etcd_dir_has_data(&job->service.folder) || saved.must_create)
+    if (etcd_dir_has_data(&job->service.etcd_dir) || saved.must_create)
         job->membership = saved;
 
     /* As in varved, a damaged file counts as a lost one. */
@@ -208,7 +208,7 @@ enum varve_status setup_check_address(struct setup_job *job)
 
 enum varve_status setup_check_etcd(struct setup_job *job, const json_t *view)
 {
-    const bool needs_new_member = GIVEN(job, AGAIN) || !etcd_dir_has_data(&job->service.folder);
+    const bool needs_new_member = GIVEN(job, AGAIN) || !etcd_dir_has_data(&job->service.etcd_dir);
     if (needs_new_member)
         RETURN_UNLESS_OK(space_check_for_etcd(job->service.config.data_dir, &job->error));
     RETURN_UNLESS_OK(etcd_check_version(view, &job->error));

@@ -17,7 +17,7 @@
 #include "base/coding.h"
 #include "base/hash.h"
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "os/thread_pool.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/stress_model.h"
@@ -39,7 +39,7 @@ struct stress {
     struct stress_model *model;
 };
 
-struct worker {
+struct stress_worker {
     struct thread_job job;
     const struct stress *stress;
     struct store *store;
@@ -56,7 +56,7 @@ static void sleep_until_tick(void)
     sleep_us(TICK_US - monotonic_us() % TICK_US);
 }
 
-static uint64_t random_below(struct worker *worker, uint64_t bound)
+static uint64_t random_below(struct stress_worker *worker, uint64_t bound)
 {
     worker->random = hash_mix(worker->random + 1);
     return worker->random % bound;
@@ -64,7 +64,7 @@ static uint64_t random_below(struct worker *worker, uint64_t bound)
 
 /* Returns a random slot (the number of a key) that belongs to this worker, in or next to its
  * current range. */
-static uint32_t random_own_slot(struct worker *worker)
+static uint32_t random_own_slot(struct stress_worker *worker)
 {
     const struct stress_model *model = worker->stress->model;
     uint32_t slot = worker->from + (uint32_t)random_below(worker, worker->to - worker->from);
@@ -74,7 +74,7 @@ static uint32_t random_own_slot(struct worker *worker)
     return slot < model->keys ? slot : slot - model->workers;
 }
 
-static void fail_store(struct worker *worker, const char *what)
+static void fail_store(struct stress_worker *worker, const char *what)
 {
     stress_fail(worker->stress->model, "%s: %s", what, store_failure(worker->store)->text);
 }
@@ -82,7 +82,7 @@ static void fail_store(struct worker *worker, const char *what)
 /* Adds a put or a delete of a random key to the batch `ops`, which has `*count` operations, and
  * stores the key's text in `keys`. Also records it in the model as pending, so that it is known
  * after a kill. Does nothing if the batch has that key already. */
-static void add_op(struct worker *worker, struct varve_client_op *ops,
+static void add_op(struct stress_worker *worker, struct varve_client_op *ops,
                    char keys[][STRESS_KEY_BYTES], uint32_t *count)
 {
     struct stress_model *model = worker->stress->model;
@@ -108,7 +108,7 @@ static void add_op(struct worker *worker, struct varve_client_op *ops,
 }
 
 /* Writes a batch of random puts and deletes, and updates the model. */
-static void run_write(struct worker *worker)
+static void run_write(struct stress_worker *worker)
 {
     struct stress_model *model = worker->stress->model;
     struct varve_client_op ops[STRESS_BATCH_MAX];
@@ -137,7 +137,7 @@ static void run_write(struct worker *worker)
 }
 
 /* Reads one of the worker's keys at random, and compares the result with the model. */
-static void run_get(struct worker *worker)
+static void run_get(struct stress_worker *worker)
 {
     struct stress_model *model = worker->stress->model;
     struct varve_slice value = {0};
@@ -164,7 +164,7 @@ static void run_get(struct worker *worker)
  * Increments the shared counter with a conditional write. If several workers have read the same
  * revision, only one may succeed.
  */
-static void run_increment(struct worker *worker)
+static void run_increment(struct stress_worker *worker)
 {
     struct stress_model *model = worker->stress->model;
     struct varve_client_write how = {.sync = VARVE_CLIENT_SYNC_OFF};
@@ -186,7 +186,7 @@ static void run_increment(struct worker *worker)
 /* Overwrites keys that an open scan has yet to return. The flush must keep their old versions. */
 static void overwrite_and_flush(void *context)
 {
-    struct worker *worker = context;
+    struct stress_worker *worker = context;
     for (unsigned i = 0; i < SCAN_WRITES; i++)
         run_write(worker);
     if (STORE_CALL(worker->store, flush) != VARVE_OK)
@@ -196,7 +196,7 @@ static void overwrite_and_flush(void *context)
 /* Scans a random range of keys, and compares the worker's own keys in it with the model. With
  * `is_interrupted`, overwrites and flushes keys in the middle of the scan, which must not affect
  * it. */
-static void run_scan(struct worker *worker, bool is_interrupted)
+static void run_scan(struct stress_worker *worker, bool is_interrupted)
 {
     struct stress_model *model = worker->stress->model;
     worker->from = (uint32_t)random_below(worker, model->keys);
@@ -228,7 +228,7 @@ static bool is_ahead_of_rate(const struct stress *stress)
 /* The loop of a worker thread: runs random operations until a stop is requested. */
 static void run_worker(struct thread_job *job)
 {
-    struct worker *worker = container_of(job, struct worker, job);
+    struct stress_worker *worker = container_of(job, struct stress_worker, job);
     struct stress_model *model = worker->stress->model;
     while (!atomic_load(&model->stop_requested)) {
         if (is_ahead_of_rate(worker->stress)) {
@@ -262,7 +262,7 @@ static void run_workers(const struct stress *stress, struct store *store)
 {
     const struct thread_pool_options options = {.name = "stress",
                                                 .high_priority_workers = stress->workers};
-    struct worker *workers = calloc(stress->workers, sizeof *workers);
+    struct stress_worker *workers = calloc(stress->workers, sizeof *workers);
     struct thread_pool *pool = NULL;
     if (workers == NULL || thread_pool_new(&options, &pool) != VARVE_OK) {
         free(workers);
@@ -274,7 +274,7 @@ static void run_workers(const struct stress *stress, struct store *store)
         /* Mix the operation count into the seed, so that a restarted process does not repeat the
          * random numbers of the previous one. */
         uint64_t begun = atomic_load(&stress->model->operations);
-        workers[i] = (struct worker){
+        workers[i] = (struct stress_worker){
             .job = {.run = run_worker},
             .stress = stress,
             .index = i,

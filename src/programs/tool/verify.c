@@ -24,7 +24,7 @@
  * The output of a verification. With `json`, findings are collected in `list`; otherwise each is
  * printed at once.
  */
-struct findings {
+struct verify_findings {
     bool json;
     json_t *report, *list; /* owned */
 };
@@ -32,7 +32,7 @@ struct findings {
 /* Prints one finding of a verification, or adds it to the JSON report. A varve_verify_fn. */
 static void report_finding(void *context, const struct varve_error *found, bool is_damage)
 {
-    struct findings *findings = context;
+    struct verify_findings *findings = context;
 
     /* Two findings lose no data. "unfinished" is a torn write at the end of a file. "history" is
      * damage in a WAL segment that is kept only for subscribers of the change feed. */
@@ -55,7 +55,7 @@ static void report_finding(void *context, const struct varve_error *found, bool 
     tree_append(&findings->list, entry);
 }
 
-static void begin_json_report(struct findings *findings, const char *path, const char *kind)
+static void begin_json_report(struct verify_findings *findings, const char *path, const char *kind)
 {
     findings->report = json_pack("{s:o, s:s}", "path", tree_text(path), "kind", kind);
     findings->list = json_array();
@@ -69,7 +69,7 @@ struct statistic {
 };
 
 /* Completes the JSON report, prints it and frees it. Returns the exit code. */
-static int print_json_report(struct findings *findings, enum varve_status status,
+static int print_json_report(struct verify_findings *findings, enum varve_status status,
                              const struct statistic *statistics, size_t count)
 {
     tree_set(&findings->report, "findings", findings->list);
@@ -100,7 +100,7 @@ static int print_text_summary(const char *path, enum varve_status status,
 /* Verifies a backup directory, and prints the result as text or JSON. Returns the exit code. */
 static int verify_backup(const char *path, bool json)
 {
-    struct findings findings = {.json = json};
+    struct verify_findings findings = {.json = json};
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
     enum varve_status status = varve_backup_verify(path, &info, &error);
@@ -124,7 +124,7 @@ static int verify_backup(const char *path, bool json)
  * code. */
 static int verify_store(const char *path, bool json)
 {
-    struct findings findings = {.json = json};
+    struct verify_findings findings = {.json = json};
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
     if (json)
@@ -201,7 +201,7 @@ const struct tool_command tool_verify = {
 #define LEVEL0_TRIGGER 64u
 #define SCRATCH_ENDING ".check"
 
-struct copy {
+struct store_copy {
     const char *from, *to;
 };
 
@@ -210,7 +210,7 @@ struct copy {
  * are skipped. */
 static enum varve_status copy_file(void *context, const char *name)
 {
-    const struct copy *copy = context;
+    const struct store_copy *copy = context;
     struct env *env = env_posix();
     enum file_kind kind = FILE_LOCK;
     uint64_t id = 0;
@@ -231,13 +231,13 @@ static enum varve_status copy_file(void *context, const char *name)
 }
 
 /* The result of one scan over all keys. */
-struct pass {
+struct key_scan {
     uint64_t keys, sum; /* `sum` is a checksum that is independent of the key order */
     uint64_t problems;
 };
 
 /* Counts a problem with a key. Only the first ten of a scan are printed. */
-static void report_key(struct pass *pass, struct varve_slice key, const char *what)
+static void report_key(struct key_scan *pass, struct varve_slice key, const char *what)
 {
     if (pass->problems++ < 10)
         print_line(stdout, "damaged: key \"%.*s\": %s", (int)key.size, (const char *)key.data,
@@ -246,7 +246,7 @@ static void report_key(struct pass *pass, struct varve_slice key, const char *wh
 
 /* Compares a get with the iterator's current entry. */
 static void check_get(struct varve_db *db, const struct varve_snapshot *snapshot,
-                      const struct varve_iterator *it, struct pass *pass)
+                      const struct varve_iterator *it, struct key_scan *pass)
 {
     struct varve_slice key = varve_iterator_key(it);
     struct varve_value value = {0};
@@ -263,7 +263,7 @@ static void check_get(struct varve_db *db, const struct varve_snapshot *snapshot
  * and the checksum in `pass`. The forward scan also compares each value with the result of a get.
  * Wrong results are counted in `pass`; only a failure to read is returned. */
 static enum varve_status scan_all_keys(struct varve_db *db, const struct varve_snapshot *snapshot,
-                                       bool backwards, struct pass *pass)
+                                       bool backwards, struct key_scan *pass)
 {
     const struct varve_iterator_options options = {.snapshot = snapshot};
     struct varve_iterator *it = NULL;
@@ -299,8 +299,8 @@ static enum varve_status scan_all_keys(struct varve_db *db, const struct varve_s
 
 /* Scans all keys forwards and backwards. Both scans use one snapshot, so that no key expires
  * between them. */
-static enum varve_status scan_both_ways(struct varve_db *db, struct pass *forwards,
-                                        struct pass *back)
+static enum varve_status scan_both_ways(struct varve_db *db, struct key_scan *forwards,
+                                        struct key_scan *back)
 {
     const struct varve_snapshot *snapshot = NULL;
     RETURN_UNLESS_OK(varve_snapshot_acquire(db, &snapshot));
@@ -318,7 +318,7 @@ static int check_copy(const char *path, const char *scratch)
     struct varve_options options;
     struct varve_error error = {0};
     struct varve_db *db = NULL;
-    struct pass forwards = {0}, back = {0};
+    struct key_scan forwards = {0}, back = {0};
     varve_options_init(&options);
     options.create_if_missing = false;
     options.replica = true;                  /* accept the store of a node too */
@@ -346,7 +346,7 @@ static int check_copy(const char *path, const char *scratch)
 }
 
 /* Copies the store while holding its lock. */
-static enum varve_status copy_store(struct copy *copy)
+static enum varve_status copy_store(struct store_copy *copy)
 {
     struct env *env = env_posix();
     struct env_lock *lock = NULL;
@@ -373,7 +373,7 @@ static int check_deep(const char *path)
     }
 
     int result;
-    status = copy_store(&(struct copy){.from = path, .to = scratch});
+    status = copy_store(&(struct store_copy){.from = path, .to = scratch});
     if (status == VARVE_OK)
         result = check_copy(path, scratch);
     else

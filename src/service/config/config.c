@@ -90,7 +90,8 @@ static bool set_number(const struct config_field *field, void *member, const cha
     char reason[FLAG_TEXT_BYTES];
     uint64_t number = 0;
     if (!is_auto && !flag_read(&flag, text, &number, reason))
-        return refuse(ret_reason, "%s%s", reason, may_be_auto(field->kind) ? ", nor auto" : "");
+        return refuse(ret_reason, "%s%s", reason,
+                      may_be_auto(field->kind) ? "; auto is allowed too" : "");
     if (field->kind == CONFIG_BOOL)
         *(bool *)member = number != 0;
     else if (field->kind == CONFIG_CHOICE)

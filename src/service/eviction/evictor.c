@@ -17,7 +17,9 @@
 
 #include "base/minmax.h"
 #include "cluster/cluster.h"
+#include "os/clock.h"
 #include "os/env.h"
+#include "os/thread.h"
 #include "service/config/current_settings.h"
 #include "service/state/node.h"
 #include "service/transaction/transaction.h"
@@ -67,7 +69,7 @@ struct evictor {
 };
 
 /* One pass over one cache. */
-struct pass {
+struct eviction_pass {
     struct evictor *evictor;
     const struct cache_rule *rule;
     struct estimate *estimate;
@@ -220,7 +222,7 @@ static enum varve_status submit_and_wait(struct evictor *evictor, struct varve_b
 
 /* Commits the deletes that a step has collected, and subtracts them from the cache's estimated
  * size. */
-static enum varve_status commit_deletes(struct pass *pass)
+static enum varve_status commit_deletes(struct eviction_pass *pass)
 {
     const size_t count = transaction_write_count(&pass->transaction);
     enum varve_status status = transaction_seal(&pass->transaction);
@@ -238,11 +240,11 @@ static enum varve_status commit_deletes(struct pass *pass)
 
 /* Scanning */
 
-typedef enum varve_status visit_fn(struct pass *pass, const struct varve_iterator *item);
+typedef enum varve_status visit_fn(struct eviction_pass *pass, const struct varve_iterator *item);
 
 /* Calls `visit` for a limited number of the cache's keys, beginning at `next_key`, and commits the
  * deletes that it has added. VARVE_OK: more keys follow. VARVE_END: these were the last. */
-static enum varve_status scan_step(struct pass *pass, visit_fn *visit)
+static enum varve_status scan_step(struct eviction_pass *pass, visit_fn *visit)
 {
     struct transaction *transaction = &pass->transaction;
     uint8_t end[CONFIG_TEXT_BYTES];
@@ -288,7 +290,7 @@ static enum varve_status scan_step(struct pass *pass, visit_fn *visit)
 }
 
 /* Calls `visit` for all keys of the cache, step by step. VARVE_CANCELLED: the thread has to end. */
-static enum varve_status scan_cache(struct pass *pass, visit_fn *visit)
+static enum varve_status scan_cache(struct eviction_pass *pass, visit_fn *visit)
 {
     enum varve_status status = buf_assign(&pass->next_key, pass->rule->prefix);
     while (status == VARVE_OK) {
@@ -307,14 +309,14 @@ static uint64_t bytes_of(const struct varve_iterator *item)
 }
 
 /* Returns the size to which a pass shrinks the cache. */
-static uint64_t target_bytes(const struct pass *pass)
+static uint64_t target_bytes(const struct eviction_pass *pass)
 {
     return pass->rule->size_bytes / 10 * 9;
 }
 
 /* Returns the histogram bucket for a key's age, which is the time since its last write or read.
  * Older keys have higher classes. */
-static unsigned age_class_of(const struct pass *pass, const struct varve_iterator *item)
+static unsigned age_class_of(const struct eviction_pass *pass, const struct varve_iterator *item)
 {
     /* A value that is too large for the cache counts as oldest. Otherwise all older keys would be
      * evicted before it, in vain. */
@@ -333,7 +335,7 @@ static unsigned age_class_of(const struct pass *pass, const struct varve_iterato
     return halvings * CLASSES_PER_DOUBLING + (unsigned)age;
 }
 
-static enum varve_status measure(struct pass *pass, const struct varve_iterator *item)
+static enum varve_status measure(struct eviction_pass *pass, const struct varve_iterator *item)
 {
     pass->bytes += bytes_of(item);
     pass->bytes_of_class[age_class_of(pass, item)] += bytes_of(item);
@@ -341,7 +343,7 @@ static enum varve_status measure(struct pass *pass, const struct varve_iterator 
 }
 
 /* Finds the age from which keys have to be deleted, so that the cache shrinks to its target. */
-static void choose_age_cutoff(struct pass *pass)
+static void choose_age_cutoff(struct eviction_pass *pass)
 {
     uint64_t excess = pass->bytes - target_bytes(pass);
     unsigned age_class = AGE_CLASSES - 1;
@@ -353,7 +355,8 @@ static void choose_age_cutoff(struct pass *pass)
 
 /* Adds a delete of the iterator's key to the pass's transaction, if the key is above the age
  * cutoff. Of the keys in the cutoff class itself, only `partial_bytes` are deleted. */
-static enum varve_status delete_if_old(struct pass *pass, const struct varve_iterator *item)
+static enum varve_status delete_if_old(struct eviction_pass *pass,
+                                       const struct varve_iterator *item)
 {
     const unsigned age_class = age_class_of(pass, item);
     if (age_class < pass->cutoff_class)
@@ -375,7 +378,7 @@ static enum varve_status delete_if_old(struct pass *pass, const struct varve_ite
 
 /* Scans the cache to measure it. If it is above its size, scans it again to delete its least
  * recently used keys. In a cluster all nodes measure, but only one deletes. */
-static enum varve_status measure_and_evict(struct pass *pass)
+static enum varve_status measure_and_evict(struct eviction_pass *pass)
 {
     struct evictor *evictor = pass->evictor;
 
@@ -405,7 +408,7 @@ static void run_pass(struct evictor *evictor, unsigned index)
     const uint64_t began_ms = monotonic_ms();
 
     /* The pass may read stale data, without a barrier, because each delete is conditional. */
-    struct pass pass = {
+    struct eviction_pass pass = {
         .evictor = evictor,
         .rule = &caches_rules(evictor->caches)->rules[index],
         .estimate = estimate,

@@ -11,7 +11,7 @@
 #include <sys/epoll.h>
 
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/config/limits.h"
 
 enum { AWAKE, ASLEEP, WOKEN };

@@ -50,7 +50,7 @@
  * versions may parse every Cookie field, as 1.0.10 does, and have no option against that. */
 static intptr_t connection_memory_bytes(void)
 {
-    const bool parses_cookies = strverscmp(smuggling_library_version(), "1.0.1") > 0;
+    const bool parses_cookies = strverscmp(MHD_get_version(), "1.0.1") > 0;
     return CONNECTION_MEMORY_BYTES + (parses_cookies ? COOKIE_MEMORY_BYTES : 0);
 }
 

@@ -8,7 +8,7 @@
 
 #include "base/minmax.h"
 #include "base/text/decimal.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/config/current_settings.h"
 #include "service/config/limits.h"
 #include "service/http/cors.h"

@@ -18,11 +18,6 @@
 #define VERSION_BYTES 8u /* length of "HTTP/1.1" */
 #define CRLF_BYTES 2u
 
-const char *smuggling_library_version(void)
-{
-    return MHD_get_version();
-}
-
 bool smuggling_library_is_strict(void)
 {
     return MHD_get_version()[0] != '0'; /* "0.9.75", "1.0.1" */

@@ -15,9 +15,6 @@
 #include "service/message/header_fields.h"
 #include "service/message/problem.h"
 
-/* Returns the version of libmicrohttpd at run time, which may differ from that of its header
- * files. */
-const char *smuggling_library_version(void);
 /* Returns whether libmicrohttpd itself can refuse malformed headers in strict mode, as it can since
  * version 1.0. Older versions close the connection without a response in strict mode, so
  * smuggling_check refuses such headers instead. */

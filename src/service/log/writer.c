@@ -17,7 +17,9 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "os/clock.h"
 #include "os/mutex.h"
+#include "os/thread.h"
 
 #define POLL_MS 100
 #define DRAIN_POLL_US 500

@@ -47,17 +47,17 @@ static const uint8_t name_hashes[FIELD_COUNT] = {
 #undef FIELD_HASH
 };
 
-/* As `harmless` in struct refusal, this stands for the method of the request. */
+/* As `harmless` in struct refused_field, this stands for the method of the request. */
 static const char method_itself[] = "the request's own method";
 
-struct refusal {
+struct refused_field {
     enum field field;
     unsigned uses;        /* kinds of requests for which the field is refused */
     const char *harmless; /* a list of the values that are still accepted; may be NULL */
     enum problem_code code;
     const char *advice;
 };
-static const struct refusal refusals[] = {
+static const struct refused_field refusals[] = {
     {FIELD_CONTENT_RANGE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "partial writes are not supported; send the whole value without this field"},
     {FIELD_UPLOAD_COMPLETE, WRITES, "?1", PROBLEM_UNSUPPORTED_HEADER,
@@ -159,7 +159,7 @@ const struct header *fields_next(const struct fields *fields, enum field field,
 
 /* Returns whether the request's values of `refusal->field` can all be ignored safely, because
  * `refusal->harmless` lists them. A method override is harmless if it repeats `method`. */
-static bool is_harmless(const struct refusal *refusal, const struct fields *fields,
+static bool is_harmless(const struct refused_field *refusal, const struct fields *fields,
                         const char *method)
 {
     const char *harmless = refusal->harmless == method_itself ? method : refusal->harmless;
@@ -182,7 +182,7 @@ enum varve_status fields_check(const struct fields *fields, enum field_use use, 
     if ((fields->set & ~PLAIN_FIELDS) == 0) /* fast path: only fields that are never refused */
         return VARVE_OK;
     for (size_t i = 0; i < ARRAY_COUNT(refusals); i++) {
-        const struct refusal *refusal = &refusals[i];
+        const struct refused_field *refusal = &refusals[i];
         if (field_set_has(fields->set, refusal->field) && (refusal->uses & use) != 0 &&
             !is_harmless(refusal, fields, method))
             return problem_set(ret_problem, refusal->code, "%s: %s", names[refusal->field].text,

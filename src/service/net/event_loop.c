@@ -26,7 +26,8 @@
 #include <varve/db.h>
 
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
+#include "os/thread.h"
 #include "service/net/listener.h"
 #include "service/state/node.h"
 

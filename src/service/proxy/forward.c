@@ -7,6 +7,7 @@
 
 #include "base/minmax.h"
 #include "cluster/cluster.h"
+#include "os/clock.h"
 #include "os/env.h"
 #include "service/config/current_settings.h"
 #include "service/http/long_poll.h"

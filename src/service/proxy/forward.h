@@ -44,7 +44,7 @@ struct forward {
     struct forward_part *parts; /* owned */
     size_t count;
     struct forward_part *relayed; /* the part whose response the client gets */
-    struct merge *merge;          /* owned (response_merge.h); NULL until a merge begins */
+    struct response_merge *merge; /* owned (response_merge.h); NULL until a merge begins */
 
     /* further attempts; the times are by monotonic_ms */
     unsigned attempts;

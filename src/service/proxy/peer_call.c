@@ -17,7 +17,7 @@
 
 #include "base/slice.h"
 #include "client/request.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define EVENTS_MAX 64
 #define UNSENT_BYTES_MAX (64 << 10) /* in the kernel; a larger body counts as large */

@@ -71,7 +71,7 @@ static enum exchange_outcome retry_or_refuse(struct exchange *exchange)
     if (forward_is_out_of_time(exchange))
         return exchange_refuse(exchange);
 
-    merge_end(forward);
+    response_merge_end(forward);
     forward_end_attempt(exchange);
     exchange_forget_attempt(exchange);
     scheduler_forget_waits(&exchange->scheduler);
@@ -153,12 +153,12 @@ static enum exchange_outcome send_to_all(struct exchange *exchange)
 static enum exchange_outcome begin_merge(struct exchange *exchange)
 {
     /* If slots have moved between the groups' reads, keys could be missing or appear twice. */
-    if (!merge_covers_all_slots(exchange->forward)) {
+    if (!response_merge_covers_all_slots(exchange->forward)) {
         (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
                           "some slots have two owners or none; see varve cluster status");
         return retry_or_refuse(exchange);
     }
-    if (merge_begin(exchange) != VARVE_OK)
+    if (response_merge_begin(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
     if (exchange->range_form != RANGE_STREAM)
         return enter_state(exchange, FORWARD_CHOOSING_PAGES);
@@ -179,8 +179,8 @@ static enum exchange_outcome combine_responses(struct exchange *exchange,
     /* Never retry a range deletion that any group may have committed. A second one in that group
      * could delete keys that were written in between. */
     if (forward->combine == COMBINE_DELETE_EVERYWHERE &&
-        (failed == NULL || merge_may_have_deleted(forward)))
-        return merge_respond_deletion(exchange);
+        (failed == NULL || response_merge_may_have_deleted(forward)))
+        return response_merge_respond_deletion(exchange);
 
     if (failed != NULL)
         return handle_failure(exchange, failed);
@@ -214,14 +214,14 @@ static enum exchange_outcome merge_when_complete(struct exchange *exchange)
 
     /* All calls have ended, so the loop does not touch the parts while a worker reads them. */
     forward->state = FORWARD_MERGED;
-    if (merge_is_long(forward->merge))
-        return exchange_work(exchange, THREAD_JOB_HIGH, merge_bodies, advance);
-    return advance(exchange, merge_bodies(exchange));
+    if (response_merge_is_long(forward->merge))
+        return exchange_work(exchange, THREAD_JOB_HIGH, response_merge_bodies, advance);
+    return advance(exchange, response_merge_bodies(exchange));
 }
 
 /* Runs the state machine of a request that is forwarded to other groups, until it has to wait or
  * has a response. Every wait continues here. `status` is the result of a wait for memory or of
- * merge_bodies, and otherwise VARVE_OK. A "part" is the call to one group. */
+ * response_merge_bodies, and otherwise VARVE_OK. A "part" is the call to one group. */
 static enum exchange_outcome advance(struct exchange *exchange, enum varve_status status)
 {
     struct forward *forward = exchange->forward;
@@ -245,13 +245,13 @@ static enum exchange_outcome advance(struct exchange *exchange, enum varve_statu
     case FORWARD_RELAYING_STREAM:
         return send_chunk(exchange, forward_take_chunk(forward, stream_chunk(exchange)));
     case FORWARD_MERGING_STREAMS:
-        return send_chunk(exchange, merge_fill_chunk(exchange, stream_chunk(exchange)));
+        return send_chunk(exchange, response_merge_fill_chunk(exchange, stream_chunk(exchange)));
 
     /* A page or a count of all groups is merged in memory, in four steps. */
     case FORWARD_CHOOSING_PAGES:
         if (failed != NULL)
             return handle_failure(exchange, failed);
-        status = merge_choose_pages(exchange);
+        status = response_merge_choose_pages(exchange);
         if (status == VARVE_OK)
             return enter_state(exchange, FORWARD_RESERVING_MEMORY);
         if (status == VARVE_PAUSED) /* the first keys have not all arrived */
@@ -259,7 +259,7 @@ static enum exchange_outcome advance(struct exchange *exchange, enum varve_statu
         break;
     case FORWARD_RESERVING_MEMORY:
         if (status == VARVE_OK) /* otherwise the wait for memory has failed */
-            status = merge_reserve(exchange);
+            status = response_merge_reserve(exchange);
         if (status == VARVE_OK)
             return enter_state(exchange, FORWARD_AWAITING_BODIES);
         if (status == VARVE_PAUSED) /* the memory is not free yet */
@@ -327,7 +327,7 @@ static enum exchange_outcome take_over(struct exchange *exchange)
 
 static void free_forward(struct exchange *exchange)
 {
-    merge_end(exchange->forward);
+    response_merge_end(exchange->forward);
     forward_end_attempt(exchange);
     free(exchange->forward);
     exchange->forward = NULL;

@@ -30,14 +30,14 @@ struct source {
     bool is_left_out;
 };
 
-struct merge {
+struct response_merge {
     struct source *copied; /* of a stream: the source whose line is being copied; NULL: none */
     uint64_t damaged;      /* the sum of "damaged" in the last lines of the streams */
     size_t count;
     struct source sources[SLOT_GROUPS_MAX];
 };
 
-void merge_end(struct forward *forward)
+void response_merge_end(struct forward *forward)
 {
     for (size_t i = 0; forward->merge != NULL && i < forward->merge->count; i++)
         buf_deinit(&forward->merge->sources[i].key);
@@ -47,7 +47,7 @@ void merge_end(struct forward *forward)
 
 /* Coverage */
 
-bool merge_covers_all_slots(const struct forward *forward)
+bool response_merge_covers_all_slots(const struct forward *forward)
 {
     struct slot_set all = {0}, own;
     unsigned count = 0;
@@ -86,7 +86,7 @@ static uint64_t sum_of_revisions(const struct forward *forward)
 
 /* Returns the source whose next item has the lowest key, or with `reverse` the highest. Returns
  * NULL if no source has an item. */
-static struct source *find_next(struct merge *merge, bool reverse)
+static struct source *find_next(struct response_merge *merge, bool reverse)
 {
     struct source *next = NULL;
     for (struct source *source = merge->sources; source < merge->sources + merge->count; source++) {
@@ -99,7 +99,7 @@ static struct source *find_next(struct merge *merge, bool reverse)
     return next;
 }
 
-static bool has_more(const struct merge *merge)
+static bool has_more(const struct response_merge *merge)
 {
     for (size_t i = 0; i < merge->count; i++) {
         if (merge->sources[i].has_item || merge->sources[i].is_truncated)
@@ -162,7 +162,8 @@ static enum varve_status open_page(struct source *source)
 /* Advances every source that is on the key just added to the merged page. There may be several,
  * because groups can have the same folder (common prefix). VARVE_END: the merged page has to end
  * here, because a truncated page is used up, and that group's next key is unknown. */
-static enum varve_status advance_past_last_key(struct merge *merge, const struct scan *scan)
+static enum varve_status advance_past_last_key(struct response_merge *merge,
+                                               const struct scan *scan)
 {
     bool is_used_up = false;
     for (struct source *source = merge->sources; source < merge->sources + merge->count; source++) {
@@ -177,7 +178,7 @@ static enum varve_status advance_past_last_key(struct merge *merge, const struct
 
 /* Moves the next item in key order from its source to the merged page. VARVE_END: the page ends
  * here, because it is full, or because no further item is available. */
-static enum varve_status merge_next_item(struct merge *merge, struct scan *scan)
+static enum varve_status merge_next_item(struct response_merge *merge, struct scan *scan)
 {
     const struct source *next = find_next(merge, scan->range.reverse);
     if (next == NULL || next->is_left_out)
@@ -192,7 +193,7 @@ static enum varve_status merge_next_item(struct merge *merge, struct scan *scan)
  * on success, as a finished scan does. */
 static enum varve_status merge_pages(struct exchange *exchange)
 {
-    struct merge *merge = exchange->forward->merge;
+    struct response_merge *merge = exchange->forward->merge;
     struct scan *scan = exchange->scan;
     RETURN_UNLESS_OK(item_page_begin(&scan->page, &exchange->response.body));
     for (size_t i = 0; i < merge->count; i++)
@@ -210,7 +211,7 @@ static enum varve_status merge_pages(struct exchange *exchange)
  * success, as a finished scan does. */
 static enum varve_status sum_counts(struct exchange *exchange)
 {
-    struct merge *merge = exchange->forward->merge;
+    struct response_merge *merge = exchange->forward->merge;
     struct scan *scan = exchange->scan;
     for (size_t i = 0; i < merge->count; i++) {
         const struct varve_slice object = buf_slice(&merge->sources[i].call->body);
@@ -224,7 +225,7 @@ static enum varve_status sum_counts(struct exchange *exchange)
     return VARVE_END;
 }
 
-static size_t length_of_parts(const struct merge *merge)
+static size_t length_of_parts(const struct response_merge *merge)
 {
     size_t length = 0;
     for (size_t i = 0; i < merge->count; i++) {
@@ -234,12 +235,12 @@ static size_t length_of_parts(const struct merge *merge)
     return length;
 }
 
-bool merge_is_long(const struct merge *merge)
+bool response_merge_is_long(const struct response_merge *merge)
 {
     return length_of_parts(merge) > LIMIT_INLINE_JSON_BYTES;
 }
 
-enum varve_status merge_bodies(struct exchange *exchange)
+enum varve_status response_merge_bodies(struct exchange *exchange)
 {
     /* The event loop would write to the body of a call that still runs. */
     for (size_t i = 0; i < exchange->forward->count; i++)
@@ -250,7 +251,7 @@ enum varve_status merge_bodies(struct exchange *exchange)
     return merge_pages(exchange);
 }
 
-enum varve_status merge_reserve(struct exchange *exchange)
+enum varve_status response_merge_reserve(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
     for (size_t i = 0; i < forward->count; i++) {
@@ -296,9 +297,9 @@ static bool is_large(const struct source *source)
 /* A group may send a "large" page, which is a single item far above the size limit of pages. The
  * merged page can hold such an item only as its first, and then holds no other. So the first keys
  * decide which bodies are worth receiving. */
-enum varve_status merge_choose_pages(struct exchange *exchange)
+enum varve_status response_merge_choose_pages(struct exchange *exchange)
 {
-    struct merge *merge = exchange->forward->merge;
+    struct response_merge *merge = exchange->forward->merge;
     struct source *const end = merge->sources + merge->count;
     bool has_large_part = false;
     for (const struct source *source = merge->sources; source < end; source++)
@@ -348,7 +349,7 @@ static enum varve_status need_more_bytes(const struct source *source)
 /* Reads the key of the next line in a group's stream, unless that is known already. If the line is
  * the final summary instead, marks the source as ended. VARVE_PAUSED: more bytes have to arrive
  * first. */
-static enum varve_status read_line_head(struct merge *merge, struct source *source)
+static enum varve_status read_line_head(struct response_merge *merge, struct source *source)
 {
     const struct varve_slice text = unread_text(source);
     if (source->has_item || source->has_ended)
@@ -373,7 +374,7 @@ static enum varve_status read_line_head(struct merge *merge, struct source *sour
 
 /* Appends to `out` what has arrived of the current line of the source `merge->copied`. At the end
  * of the line, clears `merge->copied`. VARVE_PAUSED: more bytes have to arrive first. */
-static enum varve_status copy_line(struct merge *merge, struct buf *out)
+static enum varve_status copy_line(struct response_merge *merge, struct buf *out)
 {
     struct source *source = merge->copied;
     struct varve_slice text = unread_text(source);
@@ -393,7 +394,8 @@ static enum varve_status copy_line(struct merge *merge, struct buf *out)
 /* Sets `merge->copied` to the source whose line comes next in key order. If there is none, or the
  * client's limit is reached, appends the stream's final line instead, and returns VARVE_END.
  * VARVE_PAUSED: the next key of some source has not arrived yet. */
-static enum varve_status choose_line(struct merge *merge, struct scan *scan, struct buf *out)
+static enum varve_status choose_line(struct response_merge *merge, struct scan *scan,
+                                     struct buf *out)
 {
     for (size_t i = 0; i < merge->count; i++)
         RETURN_UNLESS_OK(read_line_head(merge, &merge->sources[i]));
@@ -406,9 +408,9 @@ static enum varve_status choose_line(struct merge *merge, struct scan *scan, str
     return buf_assign(&scan->last_key, buf_slice(&next->key));
 }
 
-enum varve_status merge_fill_chunk(struct exchange *exchange, struct buf *chunk)
+enum varve_status response_merge_fill_chunk(struct exchange *exchange, struct buf *chunk)
 {
-    struct merge *merge = exchange->forward->merge;
+    struct response_merge *merge = exchange->forward->merge;
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && chunk->size < LIMIT_FEED_CHUNK_BYTES) {
         if (merge->copied != NULL) /* a line has been chosen, and is not complete yet */
@@ -431,7 +433,7 @@ enum varve_status merge_fill_chunk(struct exchange *exchange, struct buf *chunk)
 
 /* Ranges */
 
-enum varve_status merge_begin(struct exchange *exchange)
+enum varve_status response_merge_begin(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
     assert(forward->count <= SLOT_GROUPS_MAX);
@@ -484,7 +486,7 @@ static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
     return exchange_refuse(exchange);
 }
 
-bool merge_may_have_deleted(const struct forward *forward)
+bool response_merge_may_have_deleted(const struct forward *forward)
 {
     for (size_t i = 0; i < forward->count; i++) {
         if (has_committed(&forward->parts[i]) || forward_is_in_doubt(forward, &forward->parts[i]))
@@ -493,10 +495,10 @@ bool merge_may_have_deleted(const struct forward *forward)
     return false;
 }
 
-enum exchange_outcome merge_respond_deletion(struct exchange *exchange)
+enum exchange_outcome response_merge_respond_deletion(struct exchange *exchange)
 {
     const struct forward *forward = exchange->forward;
-    if (forward_find_failure(forward) != NULL || !merge_covers_all_slots(forward))
+    if (forward_find_failure(forward) != NULL || !response_merge_covers_all_slots(forward))
         return refuse_partial_deletion(exchange);
     exchange->response.has_revision = true;
     exchange->response.revision = sum_of_revisions(forward);

@@ -10,6 +10,7 @@
 
 #include "base/hash.h"
 #include "base/slice.h"
+#include "os/clock.h"
 #include "os/env.h"
 #include "service/counters/request_meter.h"
 

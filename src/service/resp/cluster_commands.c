@@ -16,16 +16,16 @@
 
 #define ID_BYTES 20u /* of SHA-1 */
 
-struct member {
+struct shown_node {
     char id[2 * ID_BYTES + 1];
     char host[SLOT_ADDRESS_BYTES]; /* without brackets */
     int port;
     bool is_healthy, is_self;
 };
 
-struct members {
+struct shown_nodes {
     unsigned count;
-    struct member at[SLOT_NODES_MAX]; /* the first is the master */
+    struct shown_node at[SLOT_NODES_MAX]; /* the first is the master */
 };
 
 bool slots_are_enabled(const struct call *call)
@@ -45,7 +45,7 @@ static void make_id(const char *group, const char *url, char ret_id[2 * ID_BYTES
 }
 
 /* Splits HOST:PORT or [HOST]:PORT into the host and the port of `member`. */
-static void read_address(const char *resp, struct member *member)
+static void read_address(const char *resp, struct shown_node *member)
 {
     const char *colon = strrchr(resp, ':');
     const int brackets = resp[0] == '[' && colon[-1] == ']';
@@ -56,7 +56,7 @@ static void read_address(const char *resp, struct member *member)
 
 /* Lists the nodes of the group `index` as Redis clients are to see them. */
 static void list_members(const struct call *call, const struct shards_overview *overview,
-                         unsigned index, struct members *ret_members)
+                         unsigned index, struct shown_nodes *ret_members)
 {
     const struct service_config *config = call->session->loop->service->config;
     const struct slot_group *group = &overview->map.groups[index];
@@ -65,7 +65,7 @@ static void list_members(const struct call *call, const struct shards_overview *
         const struct slot_node *node = &group->nodes[i];
         if (node->resp[0] == '\0') /* it has no Redis port */
             continue;
-        struct member *member = &ret_members->at[ret_members->count++];
+        struct shown_node *member = &ret_members->at[ret_members->count++];
         make_id(group->name, node->url, member->id);
         read_address(node->resp, member);
         member->is_healthy = i < overview->healthy_counts[index]; /* healthy ones come first */
@@ -81,7 +81,7 @@ static void reply_moved(struct call *call, unsigned slot)
 {
     struct shards *shards = call->session->loop->service->shards;
     struct shard shard;
-    struct member master;
+    struct shown_node master;
     const enum varve_status status = shards_locate(shards, slot, &shard);
     if (status != VARVE_OK) {
         reply_status(call->reply, status);
@@ -128,13 +128,13 @@ void slots_reply_refusal(struct call *call)
 struct report {
     struct call *call;
     struct shards_overview overview;
-    struct members groups[SLOT_GROUPS_MAX];
+    struct shown_nodes groups[SLOT_GROUPS_MAX];
     struct buf text;
 };
 
 /* Returns how many members CLUSTER SLOTS shows: the master, and the replicas that are up, as in
  * Redis. */
-static unsigned count_shown(const struct members *members)
+static unsigned count_shown(const struct shown_nodes *members)
 {
     unsigned count = members->count > 0;
     while (count < members->count && members->at[count].is_healthy)
@@ -155,7 +155,7 @@ static enum varve_status report_slots(struct report *report)
     }
     reply_array(reply, ranges);
     for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1) {
-        const struct members *members = &report->groups[map->owners[first]];
+        const struct shown_nodes *members = &report->groups[map->owners[first]];
         if (members->count == 0)
             continue;
         reply_array(reply, 2 + count_shown(members));
@@ -173,7 +173,7 @@ static enum varve_status report_slots(struct report *report)
 }
 
 /* Writes the map that describes one node in the reply to CLUSTER SHARDS. */
-static void reply_member(struct call *call, const struct member *member, bool is_master)
+static void reply_member(struct call *call, const struct shown_node *member, bool is_master)
 {
     struct reply *reply = call->reply;
     const bool has_tls = call->session->transport.tls != NULL;
@@ -221,7 +221,7 @@ static enum varve_status report_shards(struct report *report)
  * fields are: id, address, flags, the master's id, ping, pong, epoch, link state and slots. */
 static enum varve_status add_node_line(struct report *report, unsigned group, unsigned index)
 {
-    const struct member *master = report->groups[group].at, *member = master + index;
+    const struct shown_node *master = report->groups[group].at, *member = master + index;
     struct slot_set slots = {0};
     RETURN_UNLESS_OK(buf_append_format(
         &report->text, "%s %s:%d@0 %s%s%s %s 0 0 %u %sconnected", member->id, member->host,

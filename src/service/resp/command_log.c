@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
+#include "os/clock.h"
 #include "service/config/limits.h"
 
 /* Appends the current command's keys to `served_keys`, for its log line: the first key, or all of

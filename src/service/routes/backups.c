@@ -17,6 +17,7 @@
 #include <varve/changes.h>
 
 #include "base/minmax.h"
+#include "os/clock.h"
 #include "os/env.h"
 #include "service/backup/backup_dir.h"
 #include "service/body/request_body_json.h"
@@ -218,7 +219,7 @@ static enum exchange_outcome fail_folder_request(struct exchange *exchange,
     return exchange_refuse(exchange);
 }
 
-struct download {
+struct served_file {
     route_open_fn *open;
     route_progress_fn *on_progress; /* may be NULL */
     int fd;                         /* -1: not open */
@@ -227,7 +228,7 @@ struct download {
 
 static void free_download(void *state)
 {
-    struct download *download = state;
+    struct served_file *download = state;
     if (download->fd >= 0)
         close(download->fd);
     free(download);
@@ -235,14 +236,14 @@ static void free_download(void *state)
 
 static enum varve_status run_open(struct exchange *exchange)
 {
-    struct download *download = exchange->state;
+    struct served_file *download = exchange->state;
     return download->open(exchange, &download->fd, &download->left_bytes);
 }
 
 /* Reads the download's next bytes into the empty `chunk`. VARVE_END: no more bytes follow. */
 static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk)
 {
-    struct download *download = exchange->state;
+    struct served_file *download = exchange->state;
     const size_t wanted = min_u64(download->left_bytes, LIMIT_SCAN_CHUNK_BYTES);
     if (wanted == 0)
         return VARVE_END;
@@ -262,7 +263,7 @@ static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk
 
 static enum exchange_outcome send_file(struct exchange *exchange, enum varve_status status)
 {
-    const struct download *download = exchange->state;
+    const struct served_file *download = exchange->state;
     if (status != VARVE_OK)
         return fail_folder_request(exchange, status);
     if (exchange->method != METHOD_HEAD && download->left_bytes > 0)
@@ -275,10 +276,10 @@ static enum exchange_outcome send_file(struct exchange *exchange, enum varve_sta
 enum exchange_outcome route_send_file(struct exchange *exchange, route_open_fn *open,
                                       route_progress_fn *on_progress)
 {
-    struct download *download = exchange_new_state(exchange, sizeof *download, free_download);
+    struct served_file *download = exchange_new_state(exchange, sizeof *download, free_download);
     if (download == NULL)
         return exchange_refuse(exchange);
-    *download = (struct download){.open = open, .on_progress = on_progress, .fd = -1};
+    *download = (struct served_file){.open = open, .on_progress = on_progress, .fd = -1};
     return exchange_work(exchange, THREAD_JOB_HIGH, run_open, send_file);
 }
 

@@ -26,7 +26,7 @@
 #include "service/transaction/batch_operations.h"
 #include "service/transaction/counter.h"
 
-struct batch {
+struct batch_request {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
     struct batch_traits traits;
     bool is_parsed;
@@ -38,7 +38,7 @@ struct batch {
 
 static void forget_batch_attempt(void *state)
 {
-    struct batch *batch = state;
+    struct batch_request *batch = state;
     batch_results_deinit(&batch->results);
     batch->has_begun = false;
     batch->done = 0;
@@ -46,7 +46,7 @@ static void forget_batch_attempt(void *state)
 
 static void free_batch(void *state)
 {
-    struct batch *batch = state;
+    struct batch_request *batch = state;
     forget_batch_attempt(batch);
     batch_ops_deinit(&batch->ops);
     free(batch);
@@ -56,7 +56,7 @@ static void free_batch(void *state)
 static bool is_long_json(const struct exchange *exchange, struct varve_slice key,
                          struct varve_slice value, enum value_encoding encoding)
 {
-    const struct batch *batch = exchange->state;
+    const struct batch_request *batch = exchange->state;
     return exchange->work.place == WORK_ON_LOOP &&
            batch_results_bytes_max(&batch->results) +
                    response_body_item_bytes_max(key, value.size, encoding) >
@@ -68,7 +68,7 @@ static bool is_long_json(const struct exchange *exchange, struct varve_slice key
 static enum varve_status add_result(struct exchange *exchange, const struct varve_client_op *op,
                                     enum value_encoding encoding, const struct varve_value *value)
 {
-    struct batch *batch = exchange->state;
+    struct batch_request *batch = exchange->state;
     const struct operation_type *type = operation_type_of(op->kind);
     struct batch_results *results = &batch->results;
     if (type->result == RESULT_NOTHING)
@@ -97,7 +97,7 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
 }
 
 /* Executes the next operation, and adds its result to the response. */
-static enum varve_status execute_op(struct exchange *exchange, struct batch *batch)
+static enum varve_status execute_op(struct exchange *exchange, struct batch_request *batch)
 {
     struct varve_client_op *op = &batch->ops.ops[batch->done];
     const struct lifetime lifetime = {op->ttl_ms, op->attributes.expires_at_ms};
@@ -124,7 +124,7 @@ static enum varve_status execute_op(struct exchange *exchange, struct batch *bat
 }
 
 /* Parses the body and checks the token's scopes. On failure the problem is set. */
-static enum varve_status parse_batch(struct exchange *exchange, struct batch *batch)
+static enum varve_status parse_batch(struct exchange *exchange, struct batch_request *batch)
 {
     enum batch_form form =
         exchange->representation == REPRESENTATION_NDJSON ? BATCH_LINES : BATCH_OBJECT;
@@ -175,7 +175,7 @@ static enum varve_status set_batch_problem(struct exchange *exchange, enum varve
 
 /* Returns whether the batch is an increment: a lone add in a cluster. The nodes compute it when
  * they apply the commit, so it needs no barrier, and cannot conflict. */
-static bool is_increment(const struct exchange *exchange, const struct batch *batch)
+static bool is_increment(const struct exchange *exchange, const struct batch_request *batch)
 {
     return service_is_node(exchange->loop->service) && batch->ops.count == 1 &&
            batch->ops.ops[0].kind == VARVE_CLIENT_ADD;
@@ -199,7 +199,7 @@ static struct varve_slice read_key_at(const struct upcoming_keys *upcoming, size
 
 /* Executes the operations that this attempt has not executed yet. After VARVE_PAUSED, the next call
  * continues at the operation where this one has stopped. */
-static enum varve_status execute_ops(struct exchange *exchange, struct batch *batch)
+static enum varve_status execute_ops(struct exchange *exchange, struct batch_request *batch)
 {
     if (!batch->has_begun) {
         RETURN_UNLESS_OK(operations_begin(&exchange->transaction, batch->ops.ops, batch->ops.count,
@@ -226,7 +226,7 @@ static enum varve_status execute_ops(struct exchange *exchange, struct batch *ba
  * checks has failed. On any other failure the problem is set. */
 static enum varve_status execute_batch(struct exchange *exchange)
 {
-    struct batch *batch = exchange->state;
+    struct batch_request *batch = exchange->state;
     struct transaction *transaction = &exchange->transaction;
     if (!batch->is_parsed) {
         batch->is_parsed = true;
@@ -268,7 +268,7 @@ static enum varve_status execute_batch(struct exchange *exchange)
 /* Responds with the results of the batch, and the revision at which it has committed or read. */
 static enum exchange_outcome respond_results(struct exchange *exchange, uint64_t revision)
 {
-    struct batch *batch = exchange->state;
+    struct batch_request *batch = exchange->state;
     exchange->response.has_revision = true;
     exchange->response.revision = revision;
     enum varve_status status =
@@ -292,7 +292,7 @@ static enum exchange_outcome refuse_or_drop(struct exchange *exchange)
  * false if there are none. */
 static bool report_failed_checks(struct exchange *exchange)
 {
-    const struct batch *batch = exchange->state;
+    const struct batch_request *batch = exchange->state;
     struct problem *problem = &exchange->problem;
     if (!operations_mark_failed(&exchange->transaction, batch->ops.ops, batch->ops.count))
         return false;
@@ -321,7 +321,7 @@ static enum exchange_outcome handle_conflict(struct exchange *exchange)
 /* Responds to a lone add in a cluster, whose result is known only after the commit. */
 static enum exchange_outcome finish_increment(struct exchange *exchange)
 {
-    struct batch *batch = exchange->state;
+    struct batch_request *batch = exchange->state;
     const struct varve_increment_result sum =
         varve_batch_increment_result(exchange->transaction.batch);
     if (sum.outcome != VARVE_INCREMENT_WRITTEN) {
@@ -358,7 +358,7 @@ static enum exchange_outcome finish_batch(struct exchange *exchange, enum varve_
  * commit, and gets its response at once. */
 static enum exchange_outcome commit_batch(struct exchange *exchange, enum varve_status status)
 {
-    const struct batch *batch = exchange->state;
+    const struct batch_request *batch = exchange->state;
     if (status == VARVE_CONFLICT)
         return handle_conflict(exchange);
     if (status != VARVE_OK)
@@ -390,7 +390,7 @@ static enum exchange_outcome start_batch(struct exchange *exchange)
 /* Executes a batch again that the scheduler has restarted, with the operations that it has kept. */
 static enum exchange_outcome handle_batch_again(struct exchange *exchange)
 {
-    const struct batch *batch = exchange->state;
+    const struct batch_request *batch = exchange->state;
     assert(batch->ops.count > 0 || !batch->traits.writes);
 
     /* If the body was freed after parsing, the batch cannot be forwarded to another group. */
@@ -403,7 +403,7 @@ static enum exchange_outcome handle_batch(struct exchange *exchange)
 {
     if (exchange->state != NULL) /* the scheduler has restarted the request */
         return handle_batch_again(exchange);
-    if (exchange_new_state(exchange, sizeof(struct batch), free_batch) == NULL)
+    if (exchange_new_state(exchange, sizeof(struct batch_request), free_batch) == NULL)
         return exchange_refuse(exchange);
     return start_batch(exchange);
 }

@@ -11,6 +11,7 @@
 #include "cluster/cluster.h"
 #include "cluster/supervision/members.h"
 #include "cluster/transfer/peer_checkpoints.h"
+#include "os/clock.h"
 #include "service/config/current_settings.h"
 #include "service/config/managed_token_list.h"
 #include "service/http/exchange.h"

@@ -21,7 +21,7 @@
 
 #define LOCK_SUFFIX ".lock"
 
-struct lock {
+struct lock_request {
     struct buf key, value;
     struct buf id;     /* the "ID" in the body of an UNLOCK; empty: none */
     struct buf holder; /* the "ID" in `value`; empty: none */
@@ -30,7 +30,7 @@ struct lock {
 
 static void free_lock(void *state)
 {
-    struct lock *lock = state;
+    struct lock_request *lock = state;
     buf_deinit(&lock->key);
     buf_deinit(&lock->value);
     buf_deinit(&lock->id);
@@ -53,8 +53,8 @@ static enum varve_status append_lock_key(struct varve_slice key, bool needs_slot
     return buf_append(ret_name, suffix, sizeof suffix);
 }
 
-/* Creates the request's state, a struct lock with the name of the key's lock. VARVE_MOVED: another
- * group has the key. On any other failure the problem is set. */
+/* Creates the request's state, a struct lock_request with the name of the key's lock. VARVE_MOVED:
+ * another group has the key. On any other failure the problem is set. */
 static enum varve_status new_lock_state(struct exchange *exchange)
 {
     const struct varve_slice key = exchange->target.key;
@@ -75,7 +75,7 @@ static enum varve_status new_lock_state(struct exchange *exchange)
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
 
-    struct lock *lock = exchange_new_state(exchange, sizeof *lock, free_lock);
+    struct lock_request *lock = exchange_new_state(exchange, sizeof *lock, free_lock);
     if (lock == NULL)
         return VARVE_NO_MEMORY;
     exchange->transaction.will_write = true; /* the read of the lock becomes a commit condition */
@@ -87,7 +87,7 @@ static enum varve_status new_lock_state(struct exchange *exchange)
 
 /* Reads whether the lock is held, its value and its holder. The read becomes the transaction's
  * first condition. On failure the problem is set. */
-static enum varve_status read_lock(struct exchange *exchange, struct lock *lock)
+static enum varve_status read_lock(struct exchange *exchange, struct lock_request *lock)
 {
     struct varve_value value = {0};
     enum varve_status status =
@@ -106,7 +106,7 @@ static enum varve_status read_lock(struct exchange *exchange, struct lock *lock)
     return VARVE_OK;
 }
 
-static bool is_holder(const struct lock *lock, struct varve_slice id)
+static bool is_holder(const struct lock_request *lock, struct varve_slice id)
 {
     return id.size > 0 && varve_slice_compare(id, buf_slice(&lock->holder)) == 0;
 }
@@ -114,7 +114,7 @@ static bool is_holder(const struct lock *lock, struct varve_slice id)
 /* Puts the key if the parameter "ID" names the holder of its lock. */
 static enum varve_status put_as_holder(struct exchange *exchange)
 {
-    struct lock *lock = exchange->state;
+    struct lock_request *lock = exchange->state;
     RETURN_UNLESS_OK(read_lock(exchange, lock));
     if (!is_holder(lock, query_find(&exchange->target.query, "ID")->value))
         return problem_set(&exchange->problem, PROBLEM_LOCK_NOT_HELD,
@@ -125,7 +125,7 @@ static enum varve_status put_as_holder(struct exchange *exchange)
 /* Puts the body as the lock's value. Succeeds without a write if the lock is held already. */
 static enum varve_status take_lock(struct exchange *exchange)
 {
-    struct lock *lock = exchange->state;
+    struct lock_request *lock = exchange->state;
     RETURN_UNLESS_OK(read_lock(exchange, lock));
     if (lock->is_held)
         return VARVE_OK;
@@ -137,7 +137,7 @@ static enum varve_status take_lock(struct exchange *exchange)
  * Succeeds without a write if the lock is free or has another holder. */
 static enum varve_status release_lock(struct exchange *exchange)
 {
-    struct lock *lock = exchange->state;
+    struct lock_request *lock = exchange->state;
     const enum varve_status status = request_body_parse_lock(buf_slice(&exchange->body), &lock->id);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
@@ -168,7 +168,7 @@ static enum exchange_outcome finish_lock_request(struct exchange *exchange,
 static enum exchange_outcome commit_lock_request(struct exchange *exchange,
                                                  enum varve_status status)
 {
-    struct lock *lock = exchange->state;
+    struct lock_request *lock = exchange->state;
     struct response *response = &exchange->response;
     if (status != VARVE_OK)
         return exchange_refuse(exchange);

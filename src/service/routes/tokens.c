@@ -168,7 +168,7 @@ static enum varve_status add_other_groups(struct broadcast *others, const char *
 }
 
 /* The state of a request that lists the tokens of all groups. */
-struct listing {
+struct token_listing {
     json_t *body;             /* owned */
     struct buf authorization; /* owned: the caller's header field */
     struct varve_error error;
@@ -176,7 +176,7 @@ struct listing {
 
 static void free_listing(void *context)
 {
-    struct listing *listing = context;
+    struct token_listing *listing = context;
     json_decref(listing->body);
     buf_deinit(&listing->authorization);
     free(listing);
@@ -184,7 +184,7 @@ static void free_listing(void *context)
 
 static enum varve_status run_listing(struct exchange *exchange)
 {
-    struct listing *listing = exchange->state;
+    struct token_listing *listing = exchange->state;
     struct service *service = exchange->loop->service;
     struct broadcast others;
     enum varve_status status = broadcast_init(&others, service->cluster,
@@ -198,7 +198,7 @@ static enum varve_status run_listing(struct exchange *exchange)
 
 static enum exchange_outcome finish_listing(struct exchange *exchange, enum varve_status status)
 {
-    struct listing *listing = exchange->state;
+    struct token_listing *listing = exchange->state;
     if (status != VARVE_OK)
         return refuse_with_text(exchange, status, listing->error.text);
     return route_respond_json(exchange,
@@ -207,7 +207,7 @@ static enum exchange_outcome finish_listing(struct exchange *exchange, enum varv
 
 static enum exchange_outcome list_all_groups(struct exchange *exchange)
 {
-    struct listing *listing = exchange_new_state(exchange, sizeof *listing, free_listing);
+    struct token_listing *listing = exchange_new_state(exchange, sizeof *listing, free_listing);
     if (listing == NULL)
         return exchange_refuse(exchange);
     listing->body = describe_tokens(exchange->loop->settings);

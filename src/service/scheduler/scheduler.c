@@ -4,7 +4,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "engine/write/commit_turn.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/config/limits.h"
 #include "service/state/node.h"
 

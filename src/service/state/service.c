@@ -6,6 +6,7 @@
 
 #include "base/minmax.h"
 #include "engine/write/commit_turn.h"
+#include "os/clock.h"
 #include "service/config/current_settings.h"
 
 /* Large commits that subscribers read may take this part of the store's memory budget, and so may

@@ -2,7 +2,7 @@
 #include "service/transaction/hot_keys.h"
 
 #include "base/hash.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 /* Longer than most syncs, so that a key stays hot from one turn to the next. */
 #define HOT_MS 200u

@@ -14,7 +14,7 @@
 #include <lmdb.h>
 
 #include "base/cache_line.h"
-#include "os/mutex.h"
+#include "os/thread.h"
 
 #define MAP_BYTES ((size_t)64 << 30) /* the file is sparse */
 #define READERS_MAX 1024u

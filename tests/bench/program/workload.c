@@ -10,7 +10,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "process.h"
 
 #define FILLSYNC_SHARE 1000 /* a synced write takes about as long as this many unsynced ones */

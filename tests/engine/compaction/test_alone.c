@@ -87,7 +87,7 @@ static enum varve_status merge_into_new_table(struct parts *p, const struct arra
         .run_id = manifest_new_run_id(&p->versions.manifest),
         .table_bytes = UINT64_MAX,
     };
-    enum varve_status status = merge_run(&job, edit);
+    enum varve_status status = compaction_merge_run(&job, edit);
     entry_iterator_free(job.input);
     return status;
 }
@@ -120,8 +120,8 @@ TEST(cancelled_compaction_leaves_no_output_and_can_be_executed_again)
     parts_init(&p);
     add_level0_run(&p, /* sequence */ 1);
     add_level0_run(&p, /* sequence */ 2);
-    const struct compaction_job task = {.mode = COMPACTION_ON_REQUEST,
-                                        .manual_sequence = VISIBLE_SEQUENCE};
+    const struct compaction_task task = {.mode = COMPACTION_ON_REQUEST,
+                                         .manual_sequence = VISIBLE_SEQUENCE};
     struct compaction *compaction = NULL;
     bool is_unblocked = false;
     must_ok(compaction_begin(&p.compactions, &task, &compaction, &is_unblocked));

@@ -7,7 +7,7 @@
 
 #include "fixture.h"
 #include "must.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "suite.h"
 
 #define LETTERS 26

@@ -13,6 +13,7 @@
 #include "engine/picker/compaction_units.h"
 #include "fixture.h"
 #include "must.h"
+#include "os/clock.h"
 #include "sizes.h"
 #include "suite.h"
 #include "tmpdir.h"

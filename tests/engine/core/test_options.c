@@ -10,6 +10,7 @@
 
 #include "fixture.h"
 #include "must.h"
+#include "os/clock.h"
 #include "sizes.h"
 #include "suite.h"
 #include "tmpdir.h"

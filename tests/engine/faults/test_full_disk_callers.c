@@ -11,6 +11,7 @@
 #include "crash_env.h"
 #include "full_disk_rig.h"
 #include "must.h"
+#include "os/clock.h"
 #include "sizes.h"
 #include "suite.h"
 

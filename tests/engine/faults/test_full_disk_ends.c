@@ -12,7 +12,7 @@
 #include "engine/db.h"
 #include "fault_env.h"
 #include "must.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "sizes.h"
 #include "suite.h"
 #include "tmpdir.h"

@@ -10,6 +10,7 @@
 #include "engine/db.h"
 #include "fault_env.h"
 #include "must.h"
+#include "os/clock.h"
 #include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"

@@ -392,7 +392,7 @@ static bool passes_boundary(const struct compaction_plan *plan, uint64_t bytes, 
         if (varve_slice_compare(varve_slice_of(&a, 1), plan->boundaries[c]) <= 0 &&
             varve_slice_compare(varve_slice_of(&b, 1), plan->boundaries[c]) > 0 &&
             (bytes >= plan->boundary_bytes ||
-             merge_boundary_is_shared(plan->boundaries[c], plan->boundary_mask)))
+             compaction_merge_shares_boundary(plan->boundaries[c], plan->boundary_mask)))
             return true;
     return false;
 }

@@ -16,6 +16,7 @@
 
 #include "fixture.h"
 #include "must.h"
+#include "os/clock.h"
 
 #define KEYS_PER_THREAD 300u /* per thread */
 #define BATCH_OPS_MAX 4u

@@ -301,7 +301,7 @@ static void sim_merge_entries(struct sim *sim, const struct compaction_plan *pla
             passed_boundary = true;
             passed_shared_boundary =
                 passed_shared_boundary ||
-                merge_boundary_is_shared(plan->boundaries[boundary], plan->boundary_mask);
+                compaction_merge_shares_boundary(plan->boundaries[boundary], plan->boundary_mask);
         }
         if (bytes >= plan->output_bytes || (passed_boundary && bytes >= plan->boundary_bytes) ||
             (passed_shared_boundary && bytes > 0)) {

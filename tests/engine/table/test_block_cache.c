@@ -7,6 +7,7 @@
 #include "engine/table/hazard_pointers.h"
 #include "format/filename.h"
 #include "os/memory/pages.h"
+#include "os/thread.h"
 #include "prng.h"
 #include "suite.h"
 #include "table_files.h"

@@ -17,6 +17,7 @@
 #include "engine/write/conditions.h"
 #include "engine/write/stall.h"
 #include "must.h"
+#include "os/clock.h"
 #include "suite.h"
 #include <varve/async.h>
 

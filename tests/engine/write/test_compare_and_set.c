@@ -14,6 +14,7 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
+#include "os/clock.h"
 #include "store_rig.h"
 #include "suite.h"
 

@@ -11,6 +11,7 @@
 #include "engine/write/slowdown.h"
 #include "fixture.h"
 #include "must.h"
+#include "os/clock.h"
 #include "sizes.h"
 #include "suite.h"
 

@@ -24,6 +24,7 @@
 #include "fake_clock.h"
 #include "fault_env.h"
 #include "must.h"
+#include "os/clock.h"
 #include "store_rig.h"
 #include "suite.h"
 

@@ -12,6 +12,7 @@
 
 #include "engine/db.h"
 #include "must.h"
+#include "os/clock.h"
 #include "os/mutex.h"
 #include "service/config/auto_settings.h"
 #include "service/config/current_settings.h"

@@ -3,7 +3,7 @@
  * store (service/http/mhd.c).
  */
 #include "one_loop.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "suite.h"
 
 static const struct fault_rule first_wal_sync = {

@@ -10,7 +10,7 @@
 #include "budget.h"
 #include "must.h"
 #include "one_loop.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "suite.h"
 #include <varve/stats.h>
 

@@ -21,7 +21,7 @@
 
 #include "must.h"
 #include "one_loop.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/config/limits.h"
 #include "service/transaction/work_context.h"
 #include "suite.h"

@@ -9,7 +9,7 @@
 
 #include "must.h"
 #include "one_loop.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/resp/resp.h"
 #include "suite.h"
 

@@ -6,6 +6,7 @@
 
 #include "engine/db_impl.h"
 #include "one_loop.h"
+#include "os/clock.h"
 #include "os/mutex.h"
 #include "suite.h"
 

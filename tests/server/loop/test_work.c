@@ -17,7 +17,7 @@
 #include "budget.h"
 #include "must.h"
 #include "one_loop.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/resp/dispatch.h"
 #include "service/resp/handlers.h"
 #include "service/resp/resp.h"

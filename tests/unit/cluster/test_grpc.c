@@ -4,7 +4,7 @@
 #include <sys/syscall.h>
 
 #include "cluster/etcd/replicated_log.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "script.h"
 #include "suite.h"
 

@@ -15,9 +15,9 @@
 #define PART_BYTES (ENTRY_BYTES - ENTRY_BYTES / 8) /* the rest of an entry is for small writes */
 #define SMALL_BYTES 10u
 #define STILL_WAITS VARVE_WOULD_BLOCK /* the status of a request that has not been delivered */
-#define NOTHING_DUE UINT64_MAX        /* from queue_due_ms */
+#define NOTHING_DUE UINT64_MAX        /* from proposals_due_ms */
 
-static struct queue queue;
+static struct proposal_queue queue;
 static struct payload payload; /* of the entry that was sent last */
 static struct varve_write_request requests[5000];
 static size_t request_count;
@@ -48,9 +48,9 @@ static struct varve_write_request *add_request(struct varve_write_request model,
     struct varve_write_request *request = &requests[request_count++];
     *request = model;
     request->receiver = &receivers[request_count % COUNT_OF(receivers)];
-    queue_prepare(request, &proposal);
+    proposals_prepare(request, &proposal);
     struct requests finished = {0};
-    queue_add(&queue, request, now_ms, &finished);
+    proposals_add(&queue, request, now_ms, &finished);
     requests_deliver(&finished);
     return request;
 }
@@ -109,10 +109,10 @@ static Record__Batch *payload_batch(size_t index)
     return (Record__Batch *)(void *)payload.batches.data + index;
 }
 
-/* Sends the next entry, and returns its number. It is in flight until queue_mark_resolved. */
+/* Sends the next entry, and returns its number. It is in flight until proposals_mark_resolved. */
 static uint64_t send_entry_in_channel(size_t channel)
 {
-    ck_ok(queue_take(&queue, channel, now_ms, &payload));
+    ck_ok(proposals_take(&queue, channel, now_ms, &payload));
     return queue.last_number;
 }
 
@@ -120,7 +120,7 @@ static uint64_t send_entry_in_channel(size_t channel)
 static uint64_t send_confirmed_entry(void)
 {
     const uint64_t number = send_entry_in_channel(0);
-    queue_mark_resolved(&queue, 0);
+    proposals_mark_resolved(&queue, 0);
     return number;
 }
 
@@ -149,7 +149,8 @@ static void apply_entry(struct applied applied)
                                  .n_batches = applied.batches,
                                  .batches = list};
     struct requests finished = {0};
-    queue_applied(&queue, &entry, /* own_revision */ is_own ? 1 : 0, results, now_ms, &finished);
+    proposals_applied(&queue, &entry, /* own_revision */ is_own ? 1 : 0, results, now_ms,
+                      &finished);
     requests_deliver(&finished);
 }
 
@@ -168,7 +169,7 @@ static void pass_ms(uint64_t ms)
 {
     struct requests finished = {0};
     now_ms += ms;
-    queue_expire(&queue, now_ms, VARVE_NO_QUORUM, &finished);
+    proposals_expire(&queue, now_ms, VARVE_NO_QUORUM, &finished);
     requests_deliver(&finished);
 }
 
@@ -179,12 +180,12 @@ TEST(the_barrier_thread_finishes_only_the_reads_that_it_has_taken)
 {
     queue.has_barrier_thread = true;
     struct varve_write_request *early = add_read();
-    ck_assert(queue_take_reads(&queue));
+    ck_assert(proposals_take_reads(&queue));
     struct varve_write_request *late = add_read();
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), NOTHING_DUE); /* reads need no entry */
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), NOTHING_DUE); /* reads need no entry */
 
     struct requests finished = {0};
-    ck_assert_uint_eq(queue_finish_reads(&queue, &finished), 1);
+    ck_assert_uint_eq(proposals_finish_reads(&queue, &finished), 1);
     requests_deliver(&finished);
 
     ck_ok(status_of(early));
@@ -200,13 +201,13 @@ TEST(reads_that_lose_the_barrier_thread_keep_their_deadlines)
     queue.has_barrier_thread = true;
     struct varve_write_request *taken_read = add_read();
     const uint64_t first_deadline_ms = now_ms + TIMEOUT_MS;
-    ck_assert(queue_take_reads(&queue));
+    ck_assert(proposals_take_reads(&queue));
     pass_ms(1);
     struct varve_write_request *barrier = add_barrier();
     pass_ms(1);
     struct varve_write_request *waiting_read = add_read();
 
-    queue_stop_using_barrier_thread(&queue);
+    proposals_stop_using_barrier_thread(&queue);
 
     pass_ms(first_deadline_ms - now_ms);
     ck_status(status_of(taken_read), VARVE_NO_QUORUM);
@@ -227,8 +228,8 @@ TEST(a_read_waits_for_a_write_of_unknown_outcome)
 
     struct varve_write_request *read = add_read();
 
-    ck_assert(!queue_take_reads(&queue));
-    queue_mark_resolved(&queue, channel);
+    ck_assert(!proposals_take_reads(&queue));
+    proposals_mark_resolved(&queue, channel);
     commit_entry();
     ck_ok(status_of(read));
 }
@@ -237,12 +238,12 @@ TEST(a_read_waits_for_a_write_of_unknown_outcome)
 
 TEST(an_entry_takes_all_waiting_requests_in_their_order)
 {
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), NOTHING_DUE);
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), NOTHING_DUE);
     const size_t second_bytes = 2 * SMALL_BYTES;
     struct varve_write_request *first = add_put(SMALL_BYTES);
     struct varve_write_request *barrier = add_barrier();
     struct varve_write_request *second = add_put(second_bytes);
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms);
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), now_ms);
 
     expect_next_entry_commits_batches(2); /* a barrier has no batch */
 
@@ -376,13 +377,13 @@ TEST(a_large_batch_is_committed_only_when_etcd_has_all_its_parts)
     ck_assert(payload.part_index == 1 && payload.parts.count == 0);
 
     /* etcd confirms the parts 0 and 2, but not yet the one between them. */
-    queue_mark_resolved(&queue, CHANNEL_OF_PART_0);
+    proposals_mark_resolved(&queue, CHANNEL_OF_PART_0);
     commit_entry();
     ck_assert(payload.part_index == 2 && payload.parts.count == 1);
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), NOTHING_DUE);
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), NOTHING_DUE);
     expect_next_entry_commits_batches(0);
 
-    queue_mark_resolved(&queue, CHANNEL_OF_PART_1);
+    proposals_mark_resolved(&queue, CHANNEL_OF_PART_1);
     expect_next_entry_commits_batches(1);
     ck_ok(status_of(large));
 }
@@ -400,7 +401,7 @@ TEST(parts_of_an_abandoned_batch_are_deleted_once_none_is_in_flight)
     commit_entry();
     ck_assert_uint_eq(payload.dropped_id, 0);
 
-    queue_mark_resolved(&queue, slow_channel);
+    proposals_mark_resolved(&queue, slow_channel);
 
     commit_entry();
     ck_assert_uint_eq(payload.dropped_id, id);
@@ -435,7 +436,7 @@ TEST(large_batches_still_commit_after_the_size_of_entries_is_halved)
     struct varve_write_request *fits_old_entry = add_put(2 * ENTRY_BYTES);
 
     queue.entry_bytes = ENTRY_BYTES;
-    queue_refuse_puts(&queue, NULL); /* this also decides anew which batches are large */
+    proposals_refuse_puts(&queue, NULL); /* this also decides anew which batches are large */
 
     /* The batch that has begun keeps the size of its parts. */
     expect_next_entry_commits_batches(1);
@@ -467,7 +468,7 @@ TEST_EACH(large_entries_need_a_link_that_has_proved_fast, sample, link_samples)
 {
     queue.is_link_fast = sample->was_fast;
 
-    queue_measure_link(&queue, sample->bytes, sample->took_ms);
+    proposals_measure_link(&queue, sample->bytes, sample->took_ms);
 
     ck_assert_int_eq(queue.is_link_fast, sample->is_fast);
 }
@@ -499,11 +500,11 @@ TEST(no_request_can_overtake_a_write_of_unknown_outcome)
     ck_status(status_of(in_doubt), VARVE_OUTCOME_UNKNOWN);
 
     struct varve_write_request *write = add_put(SMALL_BYTES), *barrier = add_barrier();
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), NOTHING_DUE);
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), NOTHING_DUE);
     commit_entry(); /* a heartbeat, which must stay empty */
     ck_assert(status_of(write) == STILL_WAITS && status_of(barrier) == STILL_WAITS);
 
-    queue_mark_resolved(&queue, slow_channel);
+    proposals_mark_resolved(&queue, slow_channel);
     commit_entry();
     ck_assert(status_of(write) == VARVE_OK && status_of(barrier) == VARVE_OK);
 }
@@ -516,14 +517,14 @@ TEST(a_second_channel_waits_a_moment_unless_its_entry_is_full)
     send_entry_in_channel(0);
 
     add_put(SMALL_BYTES);
-    ck_assert_uint_eq(queue_next_channel(&queue), 1);
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms + QUEUE_GATHER_MS);
+    ck_assert_uint_eq(proposals_next_channel(&queue), 1);
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), now_ms + QUEUE_GATHER_MS);
 
     add_put(ENTRY_BYTES);
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms);
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), now_ms);
 
     send_entry_in_channel(1);
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), NOTHING_DUE); /* both channels are busy */
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), NOTHING_DUE); /* both channels are busy */
     pass_ms(TIMEOUT_MS); /* no request may outlive the test */
 }
 
@@ -537,19 +538,19 @@ TEST(fast_responses_open_channels_and_slow_ones_close_them)
 
     /* Only a fast response in the last open channel opens another. */
     for (size_t i = 0; i < many; i++)
-        queue_responded(&queue, first, fastest_ms, wait_ms);
+        proposals_responded(&queue, first, fastest_ms, wait_ms);
     ck_assert_uint_eq(queue.last_open_channel, first + 1);
     for (size_t i = 0; i < many; i++)
-        queue_responded(&queue, queue.last_open_channel, still_fast_ms, wait_ms);
+        proposals_responded(&queue, queue.last_open_channel, still_fast_ms, wait_ms);
     ck_assert_uint_eq(queue.last_open_channel, last);
 
     /* A slow response of either kind closes one channel. */
     const uint64_t short_wait_ms = 100;
-    queue_responded(&queue, first, still_fast_ms + 1, wait_ms);
-    queue_responded(&queue, first, short_wait_ms / 2 + 10, short_wait_ms);
+    proposals_responded(&queue, first, still_fast_ms + 1, wait_ms);
+    proposals_responded(&queue, first, short_wait_ms / 2 + 10, short_wait_ms);
     ck_assert_uint_eq(queue.last_open_channel, last - 2);
 
-    queue_failed(&queue);
+    proposals_failed(&queue);
     ck_assert_uint_eq(queue.last_open_channel, first);
 }
 
@@ -579,7 +580,7 @@ TEST_EACH(the_wait_for_etcd_follows_its_response_times, response, responses)
     queue.channels[channel].is_alone = response->was_alone;
 
     const uint64_t next_wait_ms =
-        queue_wait_after_response(&queue, channel, response->took_ms, response->wait_ms);
+        proposals_wait_after_response(&queue, channel, response->took_ms, response->wait_ms);
 
     ck_assert_uint_eq(next_wait_ms, response->next_wait_ms);
 }
@@ -597,12 +598,13 @@ TEST(timeouts_double_the_wait_once_an_election_would_be_over)
                                         QUEUE_WAIT_MS_MAX,
                                         QUEUE_WAIT_MS_MAX};
     for (size_t i = 0; i + 1 < COUNT_OF(waits_ms); i++)
-        ck_assert_uint_eq(queue_wait_after_timeout(&queue, waits_ms[i]), waits_ms[i + 1]);
+        ck_assert_uint_eq(proposals_wait_after_timeout(&queue, waits_ms[i]), waits_ms[i + 1]);
 
     /* Any response restarts the count, and two waits of 500 ms make an election again. */
-    (void)queue_wait_after_response(&queue, /* channel */ 0, /* took_ms */ 1, /* wait_ms */ 1000);
-    ck_assert_uint_eq(queue_wait_after_timeout(&queue, 500), 500);
-    ck_assert_uint_eq(queue_wait_after_timeout(&queue, 500), 2 * 500);
+    (void)proposals_wait_after_response(&queue, /* channel */ 0, /* took_ms */ 1,
+                                        /* wait_ms */ 1000);
+    ck_assert_uint_eq(proposals_wait_after_timeout(&queue, 500), 500);
+    ck_assert_uint_eq(proposals_wait_after_timeout(&queue, 500), 2 * 500);
 }
 
 /* Giving way */
@@ -634,7 +636,7 @@ TEST_EACH(retries_give_way_to_a_transaction_that_keeps_losing, end, priority_end
 {
     apply_transaction_of_node_z(QUEUE_CONFLICTS_MAX, VARVE_CONFLICT);
     struct varve_write_request *held = add_retry(QUEUE_CONFLICTS_MAX); /* one conflict fewer */
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms + QUEUE_GIVE_WAY_MS);
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), now_ms + QUEUE_GIVE_WAY_MS);
 
     /* A first attempt passes. So does a retry with as many conflicts, as this node's name is before
      * "z". */
@@ -658,13 +660,13 @@ TEST(only_the_batch_of_this_node_that_has_lost_most_often_has_priority)
 {
     const uint32_t tries = QUEUE_CONFLICTS_MAX;
     apply_transaction_of_node_z(tries, VARVE_CONFLICT);
-    ck_assert(!queue_gives_priority(&queue, tries));
+    ck_assert(!proposals_gives_priority(&queue, tries));
 
     apply_entry((struct applied){
         .node = queue.node, .batches = 1, .tries = tries + 1, .status = VARVE_CONFLICT});
 
-    ck_assert(queue_gives_priority(&queue, tries + 1));
-    ck_assert(!queue_gives_priority(&queue, tries));
+    ck_assert(proposals_gives_priority(&queue, tries + 1));
+    ck_assert(!proposals_gives_priority(&queue, tries));
 }
 
 /* An increment has no condition and never loses, so a stream of them could starve a transaction. */
@@ -721,9 +723,9 @@ TEST(puts_stay_within_the_write_quota_and_deletions_pass)
 
     /* If the quota shrinks below a waiting put, that is refused too. */
     queue.write_quota_bytes = put_bytes - 10;
-    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), NOTHING_DUE);
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), NOTHING_DUE);
     struct requests finished = {0};
-    queue_refuse_puts(&queue, &finished);
+    proposals_refuse_puts(&queue, &finished);
     requests_deliver(&finished);
     ck_status(status_of(second_put), VARVE_NO_SPACE);
     ck_assert_uint_eq(queue.refused_bytes, quota_bytes + 1); /* the largest refused put */
@@ -749,10 +751,10 @@ TEST(a_slowed_queue_takes_writes_half_of_the_time_and_barriers_always)
 
 static void setup(void)
 {
-    queue = (struct queue){.node = OWN_NODE,
-                           .timeout_ms = TIMEOUT_MS,
-                           .entry_bytes = ENTRY_BYTES,
-                           .write_quota_bytes = UINT64_MAX};
+    queue = (struct proposal_queue){.node = OWN_NODE,
+                                    .timeout_ms = TIMEOUT_MS,
+                                    .entry_bytes = ENTRY_BYTES,
+                                    .write_quota_bytes = UINT64_MAX};
     request_count = 0;
     now_ms = 1;
     must_ok(varve_batch_new(&batch));
@@ -764,7 +766,7 @@ static void teardown(void)
 {
     for (size_t i = 0; i < request_count; i++)
         ck_assert_int_ne(status_of(&requests[i]), STILL_WAITS);
-    queue_deinit(&queue);
+    proposals_deinit(&queue);
     payload_deinit(&payload);
     varve_batch_free(batch);
 }

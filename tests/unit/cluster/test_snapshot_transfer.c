@@ -13,6 +13,7 @@
 #include "engine/replica/api.h"
 #include "must.h"
 #include "os/env.h"
+#include "os/thread.h"
 #include "suite.h"
 #include "tmpdir.h"
 
@@ -285,7 +286,7 @@ TEST(a_further_round_does_not_read_the_tables_of_the_last_one)
  * checkpoint that reads the table fails. */
 TEST(a_checkpoint_does_not_read_the_tables_of_one_that_is_still_there)
 {
-    const struct checkpoint *first = &peer.checkpoints.mu.all[0], *second = first + 1;
+    const struct peer_checkpoint *first = &peer.checkpoints.mu.all[0], *second = first + 1;
     struct buf json = {0};
     ck_ok(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
     damage_tables_in(peer.data_dir);
@@ -406,7 +407,7 @@ TEST(checkpoints_are_limited_in_number_and_expire_when_unused)
     buf_deinit(&json);
 
     /* Only the listed files of an existing checkpoint are served. */
-    const struct checkpoint *first = &checkpoints->mu.all[0];
+    const struct peer_checkpoint *first = &checkpoints->mu.all[0];
     char id[CHECKPOINT_ID_BYTES];
     strcpy(id, first->id);
     ck_status(try_open_file(id, "LOCK"), VARVE_NOT_FOUND);

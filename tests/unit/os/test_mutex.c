@@ -6,7 +6,7 @@
 
 #include "os/env.h"
 #include "os/mutex.h"
-#include "os/process_fork_safety.h"
+#include "os/process/fork_safety.h"
 #include "suite.h"
 
 #define TIMEOUT_US (20u * 1000 * 1000) /* a longer wait counts as a failure */

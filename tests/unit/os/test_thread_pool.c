@@ -9,6 +9,7 @@
 
 #include "must.h"
 #include "os/mutex.h"
+#include "os/thread.h"
 #include "os/thread_pool.h"
 #include "suite.h"
 

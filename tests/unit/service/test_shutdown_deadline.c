@@ -18,12 +18,12 @@ static int run_child_under_stop_limit(uint64_t limit_ms, bool hangs, char text[1
     ck_assert_int_ge(child, 0);
     if (child == 0) {
         struct logger logger = {fds[1], VARVE_LOG_ERROR, CONFIG_LOG_TEXT};
-        struct shutdown_deadline *limit =
+        struct shutdown_deadline *deadline =
             shutdown_deadline_begin(&logger, "closed", limit_ms, LATE_EXIT_CODE);
         while (hangs)
             pause();
-        shutdown_deadline_end(limit);
-        _exit(limit != NULL ? 0 : 1);
+        shutdown_deadline_end(deadline);
+        _exit(deadline != NULL ? 0 : 1);
     }
     close(fds[1]);
     ck_assert_int_eq(waitpid(child, &status, 0), child);

@@ -7,8 +7,8 @@
 #include "base/minmax.h"
 #include "client/file_download.h"
 #include "format/backup_list.h"
+#include "os/clock.h"
 #include "os/env.h"
-#include "os/mutex.h"
 #include "os/thread_pool.h"
 #include "programs/cli/api_request.h"
 #include "programs/cli/backup/subcommands.h"
@@ -297,7 +297,7 @@ static enum varve_status list_backups(const struct cli *cli, struct varve_client
 
 #define UNFINISHED_NAME BACKUP_LIST_NAME ".partial"
 
-struct copy {
+struct backup_download {
     struct download download;
     struct download_list list;
     const struct download_file *list_file, *current; /* the files BACKUP and CURRENT */
@@ -309,14 +309,14 @@ struct copy {
 
 static void show_download_progress(void *context, uint64_t bytes)
 {
-    struct copy *copy = context;
+    struct backup_download *copy = context;
     progress_set(&copy->progress, copy->done_bytes + bytes);
 }
 
 /* Counts an entry of the target directory. VARVE_EXISTS: it is no file of this backup. */
 static enum varve_status check_entry(void *context, const char *name)
 {
-    struct copy *copy = context;
+    struct backup_download *copy = context;
     if (strcmp(name, "lost+found") == 0 || strcmp(name, UNFINISHED_NAME) == 0)
         return VARVE_OK;
     copy->present++;
@@ -324,7 +324,7 @@ static enum varve_status check_entry(void *context, const char *name)
 }
 
 /* Whether the file at `path` has the size and the checksum of the file BACKUP of this backup. */
-static bool is_this_backups_list(const struct copy *copy, const char *path)
+static bool is_this_backups_list(const struct backup_download *copy, const char *path)
 {
     struct buf text = {0};
     const bool is_same =
@@ -338,7 +338,7 @@ static bool is_this_backups_list(const struct copy *copy, const char *path)
 /* Creates and locks the target directory. It may hold files from an earlier download of the same
  * backup, which then continues. VARVE_EXISTS: it holds anything else. The caller releases
  * `*ret_lock`, also after a failure. */
-static enum varve_status claim_directory(struct copy *copy, struct env_lock **ret_lock)
+static enum varve_status claim_directory(struct backup_download *copy, struct env_lock **ret_lock)
 {
     const char *dir = copy->download.dir;
     const enum varve_status status = env_make_dir(env_posix(), dir);
@@ -357,7 +357,8 @@ static enum varve_status claim_directory(struct copy *copy, struct env_lock **re
 
 /* Stores in the client why the target directory cannot be used, unless `status` is VARVE_OK.
  * Returns `status`. */
-static enum varve_status explain_directory_status(const struct copy *copy, enum varve_status status)
+static enum varve_status explain_directory_status(const struct backup_download *copy,
+                                                  enum varve_status status)
 {
     const char *reason = NULL;
     switch (status) {
@@ -380,7 +381,7 @@ static enum varve_status explain_directory_status(const struct copy *copy, enum 
 
 /* Downloads one file. The directory is synced first, so that a crash cannot keep this file and lose
  * earlier ones. */
-static enum varve_status copy_file(struct copy *copy, const struct download_file *file)
+static enum varve_status copy_file(struct backup_download *copy, const struct download_file *file)
 {
     char path[FILENAME_BYTES_MAX];
     snprintf(path, sizeof path, "%s/%s", copy->download.dir,
@@ -395,7 +396,7 @@ static enum varve_status copy_file(struct copy *copy, const struct download_file
 
 /* Downloads all files, and shows the progress. BACKUP comes first, because it tells a later attempt
  * whose files these are. CURRENT comes last, so that half a copy does not open as a store. */
-static enum varve_status copy_files(struct copy *copy)
+static enum varve_status copy_files(struct backup_download *copy)
 {
     const struct download_file *files = copy->list.files, *end = files + copy->list.count;
     uint64_t total = 0;
@@ -415,7 +416,7 @@ static enum varve_status copy_files(struct copy *copy)
 
 /* Marks the download as complete, by giving BACKUP its name once all files are on stable storage.
  */
-static enum varve_status finish_copy(struct copy *copy)
+static enum varve_status finish_copy(struct backup_download *copy)
 {
     char parent[FILENAME_BYTES_MAX];
     snprintf(parent, sizeof parent, "%s/..", copy->download.dir);
@@ -427,7 +428,7 @@ static enum varve_status finish_copy(struct copy *copy)
 
 /* Downloads the files in copy->list, and prints how many there are. The caller releases
  * `*ret_lock`, which locks the directory, also after a failure. */
-static enum varve_status copy_backup(const struct cli *cli, struct copy *copy,
+static enum varve_status copy_backup(const struct cli *cli, struct backup_download *copy,
                                      struct env_lock **ret_lock)
 {
     copy->list_file = download_list_find(&copy->list, BACKUP_LIST_NAME);
@@ -453,11 +454,11 @@ static enum varve_status copy_backup(const struct cli *cli, struct copy *copy,
 static enum varve_status get_backup(const struct cli *cli, struct varve_client *client,
                                     const char *name, const char *dir)
 {
-    struct copy copy = {.download = {.client = client,
-                                     .route = ROUTE,
-                                     .dir = dir,
-                                     .progress = show_download_progress,
-                                     .context = &copy}};
+    struct backup_download copy = {.download = {.client = client,
+                                                .route = ROUTE,
+                                                .dir = dir,
+                                                .progress = show_download_progress,
+                                                .context = &copy}};
     char route[sizeof ROUTE + DOWNLOAD_NAME_BYTES];
     if (strlen(dir) + DOWNLOAD_NAME_BYTES >= FILENAME_BYTES_MAX)
         return request_fail(client, VARVE_INVALID, "the name of the directory is too long");

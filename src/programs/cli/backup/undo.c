@@ -175,20 +175,20 @@ static enum cli_exit confirm_plan(const struct undo *undo)
 
 /* Writing */
 
-struct batch {
+struct undo_batch {
     struct varve_client_op ops[2 * BATCH_KEYS]; /* a check and a put for each key */
     struct buf copies[BATCH_KEYS];              /* its key and its value */
     size_t count, bytes;
 };
 
-static bool has_room(const struct batch *batch)
+static bool has_room(const struct undo_batch *batch)
 {
     return batch->count < BATCH_KEYS && batch->bytes < BATCH_BYTES;
 }
 
 /* Reads the next key of the plan, and adds a check and a put of its old value to the batch. Skips a
  * key that has expired since the comparison. */
-static enum varve_status add_planned_key(struct undo *undo, struct batch *batch)
+static enum varve_status add_planned_key(struct undo *undo, struct undo_batch *batch)
 {
     uint8_t bytes[VARVE_KEY_BYTES_MAX];
     struct planned planned;
@@ -230,7 +230,7 @@ static enum cli_exit apply_plan(struct undo *undo)
     undo->bulk.ops_per_key = 2; /* a check and a put */
     progress_begin(&undo->progress, "keys written", /* has_output */ false, undo->planned_count);
     for (uint64_t done = 0; result == CLI_OK && done < undo->planned_count;) {
-        struct batch batch = {0};
+        struct undo_batch batch = {0};
         enum varve_status status = VARVE_OK;
         for (; status == VARVE_OK && done < undo->planned_count && has_room(&batch); done++)
             status = add_planned_key(undo, &batch);

@@ -10,8 +10,8 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "os/clock.h"
 #include "os/env.h"
-#include "os/mutex.h"
 #include "programs/cli/cluster/groups.h"
 #include "programs/common/progress.h"
 
@@ -21,7 +21,7 @@
 #define CONFLICTS_MAX 10u /* retries; the nodes rewrite the maps too */
 
 /* One move, as this command sees it. */
-struct mover {
+struct move_command {
     struct varve_client *client;
     struct group *from, *to; /* the source and the target */
     unsigned first, last;    /* the slots, both included */
@@ -43,7 +43,7 @@ static struct group *group_in_map(const struct varve_client *client, const struc
 
 /* Whether the group's map has a move of the same slots between the same groups, with any id. While
  * mover->from is NULL, any source matches. */
-static bool has_same_move(const struct mover *mover, const struct group *group)
+static bool has_same_move(const struct move_command *mover, const struct group *group)
 {
     const struct slot_move *move = &group->map->move;
     return has_move(group) && move->first == mover->first && move->last == mover->last &&
@@ -51,7 +51,7 @@ static bool has_same_move(const struct mover *mover, const struct group *group)
            (mover->from == NULL || group_in_map(mover->client, group, move->from) == mover->from);
 }
 
-static bool owns_all_slots(const struct mover *mover, const struct group *group)
+static bool owns_all_slots(const struct move_command *mover, const struct group *group)
 {
     for (unsigned slot = mover->first; slot <= mover->last; slot++)
         if (group->map->owners[slot] != group->self)
@@ -62,7 +62,7 @@ static bool owns_all_slots(const struct mover *mover, const struct group *group)
 /* Writes this move into the group's map, in the given phase. SLOT_NO_MOVE removes it. The target
  * raises its revision to `above`, unless that is 0. VARVE_CONFLICT: the map has changed since it
  * was read. */
-static enum varve_status write_phase(struct mover *mover, struct group *group,
+static enum varve_status write_phase(struct move_command *mover, struct group *group,
                                      enum slot_phase phase, uint64_t above)
 {
     struct slot_map *map = group->map;
@@ -84,24 +84,24 @@ static enum varve_status write_phase(struct mover *mover, struct group *group,
 
 /* Reads the maps of both groups. The target's comes first: a move is written to the source first,
  * so if the source then lacks the target's move, that move is over and not just beginning. */
-static enum varve_status read_both_maps(struct mover *mover)
+static enum varve_status read_both_maps(struct move_command *mover)
 {
     RETURN_UNLESS_OK(group_read(mover->client, mover->to));
     return group_read(mover->client, mover->from);
 }
 
-static bool has_this_attempt(const struct mover *mover, const struct group *group)
+static bool has_this_attempt(const struct move_command *mover, const struct group *group)
 {
     return has_move(group) && strcmp(group->map->move.id, mover->id) == 0;
 }
 
 /* Whether the source has given the slots to the target. That commits the move. */
-static bool source_has_given(const struct mover *mover)
+static bool source_has_given(const struct move_command *mover)
 {
     return has_same_move(mover, mover->from) && mover->from->map->move.phase == SLOT_GIVEN;
 }
 
-static enum varve_status fail_several_owners(const struct mover *mover)
+static enum varve_status fail_several_owners(const struct move_command *mover)
 {
     return request_fail(mover->client, VARVE_INVALID,
                         "slots %u-%u do not have one owner; move each group's part separately (see "
@@ -110,7 +110,7 @@ static enum varve_status fail_several_owners(const struct mover *mover)
 }
 
 /* Fails if the move would take keys out of the reach of Redis clients. */
-static enum varve_status check_redis_ports(const struct mover *mover)
+static enum varve_status check_redis_ports(const struct move_command *mover)
 {
     const struct slot_group *from = &mover->from->listed, *to = &mover->to->listed;
     if (!slot_group_serves_redis(from) || slot_group_serves_redis(to))
@@ -123,7 +123,7 @@ static enum varve_status check_redis_ports(const struct mover *mover)
 
 /* Fails unless the source owns all the slots, and neither group has unconfirmed slots or takes part
  * in another move. */
-static enum varve_status check_can_start(struct mover *mover)
+static enum varve_status check_can_start(struct move_command *mover)
 {
     const struct group *groups[] = {mover->from, mover->to};
     for (size_t i = 0; i < ARRAY_COUNT(groups); i++) {
@@ -147,7 +147,7 @@ static enum varve_status check_can_start(struct mover *mover)
 
 /* Prints a line about the move, which begins with `verb`. `ms` is how long it has taken, or 0.
  * Fails only for lack of memory: output_end reports a failed write. */
-static enum varve_status print_move(const struct cli *cli, const struct mover *mover,
+static enum varve_status print_move(const struct cli *cli, const struct move_command *mover,
                                     const char *verb, uint64_t ms)
 {
     const char *from = mover->from->listed.name, *to = mover->to->listed.name;
@@ -169,7 +169,7 @@ static enum varve_status print_move(const struct cli *cli, const struct mover *m
 
 /* Starts the move by writing it into both maps, with a new id in mover->id. If the same move is
  * running already, only takes over its id. */
-static enum varve_status start_move(struct mover *mover)
+static enum varve_status start_move(struct move_command *mover)
 {
     RETURN_UNLESS_OK(read_both_maps(mover));
     memcpy(mover->id, mover->from->map->move.id, sizeof mover->id);
@@ -192,7 +192,7 @@ static enum varve_status start_move(struct mover *mover)
 
 /* Aborts the move by removing it from the source's map, if it is there. The source alone decides
  * whether a move commits, so this works even if the target is down. */
-static enum varve_status withdraw_move(struct mover *mover)
+static enum varve_status withdraw_move(struct move_command *mover)
 {
     RETURN_UNLESS_OK(group_read(mover->client, mover->from));
     if (source_has_given(mover))
@@ -206,8 +206,8 @@ static enum varve_status withdraw_move(struct mover *mover)
 }
 
 /* Calls `change`, and repeats it if a node has rewritten a map between its read and its write. */
-static enum varve_status retry_on_conflict(struct mover *mover,
-                                           enum varve_status (*change)(struct mover *mover))
+static enum varve_status retry_on_conflict(struct move_command *mover,
+                                           enum varve_status (*change)(struct move_command *mover))
 {
     enum varve_status status = change(mover);
     for (unsigned i = 0; status == VARVE_CONFLICT && i < CONFLICTS_MAX; i++)
@@ -216,7 +216,7 @@ static enum varve_status retry_on_conflict(struct mover *mover,
 }
 
 /* Reads both maps, and fails with VARVE_BUSY if they show that the move is stuck. */
-static enum varve_status check_progress(struct mover *mover)
+static enum varve_status check_progress(struct move_command *mover)
 {
     RETURN_UNLESS_OK(read_both_maps(mover));
 
@@ -239,7 +239,7 @@ static enum varve_status check_progress(struct mover *mover)
 
 /* Polls both maps and shows the progress, until neither has the move any more. Failures often pass,
  * so it gives up only if they last for the client's timeout, or if the user interrupts it. */
-static enum varve_status wait_for_move(struct mover *mover)
+static enum varve_status wait_for_move(struct move_command *mover)
 {
     struct varve_client *client = mover->client;
     struct progress progress;
@@ -268,7 +268,7 @@ static enum varve_status wait_for_move(struct mover *mover)
 
 /* Starts the move, waits until it is over, and prints how long it took. A failure's message gets
  * advice on how to continue. */
-static enum varve_status run_move(const struct cli *cli, struct mover *mover)
+static enum varve_status run_move(const struct cli *cli, struct move_command *mover)
 {
     struct varve_client *client = mover->client;
     const uint64_t begun_ms = monotonic_ms();
@@ -293,7 +293,7 @@ static enum varve_status run_move(const struct cli *cli, struct mover *mover)
 
 /* Aborts the move, and waits until the target has deleted the keys that it has copied. If the
  * target is down or stuck, that is only a warning: the abort holds without it. */
-static enum varve_status run_abort(const struct cli *cli, struct mover *mover)
+static enum varve_status run_abort(const struct cli *cli, struct move_command *mover)
 {
     RETURN_UNLESS_OK(retry_on_conflict(mover, withdraw_move));
 
@@ -320,7 +320,7 @@ static void announce_first_move(const struct group *source)
 }
 
 /* Runs or aborts the move. With --dry-run, only prints what it would do. */
-static enum varve_status run_or_print(const struct cli *cli, struct mover mover, bool aborts)
+static enum varve_status run_or_print(const struct cli *cli, struct move_command mover, bool aborts)
 {
     if (!aborts && mover.is_first)
         announce_first_move(mover.from);
@@ -335,7 +335,7 @@ static enum varve_status run_or_print(const struct cli *cli, struct mover mover,
 
 /* Returns the group that the slots come from, or NULL. If such a move exists already, that is its
  * source. Otherwise it is the owner of the first slot, except that there is nothing to abort. */
-static struct group *find_source(const struct mover *mover, bool aborts)
+static struct group *find_source(const struct move_command *mover, bool aborts)
 {
     struct groups *groups = mover->client->groups;
     struct group *owner = NULL, *source = NULL;
@@ -355,7 +355,7 @@ enum varve_status cli_cluster_move(struct cli *cli, unsigned first, unsigned las
 {
     struct varve_client *client = cli->store->client;
     const bool aborts = GIVEN(cli, abort);
-    struct mover mover = {.client = client, .first = first, .last = last};
+    struct move_command mover = {.client = client, .first = first, .last = last};
 
     /* Continue after a failed refresh, as long as some map was read: an unfinished move may have
      * left slots without an owner, and groups outside this move may be down. */
@@ -397,8 +397,9 @@ static enum varve_status finish_running_moves(const struct cli *cli, struct varv
         if (!group->is_read || !has_move(group))
             continue;
         const struct slot_move *move = &group->map->move;
-        struct mover mover = {client, group_in_map(client, group, move->from),
-                              group_in_map(client, group, move->to), move->first, move->last};
+        struct move_command mover = {client, group_in_map(client, group, move->from),
+                                     group_in_map(client, group, move->to), move->first,
+                                     move->last};
         RETURN_UNLESS_OK(read_both_maps(&mover));
         if (!has_move(group)) /* it has ended since the refresh */
             continue;
@@ -453,7 +454,8 @@ static enum varve_status find_surplus(struct varve_client *client, const char *e
 
 /* Sets the mover's slots to at most `count` from the end of the longest range that `owner` has.
  * Long ranges mean few moves, and each move has to scan all keys of its source. */
-static void choose_slots(const uint8_t *owners, unsigned owner, uint64_t count, struct mover *mover)
+static void choose_slots(const uint8_t *owners, unsigned owner, uint64_t count,
+                         struct move_command *mover)
 {
     unsigned longest = 0;
     for (unsigned slot = 0, length = 0; slot < SLOT_COUNT; slot++) {
@@ -488,7 +490,7 @@ enum varve_status cli_cluster_rebalance(struct cli *cli)
                 to--;
             assert(surplus[to] < 0); /* the surpluses add up to 0, so one is negative */
 
-            struct mover mover = {client, &groups->at[from], &groups->at[to]};
+            struct move_command mover = {client, &groups->at[from], &groups->at[to]};
             mover.is_first = !has_moved && slot_set_count(&mover.from->slots) == SLOT_COUNT;
             choose_slots(owners, from, min_u64((uint64_t)surplus[from], (uint64_t)-surplus[to]),
                          &mover);

@@ -38,7 +38,7 @@ struct import {
 };
 
 /* One reading of the whole input. */
-struct pass {
+struct import_pass {
     const struct import *import;
     char name[FILENAME_BYTES_MAX]; /* of the file that is being read, for messages */
     struct input input;
@@ -54,7 +54,7 @@ struct pass {
     bool has_count; /* there was such a line */
 };
 
-static enum varve_status add_pair(struct pass *pass, struct varve_slice key,
+static enum varve_status add_pair(struct import_pass *pass, struct varve_slice key,
                                   struct varve_slice value)
 {
     return loader_add(
@@ -65,7 +65,7 @@ static enum varve_status add_pair(struct pass *pass, struct varve_slice key,
 /* Records */
 
 /* Imports the next record by --key and --value. VARVE_END: there is none. */
-static enum varve_status import_record(struct pass *pass)
+static enum varve_status import_record(struct import_pass *pass)
 {
     const char *value_field = TEXT_OF(pass->import->cli, value);
     struct varve_slice record;
@@ -86,7 +86,7 @@ static bool has_member(struct varve_slice object, const char *name)
 }
 
 /* Refuses a file that needs --key, and lists the fields of its header or its next record. */
-static enum varve_status ask_for_key(struct pass *pass)
+static enum varve_status ask_for_key(struct import_pass *pass)
 {
     struct varve_slice record = varve_slice_str("{}");
     if (pass->records.format != RECORDS_CSV) {
@@ -109,7 +109,7 @@ static enum varve_status ask_for_key(struct pass *pass)
 
 /* Imports the next row as a key and a value, unless it is the header key,value. VARVE_END: there is
  * none. */
-static enum varve_status import_pair(struct pass *pass)
+static enum varve_status import_pair(struct import_pass *pass)
 {
     struct csv_row *row = &pass->records.row;
     const bool is_first = row->count == 0;
@@ -131,7 +131,7 @@ static enum varve_status import_pair(struct pass *pass)
 
 /* Exports */
 
-static enum varve_status fail_cut_off(struct pass *pass)
+static enum varve_status fail_cut_off(struct import_pass *pass)
 {
     pass->is_cut_off = true;
     return input_fail(&pass->input,
@@ -142,7 +142,7 @@ static enum varve_status fail_cut_off(struct pass *pass)
 }
 
 /* Fails unless the last line of an export shows that all of its items have been read. */
-static enum varve_status check_last_line(struct pass *pass, const struct item_end *end)
+static enum varve_status check_last_line(struct import_pass *pass, const struct item_end *end)
 {
     if (end->truncated)
         return input_fail(&pass->input,
@@ -173,7 +173,7 @@ static bool parse_last_line(struct varve_slice line, struct item_end *ret_end)
 
 /* Handles a line that does not parse as an operation. It is either the last line of an export, or a
  * mistake, which gets the most helpful message. `refusal` says why the parser has refused it. */
-static enum varve_status import_other_line(struct pass *pass, struct varve_slice line,
+static enum varve_status import_other_line(struct import_pass *pass, struct varve_slice line,
                                            const struct body_refusal *refusal)
 {
     struct item_end end = {0};
@@ -200,7 +200,7 @@ static enum varve_status import_other_line(struct pass *pass, struct varve_slice
 
 /* Imports one line of an export. It is parsed as a batch of one operation, so that it means the
  * same as in POST /kv/batch. */
-static enum varve_status import_line(struct pass *pass, struct varve_slice line)
+static enum varve_status import_line(struct import_pass *pass, struct varve_slice line)
 {
     line = skip_byte_order_mark(line); /* each of several exports may have one */
     if (text_is_blank(line))
@@ -225,7 +225,7 @@ static enum varve_status import_line(struct pass *pass, struct varve_slice line)
 }
 
 /* Imports the next line of an export. VARVE_END: there is none, and the export was complete. */
-static enum varve_status import_next_line(struct pass *pass)
+static enum varve_status import_next_line(struct import_pass *pass)
 {
     struct input *input = &pass->input;
     const enum varve_status status = input_find_record(input, JSON_BLANKS);
@@ -245,8 +245,8 @@ static enum varve_status import_next_line(struct pass *pass)
 /* Files */
 
 /* Calls `import_next` until it fails or returns VARVE_END, and shows the progress. */
-static enum varve_status import_all(struct pass *pass,
-                                    enum varve_status (*import_next)(struct pass *pass))
+static enum varve_status import_all(struct import_pass *pass,
+                                    enum varve_status (*import_next)(struct import_pass *pass))
 {
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK) {
@@ -257,7 +257,7 @@ static enum varve_status import_all(struct pass *pass,
 }
 
 /* Imports a file or a pipe, in the format that the options and its first bytes show. */
-static enum varve_status import_stream(struct pass *pass)
+static enum varve_status import_stream(struct import_pass *pass)
 {
     const struct cli *cli = pass->import->cli;
     RETURN_UNLESS_OK(input_begin(&pass->input));
@@ -285,7 +285,7 @@ static enum varve_status import_stream(struct pass *pass)
 /* Directories */
 
 /* Imports the content of a file as the value of `key`. */
-static enum varve_status import_file(struct pass *pass, const char *path, const char *key)
+static enum varve_status import_file(struct import_pass *pass, const char *path, const char *key)
 {
     struct input content = {.file = fopen(path, "re"), .read_bytes = READ_BYTES};
     if (content.file == NULL)
@@ -307,7 +307,7 @@ static enum varve_status import_file(struct pass *pass, const char *path, const 
 
 /* Fails if the directory with these entries is a store or a backup. Importing it would store its
  * files as values, and bring none of its keys. */
-static enum varve_status refuse_store(struct pass *pass, const FTSENT *entries)
+static enum varve_status refuse_store(struct import_pass *pass, const FTSENT *entries)
 {
     bool has_current = false, has_manifest = false, has_backup_list = false, is_bucket = false;
     for (const FTSENT *entry = entries; entry != NULL; entry = entry->fts_link) {
@@ -335,7 +335,7 @@ static enum varve_status refuse_store(struct pass *pass, const FTSENT *entries)
 }
 
 /* Imports the next entry of the walk if it is a regular file. VARVE_END: there is no entry. */
-static enum varve_status import_entry(struct pass *pass, FTS *walk)
+static enum varve_status import_entry(struct import_pass *pass, FTS *walk)
 {
     const FTSENT *entry = fts_read(walk);
     if (entry == NULL) /* at the end of the walk, fts_read clears errno */
@@ -357,7 +357,7 @@ static enum varve_status import_entry(struct pass *pass, FTS *walk)
 }
 
 /* Imports each regular file below the directory. Its key is its path within that directory. */
-static enum varve_status import_directory(struct pass *pass)
+static enum varve_status import_directory(struct import_pass *pass)
 {
     FTS *walk = fts_open((char *[]){pass->import->path, NULL},
                          FTS_PHYSICAL | FTS_COMFOLLOW | FTS_NOCHDIR, NULL);
@@ -373,7 +373,7 @@ static enum varve_status import_directory(struct pass *pass)
 /* The command */
 
 /* Prints why reading the input has failed, and returns the exit status for that. */
-static enum cli_exit report_failure(const struct pass *pass, enum varve_status status)
+static enum cli_exit report_failure(const struct import_pass *pass, enum varve_status status)
 {
     const struct input *input = &pass->input;
     if (status == VARVE_CANCELLED)
@@ -402,7 +402,7 @@ static enum cli_exit report_failure(const struct pass *pass, enum varve_status s
 static enum cli_exit run_pass(const struct import *import)
 {
     const bool writes = import->loading.writes;
-    struct pass pass = {
+    struct import_pass pass = {
         .import = import,
         .input = {.file = import->file, .read_bytes = READ_BYTES},
         .records = {.input = &pass.input,

@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 
 #define SIGNATURE_BYTES_MAX 3u /* no more than the shortest record, which must not have to wait */
 /* A record from a pipe is parsed at the next pause, and written at the one after that. */

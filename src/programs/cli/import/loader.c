@@ -9,13 +9,14 @@
 #include "base/text/log_escape.h"
 #include "os/env.h"
 #include "os/mutex.h"
+#include "os/thread.h"
 
 #define BATCH_KEYS 5000u /* with --if-absent each key takes two operations */
 #define BATCH_BYTES ((size_t)4 << 20)
 #define HASH_SLOTS (1u << 23)
 #define HASHES_MAX 7000000u /* leaves a sixth of the slots free, so that searches stay short */
 
-struct batch {
+struct import_batch {
     struct buf bytes; /* keys and values of `ops`, in the same order */
     struct varve_client_op ops[2 * BATCH_KEYS];
     size_t count;
@@ -24,10 +25,10 @@ struct batch {
 };
 
 /* The thread that writes one batch. While `is_running`, it owns the other members and the store. */
-struct sender {
+struct batch_sender {
     pthread_t thread;
     bool is_running;
-    struct batch *batch;
+    struct import_batch *batch;
     struct cli_bulk bulk;
     enum cli_exit result;
     uint64_t duplicates, last_line; /* of the batches that are completely written */
@@ -42,8 +43,8 @@ struct key_set {
 
 struct loader {
     struct loader_options options;
-    struct batch batches[2], *batch;
-    struct sender sender;
+    struct import_batch batches[2], *batch;
+    struct batch_sender sender;
     uint64_t expired; /* keys that were left out */
     struct key_set seen;
 };
@@ -79,8 +80,8 @@ void loader_free(struct loader *loader)
 static void *send_batch(void *context)
 {
     struct loader *loader = context;
-    struct sender *sender = &loader->sender;
-    struct batch *batch = sender->batch;
+    struct batch_sender *sender = &loader->sender;
+    struct import_batch *batch = sender->batch;
     if (loader->options.writes)
         sender->result = cli_write_bulk(&sender->bulk, batch->ops, batch->count);
     else
@@ -94,7 +95,7 @@ static void *send_batch(void *context)
 }
 
 /* Waits until the sender has written its batch, if it has one, and returns the result of that. */
-static enum cli_exit sender_wait(struct sender *sender)
+static enum cli_exit sender_wait(struct batch_sender *sender)
 {
     if (sender->is_running)
         pthread_join(sender->thread, NULL);
@@ -106,8 +107,8 @@ static enum cli_exit sender_wait(struct sender *sender)
  * switches to the other batch, and empties it. VARVE_CANCELLED: the previous batch has failed. */
 static enum varve_status submit_batch(struct loader *loader)
 {
-    struct sender *sender = &loader->sender;
-    struct batch *batch = loader->batch;
+    struct batch_sender *sender = &loader->sender;
+    struct import_batch *batch = loader->batch;
 
     /* Point the operations into `bytes` only now, because it moves while it grows. A check shares
      * its key with the put that follows it. */
@@ -227,7 +228,7 @@ static enum varve_status check_put(const struct loader_options *options, struct 
 enum varve_status loader_add(struct loader *loader, struct input *input, struct varve_client_op put)
 {
     const struct loader_options *options = &loader->options;
-    struct batch *batch = loader->batch;
+    struct import_batch *batch = loader->batch;
     if (cli_interrupted)
         return VARVE_CANCELLED;
     RETURN_UNLESS_OK(check_put(options, input, &put));
@@ -300,7 +301,7 @@ static void print_text(const struct cli *cli, const struct summary *summary, enu
 enum cli_exit loader_print_summary(const struct loader *loader, enum cli_exit result)
 {
     const struct cli *cli = loader->options.cli;
-    const struct sender *sender = &loader->sender;
+    const struct batch_sender *sender = &loader->sender;
     struct summary summary = {
         .written = sender->bulk.written - sender->duplicates,
         .kept = sender->bulk.kept,

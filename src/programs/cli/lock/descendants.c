@@ -15,18 +15,18 @@
 
 #include "base/buf.h"
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "programs/common/print_line.h"
 
 #define KILL_PAUSE_US_MIN 1000u
 #define KILL_PAUSE_US_MAX 1000000u
 
-struct process {
+struct process_ids {
     pid_t pid, parent, group;
 };
 
 /* Reads the entry `name` of /proc. Returns false if that is no process, or no longer one. */
-static bool read_process(const char *name, struct process *ret_process)
+static bool read_process(const char *name, struct process_ids *ret_process)
 {
     char path[64], text[256] = "";
     snprintf(path, sizeof path, "/proc/%.20s/stat", name);
@@ -42,7 +42,7 @@ static bool read_process(const char *name, struct process *ret_process)
            sscanf(rest, ") %*c %d %d", &ret_process->parent, &ret_process->group) == 2;
 }
 
-/* Appends a struct process to `list` for each process of the machine. Returns 0 or an errno. */
+/* Appends a struct process_ids to `list` for each process of the machine. Returns 0 or an errno. */
 static int list_processes(struct buf *list)
 {
     DIR *directory = opendir("/proc");
@@ -51,7 +51,7 @@ static int list_processes(struct buf *list)
 
     int error = 0;
     for (const struct dirent *entry; error == 0 && (entry = readdir(directory)) != NULL;) {
-        struct process process;
+        struct process_ids process;
         const bool is_number = entry->d_name[0] >= '1' && entry->d_name[0] <= '9';
         if (is_number && read_process(entry->d_name, &process) &&
             buf_append(list, &process, sizeof process) != VARVE_OK)
@@ -62,7 +62,7 @@ static int list_processes(struct buf *list)
 }
 
 /* Moves this process's descendants to the front, parents first, and returns their number. */
-static size_t select_descendants(struct process *processes, size_t count)
+static size_t select_descendants(struct process_ids *processes, size_t count)
 {
     /* Search breadth first, with the front of the array as the queue: each round moves the children
      * of one process there. */
@@ -70,7 +70,7 @@ static size_t select_descendants(struct process *processes, size_t count)
     pid_t parent = getpid();
     for (size_t visited = 0;; visited++) {
         for (size_t i = found; i < count; i++) {
-            const struct process process = processes[i];
+            const struct process_ids process = processes[i];
             if (process.parent == parent) {
                 processes[i] = processes[found];
                 processes[found++] = process;
@@ -84,7 +84,7 @@ static size_t select_descendants(struct process *processes, size_t count)
 
 int descendants_adopt(void)
 {
-    struct process self;
+    struct process_ids self;
     if (!read_process("self", &self) || self.pid != getpid())
         return ESRCH;
     return prctl(PR_SET_CHILD_SUBREAPER, 1) == 0 ? 0 : errno;
@@ -96,7 +96,7 @@ int descendants_signal(pid_t group, int number)
      * to clean up gets no signal. */
     struct buf list = {0};
     int error = list_processes(&list);
-    struct process *processes = (void *)list.data;
+    struct process_ids *processes = (void *)list.data;
     const size_t count = select_descendants(processes, list.size / sizeof *processes);
 
     /* One call reaches the whole group, including members that were forked since. Then signal the

@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "programs/cli/command.h"
 #include "programs/cli/lock/supervisor.h"
 

@@ -12,14 +12,14 @@
 
 #include "base/macros.h"
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "programs/cli/lock/descendants.h"
 
 int reaper_init(struct reaper *reaper)
 {
     /* With a process group and a name of its own, the reaper survives signals to the whole job,
      * and `killall varve`. */
-    if (setpgid(0, 0) != 0 || prctl(PR_SET_NAME, "lock-watchdog") != 0)
+    if (setpgid(0, 0) != 0 || prctl(PR_SET_NAME, "lock-reaper") != 0)
         return errno;
 
     /* A signalfd lets poll wait for children. */

@@ -18,7 +18,7 @@
 
 #include "base/macros.h"
 #include "base/minmax.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "programs/cli/lock/descendants.h"
 #include "programs/cli/lock/reaper.h"
 #include "programs/common/print_line.h"

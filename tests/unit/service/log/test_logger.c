@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/log/logger.h"
 #include "service/log/writer.h"
 

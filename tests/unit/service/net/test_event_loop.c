@@ -14,7 +14,7 @@
 #include <unistd.h>
 
 #include "must.h"
-#include "os/mutex.h"
+#include "os/clock.h"
 #include "service/config/auto_settings.h"
 #include "service/http/http.h"
 #include "service/net/listener.h"

@@ -1,6 +1,7 @@
 /* Tests the scheduler's actions. The tests of the daemon follow requests through their waits. */
 #include "service/scheduler/scheduler.h"
 
+#include "os/clock.h"
 #include "support.h"
 
 #define TIMEOUT_MS 3600000u

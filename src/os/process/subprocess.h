@@ -1,8 +1,8 @@
 /*
- * os/subprocess.h: runs another program, and collects its output. Thread safe.
+ * os/process/subprocess.h: runs another program, and collects its output. Thread safe.
  */
-#ifndef OS_SUBPROCESS_H
-#define OS_SUBPROCESS_H
+#ifndef OS_PROCESS_SUBPROCESS_H
+#define OS_PROCESS_SUBPROCESS_H
 
 #include "base/buf.h"
 #include "base/status.h"

@@ -3,7 +3,7 @@
  * closes its copies. This releases no file lock, because the parent's descriptors keep the file
  * open.
  */
-#include "os/process_fork_safety.h"
+#include "os/process/fork_safety.h"
 
 #include <errno.h>
 #include <fcntl.h>

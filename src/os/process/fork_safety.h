@@ -1,5 +1,5 @@
 /*
- * os/process_fork_safety.h: handles forks and scarce file descriptors of the process that the
+ * os/process/fork_safety.h: handles forks and scarce file descriptors of the process that the
  * library runs in.
  *
  * A fork copies the memory of a store but not its threads, and the child's descriptors refer to the

@@ -1,6 +1,6 @@
 /* SIGPIPE goes to the thread that writes. The guard blocks it in that thread, and consumes it if it
  * was raised. */
-#include "os/sigpipe_guard.h"
+#include "os/process/sigpipe_guard.h"
 
 #include <time.h>
 

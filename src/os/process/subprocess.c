@@ -1,5 +1,5 @@
 /* The program inherits the environment, and writes its output into a pipe. */
-#include "os/subprocess.h"
+#include "os/process/subprocess.h"
 
 #include <errno.h>
 #include <fcntl.h>

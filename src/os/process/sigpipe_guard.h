@@ -1,10 +1,10 @@
 /*
- * os/sigpipe_guard.h: keeps a broken connection from ending the process by SIGPIPE, without
+ * os/process/sigpipe_guard.h: keeps a broken connection from ending the process by SIGPIPE, without
  * touching how the program handles that signal. It protects the calling thread from
  * sigpipe_guard_begin to sigpipe_guard_end.
  */
-#ifndef OS_SIGPIPE_GUARD_H
-#define OS_SIGPIPE_GUARD_H
+#ifndef OS_PROCESS_SIGPIPE_GUARD_H
+#define OS_PROCESS_SIGPIPE_GUARD_H
 
 #include <signal.h>
 
