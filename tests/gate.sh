@@ -20,7 +20,7 @@
 #
 #   cluster   Runs the tests in Python that start a cluster. `all cluster` selects all of them.
 #   coverage  Prints which share of the lines in src a suite executes.
-#   format    Formats the sources in C, Python and JavaScript in place.
+#   format    Formats the sources in C, Python, JavaScript and CSS in place.
 #
 # The last line has the number of test cases. Exits 1 if any failed. --list only prints what would
 # run.

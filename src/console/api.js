@@ -1,13 +1,13 @@
 // Requests to the public API. The token lives as long as the tab; no cookie or address has it.
 
-import {from64, to64, toBytes} from "./format.js";
+import { from64, to64, toBytes } from "./format.js";
 
 const BASE = new URL("..", import.meta.url);
 const TOKEN_NAME = `varve token ${BASE.pathname}`; // behind a proxy, stores may share an origin
 const SHORT_KEY_BYTES = 2048;
 
 // What the token allows.
-export const session = {name: "", scopes: [], prefix: ""};
+export const session = { name: "", scopes: [], prefix: "" };
 export const may = (scope) => session.scopes.includes(scope);
 
 let token = "";
@@ -24,14 +24,14 @@ export const bytesOf = (item, name) =>
   name in item ? toBytes(item[name]) : from64(item[name + "64"] ?? "");
 
 // Throws an Error with the members of the problem document. Nothing is ever sent again.
-export async function request(path, query = {}, {headers, ...options} = {}) {
+export async function request(path, query = {}, { headers, ...options } = {}) {
   const url = new URL(path, BASE);
   for (const [name, value] of Object.entries(query)) {
     if (value) url.searchParams.set(name, name.endsWith("64") ? to64(value) : value);
   }
-  if (token) headers = {...headers, Authorization: `Bearer ${token}`};
+  if (token) headers = { ...headers, Authorization: `Bearer ${token}` };
   // Without a referrer some browsers send "Origin: null", which the server refuses.
-  options = {...options, headers, cache: "no-store", referrerPolicy: "same-origin"};
+  options = { ...options, headers, cache: "no-store", referrerPolicy: "same-origin" };
   const response = await fetch(url, options).catch((error) => {
     if (error.name === "AbortError") throw error;
     const doubt = options.method ? " The write may or may not have happened." : "";
@@ -42,7 +42,7 @@ export async function request(path, query = {}, {headers, ...options} = {}) {
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({}));
   const message = problem.title ? `${problem.title}: ${problem.detail}` : `HTTP ${response.status}`;
-  throw Object.assign(new Error(message), problem, {status: response.status, body: problem});
+  throw Object.assign(new Error(message), problem, { status: response.status, body: problem });
 }
 
 export const json = async (response) => parse(await (await response).text());
@@ -50,19 +50,19 @@ export const json = async (response) => parse(await (await response).text());
 // A range that begins with the key. If it has no other, a sharded store asks only the key's group.
 // A long key does not fit twice into a URL.
 const rangeOf = (key) =>
-  key.length <= SHORT_KEY_BYTES ? {start64: key, end64: key + "\0"} : {prefix64: key};
+  key.length <= SHORT_KEY_BYTES ? { start64: key, end64: key + "\0" } : { prefix64: key };
 
 // Returns what a listing says about a key, or undefined if the key does not exist.
 export async function readItem(key, signal) {
-  const query = {...rangeOf(key), limit: 1, keys_only: true};
-  const [item] = (await json(request("kv/range", query, {signal}))).items;
+  const query = { ...rangeOf(key), limit: 1, keys_only: true };
+  const [item] = (await json(request("kv/range", query, { signal }))).items;
   return item && bytesOf(item, "key") === key ? item : undefined;
 }
 
 export async function signIn(text) {
   token = toBytes(text.trim());
-  const {name, scopes, prefix64} = await json(request("token"));
-  Object.assign(session, {name, scopes, prefix: from64(prefix64)});
+  const { name, scopes, prefix64 } = await json(request("token"));
+  Object.assign(session, { name, scopes, prefix: from64(prefix64) });
   keepToken(text);
 }
 
@@ -76,5 +76,7 @@ function useStorage(use) {
 }
 
 export const keptToken = () => useStorage((storage) => storage.getItem(TOKEN_NAME)) ?? "";
-export const keepToken = (text) => useStorage((storage) =>
-  text ? storage.setItem(TOKEN_NAME, text) : storage.removeItem(TOKEN_NAME));
+export const keepToken = (text) =>
+  useStorage((storage) =>
+    text ? storage.setItem(TOKEN_NAME, text) : storage.removeItem(TOKEN_NAME),
+  );

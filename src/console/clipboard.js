@@ -1,7 +1,7 @@
 // The buttons that copy a key, a value or a token.
 
-import {$, action, el, fill, svg} from "./dom.js";
-import {decodeKey, showKey} from "./format.js";
+import { $, action, el, fill, svg } from "./dom.js";
+import { decodeKey, showKey } from "./format.js";
 
 const NOTE_MS = 2500;
 const TWO_SHEETS = "M5.5 5.5h8v8h-8zM10.5 3.5v-1h-8v8h1";
@@ -43,15 +43,19 @@ export function copyButton(what, getText, label) {
     showNote(`Copied the ${what}`);
   });
   const title = `Copy ${what}`;
-  const icon = svg("svg", {viewBox: "0 0 16 16"}, svg("path", {d: TWO_SHEETS}));
-  return el(label ? "button" : "button.copy", {type: "button", title, ariaLabel: title, onclick},
-    label ?? icon);
+  const icon = svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: TWO_SHEETS }));
+  return el(
+    label ? "button" : "button.copy",
+    { type: "button", title, ariaLabel: title, onclick },
+    label ?? icon,
+  );
 }
 
 // A key that cannot be pasted as it is gets the escapes that the console's fields understand.
 export function copyKeyButton(key) {
   const text = decodeKey(key);
   const isPlain = text !== undefined && !/\p{Cc}/u.test(text);
-  return isPlain ? copyButton("key", () => text)
+  return isPlain
+    ? copyButton("key", () => text)
     : copyButton("key with escapes", () => showKey(key));
 }

@@ -1,7 +1,7 @@
 // What the screens share. Data reaches the page only as text nodes and as values of inputs.
 
-import {now} from "./api.js";
-import {duration, fromPercent, showKey, toPercent} from "./format.js";
+import { now } from "./api.js";
+import { duration, fromPercent, showKey, toPercent } from "./format.js";
 
 export const $ = (selector) => document.querySelector(selector);
 
@@ -26,13 +26,23 @@ export function svg(tag, attributes, ...children) {
   return fill(element, ...children);
 }
 
-export const row = (...cells) => el("tr", cells.map((cell) => el("td", cell)));
-export const table = (kind, names, rows) => el("table." + kind,
-  el("thead", el("tr", names.map((name) => el("th", name)))), el("tbody", rows));
+export function row(...contents) {
+  const cells = contents.map((content) => el("td", content));
+  return el("tr", cells);
+}
+
+// `kind` is the table's class, and `names` are the headings of its columns.
+export function table(kind, names, rows) {
+  const headings = names.map((name) => el("th", name));
+  return el("table." + kind, el("thead", el("tr", headings)), el("tbody", rows));
+}
+
 export const empty = (title, ...more) => el("div.empty", el("h2", title), ...more);
+
 export const expiry = (item) => item.expires_at && `in ${duration(item.expires_at - now())}`;
-export const changed = ({modified_at_ms: ms}) => el("time",
-  {title: new Date(ms).toLocaleString()}, `${duration(now() - ms / 1000)} ago`);
+
+export const changed = ({ modified_at_ms: ms }) =>
+  el("time", { title: new Date(ms).toLocaleString() }, `${duration(now() - ms / 1000)} ago`);
 
 // The view is in the fragment: #keys?prefix=user/
 export function address(screen, view = {}) {
@@ -48,16 +58,31 @@ export function readAddress() {
 }
 
 export const keyLink = (key, from = 0, by) =>
-  el("a", {href: address("value", {key, by})}, showKey(key.slice(from) || key, 200));
-export const consoleLink = (url, text) =>
-  /^https?:\/\//.test(url) ? el("a", {href: `${url}/ui`}, text) : text;
-export const keyInput = (label, key, placeholder) => el("input.key",
-  {value: showKey(key), ariaLabel: label, placeholder, spellcheck: false, autocapitalize: "off"});
+  el("a", { href: address("value", { key, by }) }, showKey(key.slice(from) || key, 200));
 
+export const consoleLink = (url, text) =>
+  /^https?:\/\//.test(url) ? el("a", { href: `${url}/ui` }, text) : text;
+
+export const keyInput = (label, key, placeholder) =>
+  el("input.key", {
+    value: showKey(key),
+    ariaLabel: label,
+    placeholder,
+    spellcheck: false,
+    autocapitalize: "off",
+  });
+
+// Gives a hidden element these children, and shows it.
+export function reveal(element, ...children) {
+  fill(element, ...children);
+  element.hidden = false;
+}
+
+// Shows a failure at the top of the page. A refused token leads to the sign-in instead.
 export function report(error) {
   if (error.name === "AbortError") return;
   if (error.status === 401) return dispatchEvent(new Event("unauthorized"));
-  fill($("#problem"), error.message).hidden = false;
+  reveal($("#problem"), error.message);
 }
 
 // Makes an event handler that shows its failure, and ignores events while it runs.
@@ -66,26 +91,31 @@ export function action(run) {
   return async (event) => {
     event.preventDefault();
     if (busy) return;
-    busy = $("#problem").hidden = true;
+    busy = true;
+    $("#problem").hidden = true;
     await Promise.resolve().then(run).catch(report);
     busy = false;
   };
 }
 
 export const button = (text, run, kind = "") =>
-  el("button." + kind, {type: "button", onclick: action(run)}, text);
+  el("button." + kind, { type: "button", onclick: action(run) }, text);
 
 // A modal question. If `run` fails, it stays open and says why.
 export function ask(title, body, submit, run) {
   const dialog = $("dialog");
   const close = () => fill(dialog).close();
-  const failure = el("p.notice.bad", {role: "alert", hidden: true});
-  const onsubmit = action(() => run().then(close, (error) => {
-    if (error.status === 401) throw error;
-    fill(failure, error.message).hidden = false;
-  }));
-  fill(dialog, el("form", {onsubmit}, el("h2", {id: "question"}, title), body, failure,
-    el("div.bar.end", button("Cancel", close), submit))).showModal();
+  const failure = el("p.notice.bad", { role: "alert", hidden: true });
+  const onsubmit = action(() =>
+    run().then(close, (error) => {
+      if (error.status === 401) throw error;
+      reveal(failure, error.message);
+    }),
+  );
+  const heading = el("h2", { id: "question" }, title);
+  const buttons = el("div.bar.end", button("Cancel", close), submit);
+  fill(dialog, el("form", { onsubmit }, heading, body, failure, buttons));
+  dialog.showModal();
 }
 
 // Returns whether the user may leave the editor. If they have changed anything, it asks them.
@@ -95,6 +125,6 @@ export const mayDiscardDraft = () => !$(".draft") || confirm("Discard your chang
 export async function rest(ms) {
   await new Promise((resolve) => setTimeout(resolve, ms));
   while (document.hidden) {
-    await new Promise((resolve) => addEventListener("visibilitychange", resolve, {once: true}));
+    await new Promise((resolve) => addEventListener("visibilitychange", resolve, { once: true }));
   }
 }

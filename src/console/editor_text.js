@@ -1,6 +1,6 @@
 // Turns a value into the text that the editor shows, and the edited text back into a value.
 
-import {indentJson, isJson} from "./format.js";
+import { indentJson, isJson } from "./format.js";
 
 const BOM = "\ufeff";
 const MOST_LINES = 50000; // with many more, a textarea freezes the tab for seconds
@@ -10,11 +10,15 @@ const STRING_OR_SPACE = /("(?:[^"\\]|\\.)*")|([:,])\s*|\s+/g;
 
 // Applies `change` to a text, but keeps the white space around it, such as a final line feed.
 function changeInside(text, change) {
-  const [start, end] = [text.length - text.trimStart().length, text.trimEnd().length];
+  const start = text.length - text.trimStart().length;
+  const end = text.trimEnd().length;
   return text.slice(0, start) + change(text.slice(start, end)) + text.slice(end);
 }
 
-const indent = (json) => indentJson(json).map(([text]) => text).join("");
+const indent = (json) =>
+  indentJson(json)
+    .map(([text]) => text)
+    .join("");
 const hasOneLine = (text) => !text.trim().includes("\n");
 
 // Removes the white space between the tokens of valid JSON. `gap` follows each colon and comma.
@@ -58,5 +62,5 @@ export function makeEditable(stored) {
     return bom + edited.replaceAll("\n", lineEnd ?? "\n");
   }
 
-  return {shown, isJson: wasJson, isTooLong, isOneLineJson, toValue};
+  return { shown, isJson: wasJson, isTooLong, isOneLineJson, toValue };
 }

@@ -19,7 +19,9 @@ export const fromPercent = (text) =>
 // Returns undefined unless the bytes are UTF-8. If they are `cut`, their last character may be.
 export function decode(bytes, cut = false) {
   try {
-    return new TextDecoder("utf-8", {fatal: true, ignoreBOM: true}).decode(bytes, {stream: cut});
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes, {
+      stream: cut,
+    });
   } catch {
     return undefined;
   }
@@ -34,20 +36,25 @@ function escaped(text) {
 
 // A key for people, with escapes for what they could not see or type. readKey reverses it.
 export function showKey(key, length = Infinity) {
-  const shown = key.slice(0, length).replaceAll("\\", "\\\\").replace(SEQUENCE, (sequence) => {
-    const text = decodeKey(sequence);
-    if (!text) return Array.from(sequence, (c) => `\\x${hex(c.charCodeAt(0))}`).join("");
-    return /[\p{C}\p{Z}]/u.test(text) ? escaped(text) : text;
-  });
+  const shown = key
+    .slice(0, length)
+    .replaceAll("\\", "\\\\")
+    .replace(SEQUENCE, (sequence) => {
+      const text = decodeKey(sequence);
+      if (!text) return Array.from(sequence, (c) => `\\x${hex(c.charCodeAt(0))}`).join("");
+      return /[\p{C}\p{Z}]/u.test(text) ? escaped(text) : text;
+    });
   return key.length > length ? shown + "…" : shown;
 }
 
 export function readKey(text) {
-  return toBytes(text).replace(/\\(?:\\|x([\da-f]{2})|u\{((?:10|[\da-f])?[\da-f]{1,4})\})/gi,
+  return toBytes(text).replace(
+    /\\(?:\\|x([\da-f]{2})|u\{((?:10|[\da-f])?[\da-f]{1,4})\})/gi,
     (_, byte, code) => {
       if (byte) return String.fromCharCode(parseInt(byte, 16));
       return code ? toBytes(String.fromCodePoint(parseInt(code, 16))) : "\\";
-    });
+    },
+  );
 }
 
 // Whether the text is a JSON object or array. If it is `cut`, only its beginning can tell.
@@ -64,20 +71,28 @@ export function isJson(text, cut = false) {
 export function indentJson(text) {
   const tokens = text.match(JSON_TOKEN) ?? [];
   let depth = 0;
-  const newLine = (step) => "\n" + "  ".repeat(Math.max(0, Math.min(depth += step, 24)));
+  function newLine(step) {
+    depth += step;
+    return "\n" + "  ".repeat(Math.max(0, Math.min(depth, 24)));
+  }
   return tokens.map((token, at) => {
     if (token === "{" || token === "[") return [token + newLine(1)];
     if (token === "}" || token === "]") return [newLine(-1) + token];
     if (token === ",") return [token + newLine(0)];
     if (token === ":") return [": "];
-    return [token, tokens[at + 1] === ":" ? "" : token[0] === '"' ? "string" : "number"];
+    if (tokens[at + 1] === ":") return [token, ""]; // the name of a member
+    return [token, token[0] === '"' ? "string" : "number"];
   });
 }
 
 // The three views of a value are lists of [text, class].
 
-export const asText = (text, kind) => !INVISIBLE.test(text) ? [[text, kind]]
-  : text.split(INVISIBLE).map((part, at) => (at % 2 ? [escaped(part), "escape"] : [part, kind]));
+export function asText(text, kind) {
+  if (!INVISIBLE.test(text)) return [[text, kind]];
+  return text
+    .split(INVISIBLE)
+    .map((part, at) => (at % 2 ? [escaped(part), "escape"] : [part, kind]));
+}
 
 export const asJson = (text) => indentJson(text).flatMap(([token, kind]) => asText(token, kind));
 
@@ -85,7 +100,10 @@ export function asHex(bytes) {
   const lines = [];
   for (let at = 0; at < bytes.length; at += 16) {
     const row = [...bytes.subarray(at, at + 16)];
-    const digits = row.map((byte) => hex(byte)).join(" ").padEnd(47);
+    const digits = row
+      .map((byte) => hex(byte))
+      .join(" ")
+      .padEnd(47);
     const letters = String.fromCharCode(...row).replace(/[^ -~]/g, ".");
     lines.push([hex(at, 4), "muted"], [`  ${digits}  ${letters}\n`]);
   }
@@ -93,7 +111,7 @@ export function asHex(bytes) {
 }
 
 const exact = new Intl.NumberFormat("en");
-const rough = new Intl.NumberFormat("en", {maximumSignificantDigits: 2});
+const rough = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 
 export const number = (value) => exact.format(value >= 10 ? Math.round(value) : value.toFixed(1));
 export const plural = (count, one, many = one + "s") =>
@@ -120,7 +138,7 @@ export function duration(seconds) {
   return `${number(Math.round(value))} ${unit}`;
 }
 
-const UNIT_MS = {ms: 1, s: 1e3, m: 60e3, h: 3600e3, d: 86400e3, w: 604800e3};
+const UNIT_MS = { ms: 1, s: 1e3, m: 60e3, h: 3600e3, d: 86400e3, w: 604800e3 };
 
 // Returns the milliseconds of a text such as 1h30m, as `varve put --ttl` takes it; else NaN.
 export function readDuration(text) {

@@ -1,53 +1,84 @@
 // Keys: a page of a range. The server lists the keys, so no key seems absent that is not.
 
-import {bytesOf, json, may, request} from "./api.js";
-import {copyKeyButton} from "./clipboard.js";
-import {Listing, findPreviousPage, nameOf} from "./key_paging.js";
-import {$, action, address, ask, button, changed, el, empty, expiry, fill, keyInput, keyLink,
-  readAddress, report, row, table} from "./dom.js";
-import {crumbs, placeAt, rememberPlace} from "./list_position.js";
-import {showPreviews} from "./value_preview.js";
-import {startSearch} from "./search.js";
-import {withShortcut} from "./shortcuts.js";
-import {plural, readKey, showKey, size} from "./format.js";
+import { bytesOf, json, may, request } from "./api.js";
+import { copyKeyButton } from "./clipboard.js";
+import { Listing, findPreviousPage, nameOf } from "./key_paging.js";
+import {
+  $,
+  action,
+  address,
+  ask,
+  button,
+  changed,
+  el,
+  empty,
+  expiry,
+  fill,
+  keyInput,
+  keyLink,
+  readAddress,
+  report,
+  row,
+  table,
+} from "./dom.js";
+import { crumbs, placeAt, rememberPlace } from "./list_position.js";
+import { showPreviews } from "./value_preview.js";
+import { startSearch } from "./search.js";
+import { withShortcut } from "./shortcuts.js";
+import { plural, readKey, showKey, size } from "./format.js";
 
 const COLUMNS = ["Key", "Value", "Size", "Revision", "Changed", "Expires"];
 const TYPING_PAUSE_MS = 200;
 
-const usage = ({count, bytes}) => `${plural(count, "key")} · ${size(bytes)}`;
+const usage = ({ count, bytes }) => `${plural(count, "key")} · ${size(bytes)}`;
 
-export async function showKeys(main, {prefix, by, has, reverse, after}, signal) {
+export async function showKeys(main, { prefix, by, has, reverse, after }, signal) {
   if (![":", "none"].includes(by)) by = undefined;
   reverse = reverse === "true";
   const input = keyInput("Prefix", prefix, "Keys that begin with…");
   const filter = withShortcut("/", keyInput("Filter", has ?? "", "Name contains…"));
-  const separator = el("select", {ariaLabel: "Folders"}, new Option("Folders at /", ""),
-    new Option("Folders at :", ":"), new Option("No folders", "none"));
+  const separator = el(
+    "select",
+    { ariaLabel: "Folders" },
+    new Option("Folders at /", ""),
+    new Option("Folders at :", ":"),
+    new Option("No folders", "none"),
+  );
   const reverser = button("Reverse", reverseOrder);
   const create = may("write") && el("a.button.primary", "New key");
   const list = el("div");
   let shownAt = location.hash;
   let awaitedPlace = placeAt(shownAt); // where the user was, until the list has returned there
-  let listing, opened, typing, loading;
+  let listing; // the page that is shown
+  let opened; // the key or folder by which the user leaves the list
+  let typing; // the timer that applies the form
+  let loading; // aborts the reading of `listing`
 
-  const view = () => ({prefix, by, has, reverse, after});
-  const here = (changes) => address("keys", {...view(), after: undefined, ...changes});
+  const view = () => ({ prefix, by, has, reverse, after });
+  const here = (changes) => address("keys", { ...view(), after: undefined, ...changes });
   const count = (prefix64, stop = signal) =>
-    json(request("kv/range", {prefix64, count_only: true}, {signal: stop}));
+    json(request("kv/range", { prefix64, count_only: true }, { signal: stop }));
 
   function drawItem(item) {
     const from = by === "none" ? 0 : prefix.lastIndexOf(by ?? "/") + 1;
     const name = nameOf(item);
     const isKey = Boolean(bytesOf(item, "key"));
-    const link = isKey ? keyLink(name, from, by)
-      : el("a.folder", {href: here({prefix: name})}, showKey(name.slice(from), 200));
-    link.onclick = () => opened = name;
+    const link = isKey
+      ? keyLink(name, from, by)
+      : el("a.folder", { href: here({ prefix: name }) }, showKey(name.slice(from), 200));
+    link.onclick = () => (opened = name);
     if (!isKey) return row(link, "", "", "", "", "");
 
     // Tab goes from key to key. For the keyboard, the key's own screen has this button too.
-    const copier = Object.assign(copyKeyButton(name), {tabIndex: -1});
-    return row(el("div.name", link, copier), "", size(item.size), item.revision, changed(item),
-      expiry(item));
+    const copier = Object.assign(copyKeyButton(name), { tabIndex: -1 });
+    return row(
+      el("div.name", link, copier),
+      "",
+      size(item.size),
+      item.revision,
+      changed(item),
+      expiry(item),
+    );
   }
 
   // One folder after the other, because the server reads each of their keys.
@@ -55,21 +86,26 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
     for (const [at, item] of items.entries()) {
       const folder = bytesOf(item, "prefix");
       if (!folder) continue;
-      const {count: keys, bytes} = await count(folder, stop);
+      const { count: keys, bytes } = await count(folder, stop);
       fill(rows[at].cells[2], size(bytes), el("small", plural(keys, "key")));
     }
   }
 
   async function askToDelete() {
-    const [doomed, keys] = [prefix, plural((await count(prefix)).count, "key")];
+    const doomed = prefix;
+    const keys = plural((await count(prefix)).count, "key");
     if (signal.aborted || prefix !== doomed) return;
     const typed = keyInput("The prefix", "", "");
-    const submit = el("button.danger", {disabled: true}, `Delete ${keys}`);
-    typed.oninput = () => submit.disabled = readKey(typed.value) !== doomed;
-    const question = el("p", "All keys that begin with ", el("code", showKey(doomed)),
-      " will be deleted permanently. Type this prefix to confirm.");
+    const submit = el("button.danger", { disabled: true }, `Delete ${keys}`);
+    typed.oninput = () => (submit.disabled = readKey(typed.value) !== doomed);
+    const question = el(
+      "p",
+      "All keys that begin with ",
+      el("code", showKey(doomed)),
+      " will be deleted permanently. Type this prefix to confirm.",
+    );
     ask(`Delete ${keys}?`, [question, typed], submit, async () => {
-      await request("kv", {prefix64: doomed}, {method: "DELETE"});
+      await request("kv", { prefix64: doomed }, { method: "DELETE" });
       applyForm();
     });
   }
@@ -79,9 +115,13 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
       fill(counter, "Counting…");
       fill(counter, usage(await count(prefix).finally(() => fill(counter, "Count"))));
     });
-    return el("div.group", counter, sizes && button("Folder sizes", sizes),
-      el("a.button", {href: address("live", {prefix})}, "Follow"),
-      prefix && may("write") && button("Delete all…", askToDelete, "risky"));
+    return el(
+      "div.group",
+      counter,
+      sizes && button("Folder sizes", sizes),
+      el("a.button", { href: address("live", { prefix }) }, "Follow"),
+      prefix && may("write") && button("Delete all…", askToDelete, "risky"),
+    );
   }
 
   function drawNothing() {
@@ -89,17 +129,23 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
     if (prefix) {
       return empty("No key begins with this prefix", el("p", el("code", showKey(prefix, 200))));
     }
-    return empty("No keys yet", may("write") && el("p", "Create one with “New key”, or with ",
-      el("code", "varve put hello world")));
+    return empty(
+      "No keys yet",
+      may("write") &&
+        el("p", "Create one with “New key”, or with ", el("code", "varve put hello world")),
+    );
   }
 
   // A filter has no previous page, because finding its beginning would be another search.
   function drawPageLinks(stop) {
-    const goBack = async () => location.assign(here({after: await findPreviousPage(view(), stop)}));
-    return [after && el("a.button", {href: here()}, "First page"),
+    const goBack = async () =>
+      location.assign(here({ after: await findPreviousPage(view(), stop) }));
+    return [
+      after && el("a.button", { href: here() }, "First page"),
       after && !has && button("Previous page", goBack),
       listing.following &&
-        el("a.button", {href: here({after: nameOf(listing.page.at(-1))})}, "Next page")];
+        el("a.button", { href: here({ after: nameOf(listing.page.at(-1)) }) }, "Next page"),
+    ];
   }
 
   function drawList(tools, body, pageLinks) {
@@ -111,8 +157,8 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
   // its neighbour takes its place.
   function returnToPlace() {
     if (!awaitedPlace) return;
-    const {scroll, opened: name} = awaitedPlace;
-    const reaches = (item) => reverse ? nameOf(item) <= name : nameOf(item) >= name;
+    const { scroll, opened: name } = awaitedPlace;
+    const reaches = (item) => (reverse ? nameOf(item) <= name : nameOf(item) >= name);
     const at = name ? listing.page.findIndex(reaches) : -1;
     // A search may still find that row.
     if (at < 0 && !listing.isComplete && !listing.isStopped) return;
@@ -129,9 +175,11 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
     const items = listing.page;
     const rows = items.map(drawItem);
     const hasFolders = items.some((item) => bytesOf(item, "prefix"));
-    drawList(rows.length > 0 && drawTools(hasFolders && (() => showSizes(items, rows, stop))),
+    drawList(
+      rows.length > 0 && drawTools(hasFolders && (() => showSizes(items, rows, stop))),
       rows.length ? table("keys", COLUMNS, rows) : drawNothing(),
-      el("div.bar.end", drawPageLinks(stop)));
+      el("div.bar.end", drawPageLinks(stop)),
+    );
     returnToPlace();
     showPreviews(items, rows, true, stop).catch(report);
   }
@@ -142,12 +190,13 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
       listing = awaitedPlace.listing;
       await listing.refresh(awaitedPlace.opened, stop);
     }
-    const [matches, pageLinks] = [table("keys", COLUMNS, []), el("div.bar.end")];
+    const matches = table("keys", COLUMNS, []);
+    const pageLinks = el("div.bar.end");
     const onProgress = () => {
       if (listing.isComplete) fill(pageLinks, drawPageLinks(stop));
       returnToPlace();
     };
-    const {tools, nothing} = startSearch(listing, {table: matches, drawItem, onProgress}, stop);
+    const { tools, nothing } = startSearch(listing, { table: matches, drawItem, onProgress }, stop);
     drawList(tools, [matches, nothing], fill(pageLinks, drawPageLinks(stop)));
     returnToPlace();
   }
@@ -157,7 +206,7 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
     loading = new AbortController();
     listing = new Listing(view());
     reverser.ariaPressed = reverse;
-    if (create) create.href = address("new", {prefix, by});
+    if (create) create.href = address("new", { prefix, by });
     list.classList.add("stale");
     const stop = AbortSignal.any([signal, loading.signal]);
     return has ? showMatches(stop) : showPage(stop);
@@ -167,11 +216,14 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
   function applyForm(start) {
     clearTimeout(typing);
     if (signal.aborted) return;
-    [prefix, by, after] = [readKey(input.value), separator.value || undefined, start];
+    prefix = readKey(input.value);
+    by = separator.value || undefined;
+    after = start;
     has = readKey(filter.value);
-    history.replaceState(history.state, "", here({after}));
+    history.replaceState(history.state, "", here({ after }));
     shownAt = location.hash;
-    awaitedPlace = opened = undefined;
+    awaitedPlace = undefined;
+    opened = undefined;
     $("#problem").hidden = true;
     return load().catch(report);
   }
@@ -189,7 +241,7 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
     // The browser's Forward opens a key without a click. The address is already that key's.
     opened ??= readAddress()[1].key;
     const matches = has && opened ? listing : undefined;
-    rememberPlace(shownAt, {prefix, by, scroll: scrollY, opened, listing: matches});
+    rememberPlace(shownAt, { prefix, by, scroll: scrollY, opened, listing: matches });
   }
 
   signal.addEventListener("abort", notePlace);
@@ -201,7 +253,19 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
     typing = setTimeout(applyForm, TYPING_PAUSE_MS);
   };
   // A form with two fields reacts to Enter only if it has a submit button.
-  fill(main, el("form.bar", {onsubmit: action(applyForm)}, input, filter, separator, reverser,
-    create, el("input", {type: "submit", hidden: true})), list);
+  fill(
+    main,
+    el(
+      "form.bar",
+      { onsubmit: action(applyForm) },
+      input,
+      filter,
+      separator,
+      reverser,
+      create,
+      el("input", { type: "submit", hidden: true }),
+    ),
+    list,
+  );
   await load();
 }

@@ -1,8 +1,8 @@
 // Reads one page of the list of keys. A page is named by the key or folder `after` which it begins,
 // and not by a cursor, so that it can also be found from the other direction.
 
-import {bytesOf, json, readItem, request} from "./api.js";
-import {decodeKey, toBytes} from "./format.js";
+import { bytesOf, json, readItem, request } from "./api.js";
+import { decodeKey, toBytes } from "./format.js";
 
 export const PAGE_KEYS = 100;
 const SEARCH_STEP_KEYS = 1000; // the most that the server sends at once
@@ -19,16 +19,16 @@ function upperCase(key) {
 const contains = (name, part) => name.includes(part) || upperCase(name).includes(upperCase(part));
 
 // A filter looks into all folders, so it has no delimiter.
-function readRange({prefix, by, has, reverse, after}, limit, signal) {
+function readRange({ prefix, by, has, reverse, after }, limit, signal) {
   const delimiter = !has && by !== "none" && (by ?? "/");
-  const query = {prefix64: prefix, after64: after, delimiter, reverse, limit, keys_only: true};
-  return json(request("kv/range", query, {signal}));
+  const query = { prefix64: prefix, after64: after, delimiter, reverse, limit, keys_only: true };
+  return json(request("kv/range", query, { signal }));
 }
 
 // Returns the `after` of the page that ends where that of `view` begins; undefined for the first.
 export async function findPreviousPage(view, signal) {
   // That page ends with `view.after` itself, so the last of these items lies just before it.
-  const {items} = await readRange({...view, reverse: !view.reverse}, PAGE_KEYS, signal);
+  const { items } = await readRange({ ...view, reverse: !view.reverse }, PAGE_KEYS, signal);
   return items.length === PAGE_KEYS ? nameOf(items.at(-1)) : undefined;
 }
 
@@ -61,10 +61,13 @@ export class Listing {
 
   // Sends one request. The server finds only the beginnings of keys, so a filter compares here.
   async readMore(signal) {
-    const {has} = this.#view;
+    const { has } = this.#view;
     const limit = has ? SEARCH_STEP_KEYS : PAGE_KEYS + 1;
-    const {items, truncated} = await readRange({...this.#view, after: this.#lastRead}, limit,
-      signal);
+    const { items, truncated } = await readRange(
+      { ...this.#view, after: this.#lastRead },
+      limit,
+      signal,
+    );
     this.#items.push(...items.filter((item) => contains(nameOf(item), has ?? "")));
     this.searched += items.length;
     this.#isAtEnd = !truncated;
@@ -74,6 +77,6 @@ export class Listing {
   // Reads a key again, which the user may have changed or deleted since it was listed.
   async refresh(key, signal) {
     const fresh = await readItem(key, signal);
-    this.#items = this.#items.map((item) => nameOf(item) === key ? fresh : item).filter(Boolean);
+    this.#items = this.#items.map((item) => (nameOf(item) === key ? fresh : item)).filter(Boolean);
   }
 }

@@ -1,7 +1,7 @@
 // The levels, drawn as what varves are: layers of sediment under a lake, the oldest at the bottom.
 
-import {el, svg} from "./dom.js";
-import {plural, size} from "./format.js";
+import { el, svg } from "./dom.js";
+import { plural, size } from "./format.js";
 
 const WIDTH = 700;
 const HEIGHT = 330;
@@ -15,18 +15,18 @@ function below(depth, height, attributes) {
     const ripple = 4 * Math.sin(x / 60 + depth / 70) * Math.min((WIDTH - x) / 150, 1);
     points.push(`${x} ${(depth + basin + ripple).toFixed(1)}`);
   }
-  return svg("path", {d: `M${points.join("L")}V${height + 20}H0Z`, ...attributes});
+  return svg("path", { d: `M${points.join("L")}V${height + 20}H0Z`, ...attributes });
 }
 
 // A level in its colour, with pairs of pale and dark seasons.
-function sediment({level, top, thickness}, height) {
+function sediment({ level, top, thickness }, height) {
   const colour = level >= 0 ? `level${Math.min(level, 6)}` : "bed";
   const paths = [];
   for (let year = 0, at = 0; at < thickness - 3; year++) {
     const season = 6 + ((year * 7 + top) % 5) * 1.5;
-    paths.push(below(top + at, height, {class: colour}));
+    paths.push(below(top + at, height, { class: colour }));
     const opacity = (level > 1 ? 0.08 : 0.04) + (year % 3) * 0.02;
-    paths.push(below(top + at + season, height, {opacity, fill: level > 1 ? "#fed" : "#420"}));
+    paths.push(below(top + at + season, height, { opacity, fill: level > 1 ? "#fed" : "#420" }));
     at += season + 2 + (year % 2);
   }
   return paths;
@@ -44,14 +44,23 @@ export function drawLayers(memory, levels) {
     layer.thickness = Math.round(LABEL_HEIGHT + (spare * weight(layer)) / total);
     height += layer.thickness;
     const files = layer.tables ? ` · ${plural(layer.tables, "table")}` : "";
-    const label = el("li", el("b", layer === memory ? "Memory" : `Level ${layer.level}`),
-      el("span", size(layer.bytes)), el("small", plural(layer.entries, "entry", "entries"), files));
+    const label = el(
+      "li",
+      el("b", layer === memory ? "Memory" : `Level ${layer.level}`),
+      el("span", size(layer.bytes)),
+      el("small", plural(layer.entries, "entry", "entries"), files),
+    );
     label.style.height = `${layer.thickness}px`;
     return label;
   });
-  const bed = levels.length ? levels : [{top: height - 24, thickness: 24}];
-  return el("div.layers",
-    svg("svg", {viewBox: `0 0 ${WIDTH} ${height}`, preserveAspectRatio: "xMaxYMin slice", height},
-      bed.flatMap((layer) => sediment(layer, height))),
-    el("ol", labels));
+  const bed = levels.length ? levels : [{ top: height - 24, thickness: 24 }];
+  return el(
+    "div.layers",
+    svg(
+      "svg",
+      { viewBox: `0 0 ${WIDTH} ${height}`, preserveAspectRatio: "xMaxYMin slice", height },
+      bed.flatMap((layer) => sediment(layer, height)),
+    ),
+    el("ol", labels),
+  );
 }

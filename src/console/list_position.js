@@ -7,9 +7,9 @@
 //   opened       the key or folder by which the user left the list, if any
 //   listing      the matches of a filter, so that coming back does not search again
 
-import {session} from "./api.js";
-import {address, el} from "./dom.js";
-import {showKey} from "./format.js";
+import { session } from "./api.js";
+import { address, el } from "./dom.js";
+import { showKey } from "./format.js";
 
 const places = new Map(); // by address, the latest one last
 let returningTo;
@@ -27,7 +27,7 @@ export function rememberPlace(listAddress, place) {
 // of the history, so an entry with a mark has been reached by the browser's Back or Forward.
 export function noteArrival(from) {
   if (!history.state) {
-    history.replaceState({from}, "");
+    history.replaceState({ from }, "");
     // A link such as "Next page" opens a list at its top, even if the user has been there before.
     if (location.hash !== returningTo) places.delete(location.hash);
   }
@@ -37,7 +37,7 @@ export function noteArrival(from) {
 // Returns the address of a folder's list, with the page, order and filter that it last had.
 function lastListOf(prefix, by) {
   const found = [...places].findLast(([, place]) => place.prefix === prefix && place.by === by);
-  return found?.[0] ?? address("keys", {prefix, by});
+  return found?.[0] ?? address("keys", { prefix, by });
 }
 
 // Leaves a key for the list from which it was opened. If there is none, it goes to the folder.
@@ -51,9 +51,9 @@ export function returnToList(folder, by) {
 export function crumbs(key, by) {
   function link(prefix, text) {
     // In a list, its own crumb leads to its first page.
-    if (prefix === key) return el("a", {href: address("keys", {prefix, by})}, text);
+    if (prefix === key) return el("a", { href: address("keys", { prefix, by }) }, text);
     const href = lastListOf(prefix, by);
-    return el("a", {href, onclick: () => returningTo = href}, text);
+    return el("a", { href, onclick: () => (returningTo = href) }, text);
   }
 
   const links = [link(session.prefix, showKey(session.prefix, 40) || "All keys")];

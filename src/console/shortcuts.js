@@ -1,18 +1,22 @@
 // The keyboard's shortcuts. A control declares its own in `aria-keyshortcuts`, so a shortcut works
 // exactly while its control is on the screen.
 
-import {$, fill, mayDiscardDraft} from "./dom.js";
+import { $, fill, mayDiscardDraft } from "./dom.js";
 
 const TEXT_FIELDS = "textarea, select, input:not([type=checkbox], [type=file])";
 
 // Gives a control the shortcut "/", "Escape" or "Control+Enter", and names it in the tooltip.
-export const withShortcut = (shortcut, control) => Object.assign(control,
-  {ariaKeyShortcuts: shortcut, title: `Shortcut: ${shortcut.replace("Control", "Ctrl")}`});
+export const withShortcut = (shortcut, control) =>
+  Object.assign(control, {
+    ariaKeyShortcuts: shortcut,
+    title: `Shortcut: ${shortcut.replace("Control", "Ctrl")}`,
+  });
 
 // The last control is the innermost one: the editor's Cancel comes after the screen's Back.
 const controlFor = (shortcut) =>
-  [...document.querySelectorAll(`main [aria-keyshortcuts="${shortcut}"]`)]
-    .findLast((control) => control.checkVisibility());
+  [...document.querySelectorAll(`main [aria-keyshortcuts="${shortcut}"]`)].findLast((control) =>
+    control.checkVisibility(),
+  );
 
 function focusSearch() {
   const field = controlFor("/");
@@ -25,7 +29,7 @@ function search() {
   // Other screens lead to the list of keys, unless that would lose a draft or a new token.
   const keysTab = $("nav [href='#keys']");
   if (!keysTab || $(".draft, .token")) return;
-  addEventListener("hashchange", focusSearch, {once: true});
+  addEventListener("hashchange", focusSearch, { once: true });
   // A key's screen leads back to the list from which the key was opened.
   ($("main .back") ?? keysTab).click();
 }
@@ -38,7 +42,7 @@ function onEscape(focused) {
     focused.value = "";
     focused.dispatchEvent(new Event("input"));
   } else if (focused.matches(TEXT_FIELDS)) {
-    $("main").focus({preventScroll: true});
+    $("main").focus({ preventScroll: true });
   }
 }
 
@@ -53,7 +57,7 @@ function submit() {
 }
 
 // Returns the function that a key press stands for, if any.
-function findShortcut({key, ctrlKey, metaKey, target}) {
+function findShortcut({ key, ctrlKey, metaKey, target }) {
   if (ctrlKey || metaKey) return key === "Enter" && submit;
   // The screen behind a dialog must not react.
   if ($("dialog").open) return key === "Escape" && closeDialog;

@@ -1,7 +1,7 @@
 // The headline of the status: the worst that is known of this node, its cluster and all groups.
 
-import {el} from "./dom.js";
-import {number, size} from "./format.js";
+import { el } from "./dom.js";
+import { number, size } from "./format.js";
 
 export const SLOTS = 16384;
 
@@ -23,7 +23,7 @@ const listed = (noun, names) => `${noun}${names.length > 1 ? "s" : ""} ${names.j
 
 // Each of these returns [tone, title, text], or nothing if it finds no trouble.
 
-function troubleOfNode({health, cluster, m}) {
+function troubleOfNode({ health, cluster, m }) {
   const where = cluster ? ` on node ${cluster.node}` : "";
   if (health.status !== "ok") {
     let [tone, title, step] = STATES[health.status];
@@ -31,20 +31,28 @@ function troubleOfNode({health, cluster, m}) {
     return [tone, title + where, (health.reason ? sentence(health.reason) : "") + step];
   }
   if (m?.cluster_puts_refused) {
-    return ["bad", "Puts are refused" + where, "A disk is nearly full, or too few nodes keep up. " +
-      "The server log says which. Delete keys, or start the missing nodes."];
+    return [
+      "bad",
+      "Puts are refused" + where,
+      "A disk is nearly full, or too few nodes keep up. " +
+        "The server log says which. Delete keys, or start the missing nodes.",
+    ];
   }
   if (m?.disk_free_bytes < m?.disk_size_bytes / 10) {
-    return ["warn", "Ready, with little disk space" + where,
-      `Only ${size(m.disk_free_bytes)} are free. Delete keys or free disk space soon.`];
+    return [
+      "warn",
+      "Ready, with little disk space" + where,
+      `Only ${size(m.disk_free_bytes)} are free. Delete keys or free disk space soon.`,
+    ];
   }
 }
 
 // The node's own group is down only if the node is not ready, which says more.
-function troubleOfGroups({cluster, map}) {
+function troubleOfGroups({ cluster, map }) {
   const down = cluster?.groups_down?.filter((name) => name !== cluster.cluster);
   if (!down?.length) return;
-  const slots = map?.slots.filter(([, , owner]) => down.includes(owner))
+  const slots = map?.slots
+    .filter(([, , owner]) => down.includes(owner))
     .reduce((sum, [first, last]) => sum + last + 1 - first, 0);
   const step = `Start the nodes of ${down.join(", ")}, or check their etcd.`;
   if (slots === 0) return ["warn", `Ready, without ${listed("group", down)}`, step];
@@ -53,59 +61,86 @@ function troubleOfGroups({cluster, map}) {
   return ["bad", title, `${keys} cannot be read or written. ${step}`];
 }
 
-function troubleOfSlots({health}) {
+function troubleOfSlots({ health }) {
   if (!health.slots) return;
-  return ["bad", "Slots are disputed",
-    sentence(health.slots) + "See “Resolve disputed slots” in shards.md."];
+  return [
+    "bad",
+    "Slots are disputed",
+    sentence(health.slots) + "See “Resolve disputed slots” in shards.md.",
+  ];
 }
 
 // A node that is not ready itself knows nothing of its peers.
-function troubleOfPeers({cluster, nodes}) {
+function troubleOfPeers({ cluster, nodes }) {
   const missing = cluster?.state === "ready" && nodes.filter((peer) => peer.state !== "ready");
   if (!missing?.length) return;
   const states = missing.map((peer) => `${peer.name} is ${peer.state}`).join(", ");
   const step = missing.some((peer) => peer.state === "silent")
     ? "Start varved there, or see “Replace a machine” in cluster.md."
     : "If this continues, read that node's server log.";
-  return ["warn", `Ready, without ${listed("node", missing.map((peer) => peer.name))}`,
-    `Node ${states}. ${step}`];
+  const names = missing.map((peer) => peer.name);
+  return ["warn", `Ready, without ${listed("node", names)}`, `Node ${states}. ${step}`];
 }
 
-function troubleOfEtcd({cluster, nodes}) {
+function troubleOfEtcd({ cluster, nodes }) {
   if (!cluster) return;
   if (cluster.etcd.foreign_url) {
-    return ["bad", "The cluster is split", `${cluster.etcd.foreign_url} belongs to another ` +
-      "cluster of this name. See “Back up, and restore” in cluster.md."];
+    return [
+      "bad",
+      "The cluster is split",
+      `${cluster.etcd.foreign_url} belongs to another ` +
+        "cluster of this name. See “Back up, and restore” in cluster.md.",
+    ];
   }
 
   // The member of a missing node is no news.
-  const isSilent = ({id}) => nodes.some((peer) => peer.member_id === id && peer.state === "silent");
-  const down = cluster.state === "ready" && cluster.etcd.members.filter(
-    (member) => ["down", "no_leader"].includes(member.state) && !isSilent(member));
+  const isSilent = ({ id }) =>
+    nodes.some((peer) => peer.member_id === id && peer.state === "silent");
+  const down =
+    cluster.state === "ready" &&
+    cluster.etcd.members.filter(
+      (member) => ["down", "no_leader"].includes(member.state) && !isSilent(member),
+    );
   if (!down?.length) return;
-  return ["warn", `Ready, without ${listed("etcd member", down.map(({name}) => name))}`,
-    "To find out why, read the server log on that machine."];
+  const names = down.map(({ name }) => name);
+  return [
+    "warn",
+    `Ready, without ${listed("etcd member", names)}`,
+    "To find out why, read the server log on that machine.",
+  ];
 }
 
-function troubleOfSettings({cluster, nodes}) {
+function troubleOfSettings({ cluster, nodes }) {
   const others = cluster && nodes.filter((peer) => peer.differs_in);
   if (!others?.length) return;
   const what = others.map((peer) => `from ${peer.name} in ${peer.differs_in.join(", ")}`);
-  return ["warn", "Ready, but the nodes' settings differ",
+  return [
+    "warn",
+    "Ready, but the nodes' settings differ",
     `Node ${cluster.node} differs ${what.join("; ")}. ` +
-    "See “Keep the settings alike” in cluster.md."];
+      "See “Keep the settings alike” in cluster.md.",
+  ];
 }
 
 // `known` has `health`, and as far as there are any: `m`, `cluster`, its `nodes`, and `map`.
 export function findTroubles(known) {
-  const found = [troubleOfNode, troubleOfSlots, troubleOfGroups, troubleOfPeers, troubleOfEtcd,
-    troubleOfSettings].map((find) => find(known));
+  const found = [
+    troubleOfNode,
+    troubleOfSlots,
+    troubleOfGroups,
+    troubleOfPeers,
+    troubleOfEtcd,
+    troubleOfSettings,
+  ].map((find) => find(known));
   const all = ["bad", "warn"].flatMap((tone) => found.filter((one) => one?.[0] === tone));
   return all.length ? all : [STATES.ok];
 }
 
 // The first trouble is the worst.
 export function drawHeadline([[tone, title, text], ...others], note) {
-  return [el("h1.badge." + tone, title), el("div.bar.muted", el("p", text), el("p", note)),
-    ...others.map(([kind, name, more]) => el("p.notice." + kind, el("b", `${name}. `), more))];
+  return [
+    el("h1.badge." + tone, title),
+    el("div.bar.muted", el("p", text), el("p", note)),
+    ...others.map(([kind, name, more]) => el("p.notice." + kind, el("b", `${name}. `), more)),
+  ];
 }

@@ -1,22 +1,45 @@
 // Value: shows, edits, renames and deletes one key. Every write checks the revision that was read.
 
-import {bytesOf, may, readItem, request} from "./api.js";
-import {copyButton, copyKeyButton} from "./clipboard.js";
-import {makeEditable} from "./editor_text.js";
-import {action, address, ask, button, changed, el, empty, expiry, fill, keyInput, mayDiscardDraft,
-  report} from "./dom.js";
-import {crumbs, returnToList} from "./list_position.js";
-import {withShortcut} from "./shortcuts.js";
-import {asHex, asJson, asText, decode, isJson, readDuration, readKey, showKey, size, to64}
-  from "./format.js";
+import { bytesOf, may, readItem, request } from "./api.js";
+import { copyButton, copyKeyButton } from "./clipboard.js";
+import { makeEditable } from "./editor_text.js";
+import {
+  action,
+  address,
+  ask,
+  button,
+  changed,
+  el,
+  empty,
+  expiry,
+  fill,
+  keyInput,
+  mayDiscardDraft,
+  report,
+  reveal,
+} from "./dom.js";
+import { crumbs, returnToList } from "./list_position.js";
+import { withShortcut } from "./shortcuts.js";
+import {
+  asHex,
+  asJson,
+  asText,
+  decode,
+  isJson,
+  readDuration,
+  readKey,
+  showKey,
+  size,
+  to64,
+} from "./format.js";
 
 const VIEW_BYTES = 64 << 10;
 const EDIT_BYTES = 1 << 20;
 const UPLOAD_BYTES = 64 << 20;
 const PIECE_BYTES = 3 << 18;
 const COLOURED_PARTS = 3000;
-const ABSENT = {revision: "0"};
-const LIFETIMES_MS = {Never: 0, "In a minute": 60e3, "In an hour": 3600e3, "In a day": 86400e3};
+const ABSENT = { revision: "0" };
+const LIFETIMES_MS = { Never: 0, "In a minute": 60e3, "In an hour": 3600e3, "In a day": 86400e3 };
 
 // By their first bytes. SVG and HTML can hold scripts, so they are only ever shown as text.
 const IMAGES = {
@@ -27,16 +50,20 @@ const IMAGES = {
   "image/webp": /^RIFF.{4}WEBP/s,
 };
 
-const readWhole = async (key) => (await request("kv?raw", {key64: key})).blob();
+const readWhole = async (key) => (await request("kv?raw", { key64: key })).blob();
 
 // Reads at most `limit` bytes of a value. `text` is undefined unless they are UTF-8.
 async function read(key, limit, signal) {
-  const response = await request("kv?raw", {key64: key}, {signal})
-    .catch((error) => error.code === "not_found" ? undefined : Promise.reject(error));
+  const response = await request("kv?raw", { key64: key }, { signal }).catch((error) =>
+    error.code === "not_found" ? undefined : Promise.reject(error),
+  );
   if (!response) return ABSENT;
-  const [reader, chunks] = [response.body.getReader(), []];
+  const reader = response.body.getReader();
+  const chunks = [];
   let length = 0;
-  for (let chunk; length <= limit && (chunk = (await reader.read()).value);) {
+  while (length <= limit) {
+    const { value: chunk } = await reader.read();
+    if (!chunk) break;
     chunks.push(chunk);
     length += chunk.length;
   }
@@ -46,16 +73,23 @@ async function read(key, limit, signal) {
   const item = await readItem(key, signal);
   if (!item) return ABSENT;
   const cut = length > limit;
-  return {...item, bytes, cut, text: decode(bytes, cut), size: cut ? item.size : length,
-    revision: response.headers.get("X-Varve-Revision")};
+  return {
+    ...item,
+    bytes,
+    cut,
+    text: decode(bytes, cut),
+    size: cut ? item.size : length,
+    revision: response.headers.get("X-Varve-Revision"),
+  };
 }
 
 // In pieces, so that the page stays responsive.
 async function toBase64(blob) {
-  const [reader, pieces] = [new FileReader(), []];
+  const reader = new FileReader();
+  const pieces = [];
   for (let at = 0; at < blob.size; at += PIECE_BYTES) {
     reader.readAsDataURL(blob.slice(at, at + PIECE_BYTES));
-    await new Promise((resolve) => reader.onloadend = resolve);
+    await new Promise((resolve) => (reader.onloadend = resolve));
     if (reader.error) throw reader.error;
     pieces.push(new Blob([reader.result.split(",")[1]]));
   }
@@ -66,14 +100,21 @@ const checkLine = (key, revision) =>
   `{"op":"check","key64":"${to64(key)}","revision":${revision}}\n`;
 
 // A PUT could not keep the exact expiry; an item in a batch can. `more` is further lines of it.
-async function write(key, content, {revision, expires_at, expires_at_ms}, ttlMs, more = "") {
-  const lifetime = ttlMs === "keep" ? {expires_at, expires_at_ms}
-    : {op: "put", ttl_ms: Number(ttlMs) || undefined};
-  const item = JSON.stringify({key64: to64(key), ...lifetime}).slice(0, -1);
-  const body = new Blob([checkLine(key, revision), more,
-    `${item},"value":"`, ...await toBase64(new Blob([content])), '"}']);
-  const headers = {"Content-Type": "application/x-ndjson"};
-  await request("kv/batch", {}, {method: "POST", headers, body});
+async function write(key, content, { revision, expires_at, expires_at_ms }, ttlMs, more = "") {
+  const lifetime =
+    ttlMs === "keep"
+      ? { expires_at, expires_at_ms }
+      : { op: "put", ttl_ms: Number(ttlMs) || undefined };
+  const item = JSON.stringify({ key64: to64(key), ...lifetime }).slice(0, -1);
+  const body = new Blob([
+    checkLine(key, revision),
+    more,
+    `${item},"value":"`,
+    ...(await toBase64(new Blob([content]))),
+    '"}',
+  ]);
+  const headers = { "Content-Type": "application/x-ndjson" };
+  await request("kv/batch", {}, { method: "POST", headers, body });
 }
 
 // Copies a key with its expiry, and replaces nothing. A move deletes it in the same batch.
@@ -82,7 +123,7 @@ async function copyKey(from, to, isMove) {
   if (value === ABSENT) throw new Error("The key was deleted or has expired.");
   const removal = checkLine(from, value.revision) + `{"op":"delete","key64":"${to64(from)}"}\n`;
   try {
-    await write(to, value.bytes, {...value, ...ABSENT}, "keep", isMove ? removal : "");
+    await write(to, value.bytes, { ...value, ...ABSENT }, "keep", isMove ? removal : "");
   } catch (error) {
     if (error.status !== 412) throw error;
     const isTaken = error.failed_ops[0].index === 0;
@@ -92,22 +133,26 @@ async function copyKey(from, to, isMove) {
 
 async function download(key) {
   const bytes = await readWhole(key);
-  const href = URL.createObjectURL(new Blob([bytes], {type: "application/octet-stream"}));
-  el("a", {href, download: showKey(key.split("/").at(-1), 100) || "value"}).click();
+  const href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));
+  el("a", { href, download: showKey(key.split("/").at(-1), 100) || "value" }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60000);
 }
 
 // Copies the value as it is stored: all of it, and not indented. A clipboard takes only text, so
 // other bytes are copied as base64.
-function copyValueButton(key, {cut, text}) {
+function copyValueButton(key, { cut, text }) {
   const readBase64 = async () => new Blob(await toBase64(await readWhole(key))).text();
   if (text === undefined) return copyButton("value as base64", readBase64, "Copy");
 
-  return copyButton("value", async () => {
-    const whole = cut ? decode(await (await readWhole(key)).arrayBuffer()) : text;
-    if (whole === undefined) throw new Error("A part of this value is not text. Download it.");
-    return whole;
-  }, "Copy");
+  return copyButton(
+    "value",
+    async () => {
+      const whole = cut ? decode(await (await readWhole(key)).arrayBuffer()) : text;
+      if (whole === undefined) throw new Error("A part of this value is not text. Download it.");
+      return whole;
+    },
+    "Copy",
+  );
 }
 
 // Returns why the text is not JSON, if it seems meant to be: it replaces JSON, or looks like it.
@@ -120,17 +165,17 @@ function findJsonMistake(key, text, isNew, replacesJson) {
   }
 }
 
-function imageType({bytes}) {
+function imageType({ bytes }) {
   const beginning = String.fromCharCode(...bytes.subarray(0, 12));
   return Object.keys(IMAGES).find((type) => IMAGES[type].test(beginning));
 }
 
 // Calls `giveUp` if the value only begins like an image.
 function drawImage(value, giveUp) {
-  const image = el("img", {alt: "The value as an image"});
+  const image = el("img", { alt: "The value as an image" });
   const load = async () => {
     const bytes = value.cut ? await readWhole(bytesOf(value, "key")) : value.bytes;
-    image.src = URL.createObjectURL(new Blob([bytes], {type: imageType(value)}));
+    image.src = URL.createObjectURL(new Blob([bytes], { type: imageType(value) }));
     await image.decode().catch(giveUp);
     URL.revokeObjectURL(image.src);
   };
@@ -145,58 +190,87 @@ function drawContent(value) {
     Text: value.text !== undefined && (() => asText(value.text)),
     Hex: () => asHex(value.bytes),
   };
-  const pre = el("pre", {tabIndex: 0});
+  const pre = el("pre", { tabIndex: 0 });
   const showText = (name) => {
     const parts = views[name]();
-    const plain = parts.splice(COLOURED_PARTS).map(([text]) => text).join("");
+    const plain = parts
+      .splice(COLOURED_PARTS)
+      .map(([text]) => text)
+      .join("");
     // Blocks that are out of sight need no layout.
     const [next, ...blocks] = plain.match(/(?:[^\n]*\n?){1,200}/g);
-    fill(pre, parts.map(([text, kind]) => kind ? el("span." + kind, text) : text), next,
-      blocks.map((block) => block && el("div", block)));
+    fill(
+      pre,
+      parts.map(([text, kind]) => (kind ? el("span." + kind, text) : text)),
+      next,
+      blocks.map((block) => block && el("div", block)),
+    );
   };
   const choose = (name) => {
-    if (name === "Image") fill(pre, drawImage(value, () => choose("Hex")));
+    const showHex = () => choose("Hex");
+    if (name === "Image") fill(pre, drawImage(value, showHex));
     else showText(name);
     pre.className = name.toLowerCase();
     note.hidden = !value.cut || name === "Image";
     for (const tab of tabs) tab.ariaPressed = tab.textContent === name;
   };
-  const tabs = Object.keys(views).filter((name) => views[name])
+  const tabs = Object.keys(views)
+    .filter((name) => views[name])
     .map((name) => button(name, () => choose(name)));
   const note = el("small", `Only the first ${size(VIEW_BYTES)} are shown.`);
   choose(tabs[0].textContent);
   return el("section.card.list", el("div.tabs", tabs, note), pre);
 }
 
-const drawFacts = (value) => el("p.muted", el("b", size(value.size)),
-  ` · revision ${value.revision} · changed `, changed(value), " · ",
-  value.expires_at ? `expires ${expiry(value)}` : "no expiry");
+const drawFacts = (value) =>
+  el(
+    "p.muted",
+    el("b", size(value.size)),
+    ` · revision ${value.revision} · changed `,
+    changed(value),
+    " · ",
+    value.expires_at ? `expires ${expiry(value)}` : "no expiry",
+  );
 
 // Says why a value cannot be edited as text.
-function explainObstacle({cut, text}) {
-  const obstacle = cut ? `is larger than ${size(EDIT_BYTES)}`
-    : text === undefined ? "is not UTF-8 text" : "has line ends that an edit would change";
-  return `This value cannot be edited here, because it ${obstacle}. ` +
-    "You can replace it with a file, or change when it expires.";
+function explainObstacle({ cut, text }) {
+  let obstacle = "has line ends that an edit would change";
+  if (cut) obstacle = `is larger than ${size(EDIT_BYTES)}`;
+  else if (text === undefined) obstacle = "is not UTF-8 text";
+  return (
+    `This value cannot be edited here, because it ${obstacle}. ` +
+    "You can replace it with a file, or change when it expires."
+  );
 }
 
 // `name` gives the key. `original` is the value with which the draft begins.
 function drawEditor(name, original, done, cancel) {
   const text = original === ABSENT ? "" : original.text;
   const editable = original.cut || text === undefined ? undefined : makeEditable(text);
-  const area = el("textarea", {ariaLabel: "Value", spellcheck: false, disabled: !editable,
-    value: editable ? editable.shown : "", selectionEnd: 0,
-    placeholder: editable ? "Type the value, or choose a file" : explainObstacle(original)});
-  const oneLine = el("input", {type: "checkbox", checked: editable?.isOneLineJson});
-  const file = el("input", {type: "file", ariaLabel: "File"});
-  file.onchange = () => area.disabled = !editable || file.files.length > 0;
+  const area = el("textarea", {
+    ariaLabel: "Value",
+    spellcheck: false,
+    disabled: !editable,
+    value: editable ? editable.shown : "",
+    selectionEnd: 0,
+    placeholder: editable ? "Type the value, or choose a file" : explainObstacle(original),
+  });
+  const oneLine = el("input", { type: "checkbox", checked: editable?.isOneLineJson });
+  const file = el("input", { type: "file", ariaLabel: "File" });
+  file.onchange = () => (area.disabled = !editable || file.files.length > 0);
   const keep = new Option("", "keep");
-  const nameExpiry = () => keep.text = `Unchanged (${expiry(base) || "never"})`;
-  const ttl = el("select", keep,
+  const nameExpiry = () => (keep.text = `Unchanged (${expiry(base) || "never"})`);
+  const ttl = el(
+    "select",
+    keep,
     Object.entries(LIFETIMES_MS).map(([label, ms]) => new Option(label, ms)),
-    new Option("Another time…", "other"));
-  const otherTtl =
-    el("input.ttl", {ariaLabel: "Time to live", placeholder: "90s, 1h30m, 2w", hidden: true});
+    new Option("Another time…", "other"),
+  );
+  const otherTtl = el("input.ttl", {
+    ariaLabel: "Time to live",
+    placeholder: "90s, 1h30m, 2w",
+    hidden: true,
+  });
   ttl.onchange = () => {
     otherTtl.hidden = ttl.value !== "other";
     otherTtl.focus();
@@ -204,7 +278,8 @@ function drawEditor(name, original, done, cancel) {
   const submit = withShortcut("Control+Enter", el("button.primary", "Save"));
   const conflict = el("div");
   // What a save replaces. After a conflict, that is what somebody else has written.
-  let [base, baseKey] = [original, name()];
+  let base = original;
+  let baseKey = name();
   let warnedOf;
   nameExpiry();
   if (base === ABSENT) keep.remove();
@@ -217,33 +292,37 @@ function drawEditor(name, original, done, cancel) {
 
   function warn(...text) {
     fill(submit, "Save anyway");
-    fill(conflict, el("p.notice.warn", {role: "alert"}, ...text));
-    conflict.scrollIntoView({block: "nearest"});
+    fill(conflict, el("p.notice.warn", { role: "alert" }, ...text));
+    conflict.scrollIntoView({ block: "nearest" });
   }
 
   async function save() {
-    const [key, upload] = [name(), file.files[0]];
+    const key = name();
+    const upload = file.files[0];
     if (upload?.size > UPLOAD_BYTES) throw new Error(`The file exceeds ${size(UPLOAD_BYTES)}.`);
     const ttlMs = ttl.value === "other" ? readDuration(otherTtl.value) : ttl.value;
     if (ttl.value === "other" && !(ttlMs > 0 && Number.isSafeInteger(ttlMs))) {
       throw new Error("Give the time to live with units, such as 90s, 1h30m or 2w.");
     }
 
-    const mistake = !upload && area.value !== warnedOf &&
+    const mistake =
+      !upload &&
+      area.value !== warnedOf &&
       findJsonMistake(key, area.value, original === ABSENT, editable?.isJson);
     if (mistake) {
       warnedOf = area.value;
-      area.addEventListener("input", () => fill(submit, "Save"), {once: true});
+      area.addEventListener("input", () => fill(submit, "Save"), { once: true });
       return warn("Not saved, because this is not valid JSON: ", mistake);
     }
 
-    const content = upload ?? await readDraft(key);
+    const content = upload ?? (await readDraft(key));
     try {
       await write(key, content, key === baseKey ? base : ABSENT, ttlMs);
     } catch (error) {
       if (error.status !== 412) throw error;
       if (!may("read")) throw new Error("Not saved, because this key already exists.");
-      [base, baseKey] = [await read(key, VIEW_BYTES), key];
+      base = await read(key, VIEW_BYTES);
+      baseKey = key;
       nameExpiry();
       if (base === ABSENT) return warn("Not saved, because the key was deleted or has expired.");
       warn("Not saved, because somebody else has written this key. This is its value now:");
@@ -257,22 +336,35 @@ function drawEditor(name, original, done, cancel) {
     return form.isConnected && next(key);
   }
 
-  const canceller = withShortcut("Escape",
-    button("Cancel", () => mayDiscardDraft() && leave(cancel)));
-  const form = el("form", {onsubmit: action(save), oninput: () => form.className = "draft"},
-    editable?.isTooLong && el("p.notice", "This JSON is too long to be shown indented."), area,
-    el("div.bar", el("label", "Expires", ttl), otherTtl, file,
+  const canceller = withShortcut(
+    "Escape",
+    button("Cancel", () => mayDiscardDraft() && leave(cancel)),
+  );
+  const form = el(
+    "form",
+    { onsubmit: action(save), oninput: () => (form.className = "draft") },
+    editable?.isTooLong && el("p.notice", "This JSON is too long to be shown indented."),
+    area,
+    el(
+      "div.bar",
+      el("label", "Expires", ttl),
+      otherTtl,
+      file,
       oneLine.checked && el("label", oneLine, "Save on one line"),
-      el("div.group", canceller, submit)), conflict);
+      el("div.group", canceller, submit),
+    ),
+    conflict,
+  );
   return form;
 }
 
-export async function showValue(main, {key, by}, signal) {
+export async function showValue(main, { key, by }, signal) {
   if (!key) return location.replace(address("keys"));
   const goBack = () => returnToList(key.slice(0, key.lastIndexOf(by || "/") + 1), by);
   const title = [
     el("div.trail", withShortcut("Escape", button("Back", goBack, "back")), crumbs(key, by)),
-    el("div.name", el("h1.key", showKey(key)), copyKeyButton(key))];
+    el("div.name", el("h1.key", showKey(key)), copyKeyButton(key)),
+  ];
 
   async function edit() {
     const value = await read(key, EDIT_BYTES, signal);
@@ -281,18 +373,21 @@ export async function showValue(main, {key, by}, signal) {
     main.querySelector("textarea:enabled, input").focus();
   }
 
-  function askToDelete({revision}) {
-    ask("Delete this key?",
+  function askToDelete({ revision }) {
+    ask(
+      "Delete this key?",
       el("p", el("code", showKey(key, 200)), " will be deleted permanently."),
-      el("button.danger", "Delete"), async () => {
-        const headers = {"If-Match": `"${revision}"`};
-        await request("kv", {key64: key}, {method: "DELETE", headers}).catch(async (error) => {
+      el("button.danger", "Delete"),
+      async () => {
+        const headers = { "If-Match": `"${revision}"` };
+        await request("kv", { key64: key }, { method: "DELETE", headers }).catch(async (error) => {
           if (error.status !== 412) throw error;
           await view();
           throw new Error("Not deleted, because the key has changed. Check its new value first.");
         });
         if (!signal.aborted) goBack();
-      });
+      },
+    );
   }
 
   function askForName(verb) {
@@ -301,7 +396,7 @@ export async function showValue(main, {key, by}, signal) {
     ask(`${verb} this key`, input, el("button.primary", verb), async () => {
       const newKey = readKey(input.value);
       await copyKey(key, newKey, verb === "Rename");
-      if (!signal.aborted) location.replace(address("value", {key: newKey, by}));
+      if (!signal.aborted) location.replace(address("value", { key: newKey, by }));
     });
   }
 
@@ -311,25 +406,29 @@ export async function showValue(main, {key, by}, signal) {
       fill(main, title, empty("There is no such key", may("write") && button("Create it", edit)));
       return;
     }
-    fill(main, title, el("div.bar", drawFacts(value), el("div.group",
-      may("write") && button("Edit", edit, "primary"), copyValueButton(key, value),
+    const tools = el(
+      "div.group",
+      may("write") && button("Edit", edit, "primary"),
+      copyValueButton(key, value),
       button("Download", () => download(key)),
       may("write") && button("Rename…", () => askForName("Rename")),
       may("write") && button("Duplicate…", () => askForName("Duplicate")),
-      may("write") && button("Delete…", () => askToDelete(value), "risky"))), drawContent(value));
-    if (!main.contains(document.activeElement)) main.focus({preventScroll: true});
+      may("write") && button("Delete…", () => askToDelete(value), "risky"),
+    );
+    fill(main, title, el("div.bar", drawFacts(value), tools), drawContent(value));
+    if (!main.contains(document.activeElement)) main.focus({ preventScroll: true });
   }
 
   fill(main, title);
   await view();
 }
 
-export async function showNew(main, {prefix, by}) {
+export async function showNew(main, { prefix, by }) {
   const input = keyInput("Key", prefix, "Key (write any byte like \\x00)");
-  const saved = el("p.notice", {role: "status", hidden: true});
+  const saved = el("p.notice", { role: "status", hidden: true });
   const done = (key) => {
-    if (may("read")) location.replace(address("value", {key, by}));
-    else fill(saved, "Saved ", el("code", showKey(key, 200))).hidden = false;
+    if (may("read")) location.replace(address("value", { key, by }));
+    else reveal(saved, "Saved ", el("code", showKey(key, 200)));
   };
   const cancel = () => returnToList(prefix, by);
   const editor = drawEditor(() => readKey(input.value), ABSENT, done, cancel);

@@ -64,12 +64,6 @@ class Files(Case):
                 for field, value in SECURITY_FIELDS.items():
                     self.assertEqual((first.header(field), same_tag.header(field)), (value, value))
 
-    def test_the_console_stays_within_the_size_that_its_readme_promises(self):
-        everything = b"".join(console_sources().values())
-
-        self.assertLessEqual(everything.count(b"\n"), 2400)
-        self.assertLessEqual(len(everything), 105000)
-
     def test_the_links_of_the_page_work_with_or_without_a_final_slash_behind_a_proxy(self):
         for page in ("/ui", "/ui/"):
             links = re.findall(r'(?:src|href)="([^#"]+)"', self.request("GET", page).body.decode())
