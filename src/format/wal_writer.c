@@ -1,7 +1,7 @@
 /*
  * A frame is built in one buffer and written with one call. If the preallocated part of the file is
  * too short for it, zeros are appended first. A full disk is therefore noticed before any byte of
- * the frame is written. Readers take zeros for the end of the log, so a partial zero-fill does no
+ * the frame is written. Readers take zeros for the end of the WAL, so a partial zero-fill does no
  * harm.
  */
 #include "format/wal_writer.h"
@@ -20,7 +20,7 @@
 #define MMAP_AFTER_FRAMES 64u                   /* frames without a sync before mmap is used */
 #define FRAME_KEEP_BYTES_MAX (4u << 20)         /* a larger frame buffer is freed, not reused */
 
-/* Preallocation for small frames that are synced one by one. See "Size of the log" in
+/* Preallocation for small frames that are synced one by one. See "Size of the WAL" in
  * engine/wal/README.md. */
 #define SYNCED_FRAME_BYTES_MAX 512u
 #define SYNCED_PIECE_BYTES 4096u

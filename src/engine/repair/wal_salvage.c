@@ -52,7 +52,7 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
                        "writes are missing from the WAL, and were not flushed to a table"));
 
     /* On a full disk, the tables may have dropped keys that batches up to needed_sequence delete or
-     * replace. If such a batch is lost, that part of its effect remains. See "A log that the tables
+     * replace. If such a batch is lost, that part of its effect remains. See "A WAL that the tables
      * need" in recovery/README.md. */
     const bool loses_writes = log->damage.size > 0 && is_loss;
     const bool splits_batches =

@@ -183,7 +183,7 @@ static enum varve_status end_classify(const struct wal_replay *replay, struct wa
 
     /* On a full disk, tables may have dropped entries that later writes in the WAL replace or
      * delete. The manifest then records the newest such write (needed_sequence), and the WAL must
-     * reach it. See "A log that the tables need" in recovery/README.md. */
+     * reach it. See "A WAL that the tables need" in recovery/README.md. */
     if (reader->segment_id == replay->state->last_segment &&
         wal_replay_last_sequence(replay) < replay->state->needed_sequence)
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,

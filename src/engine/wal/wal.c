@@ -211,7 +211,7 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
 #define ZERO_STEP_FREE_FRACTION 16u
 
 /* A segment counts as long when it exceeds all three limits below: an age, a quarter of the tables'
- * size, and a minimum size. See "Size of the log" in README.md. */
+ * size, and a minimum size. See "Size of the WAL" in README.md. */
 #define LONG_US ((uint64_t)4000000)
 #define LONG_TABLES_FRACTION 4u
 #define LONG_BYTES_MIN ((uint64_t)4 << 20)
