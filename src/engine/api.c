@@ -1,6 +1,7 @@
 /*
- * Public functions that only check their arguments and call a part of the store. Those for reads
- * and statistics are in api_read.c and stats.c.
+ * The public functions for writes, time, flushes, compactions, backups, the change feed and
+ * replicas. Most only check their arguments and call a part of the store. Those for reads and
+ * statistics are in api_read.c and stats.c.
  */
 #include <varve/async.h>
 #include <varve/backup.h>

@@ -1,6 +1,6 @@
 /*
  * The lock distinguishes a directory that is being created from one that a crash left. The marker
- * file distinguishes that from an unrelated directory of the same name, which loses nothing.
+ * file distinguishes that from an unrelated directory of the same name, which must not be removed.
  */
 #include "engine/backup/staged_dir.h"
 

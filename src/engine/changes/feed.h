@@ -1,7 +1,7 @@
 /*
  * engine/changes/feed.h: what the subscribers and watches of a store share: one reader of new
  * commits, which wakes them, the chunks that it has read lately, and the decision to keep flushed
- * log. Read README.md first. Thread safe.
+ * WAL segments. Read README.md first. Thread safe.
  */
 #ifndef ENGINE_CHANGES_FEED_H
 #define ENGINE_CHANGES_FEED_H

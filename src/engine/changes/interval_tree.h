@@ -1,6 +1,6 @@
 /*
  * engine/changes/interval_tree.h: finds, among many ranges of keys, one that a change touches. Each
- * operation takes logarithmic time and no memory. Not thread safe.
+ * operation takes logarithmic time, and allocates no memory. Not thread safe.
  */
 #ifndef ENGINE_CHANGES_INTERVAL_TREE_H
 #define ENGINE_CHANGES_INTERVAL_TREE_H

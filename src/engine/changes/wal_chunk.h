@@ -1,5 +1,5 @@
 /*
- * engine/changes/wal_chunk.h: reads consecutive commits from the log into memory. A read holds no
+ * engine/changes/wal_chunk.h: reads consecutive commits from the WAL into memory. A read holds no
  * lock. Thread safe.
  */
 #ifndef ENGINE_CHANGES_WAL_CHUNK_H

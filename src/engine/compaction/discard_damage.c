@@ -1,4 +1,5 @@
-/*
+/* A table is replaced in four steps:
+ *
  * 1. Read the file once, and find its intact blocks without the index. Between them lie the gaps.
  * 2. For each key of an older table that may have had an entry in a gap, make a tombstone with the
  *    sequence after that of the older entry.

@@ -1,6 +1,6 @@
 /*
- * engine/compaction/discard_damage.h: gives up what cannot be read in a quarantined table, without
- * letting older values through. See "Discarding damage" in README.md.
+ * engine/compaction/discard_damage.h: drops the unreadable parts of a quarantined table, without
+ * making older values visible again. See "Discarding damage" in README.md.
  *
  * Losses are collected in a `struct buf`, in a form that only discard_losses_each reads.
  */

@@ -1,5 +1,5 @@
 /* engine/compaction/manual.h: flushes and compactions that callers request. Compactions wait in a
- * bounded queue, and the jobs of background_scheduler.h execute them one after the other. This file
+ * bounded queue, and the compaction jobs (jobs/jobs.c) execute them one after the other. This file
  * only queues requests and waits for them. */
 #ifndef ENGINE_COMPACTION_MANUAL_H
 #define ENGINE_COMPACTION_MANUAL_H

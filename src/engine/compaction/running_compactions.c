@@ -1,4 +1,4 @@
-/* Few compactions run at a time, so a list is enough. */
+/* Few compactions run at a time, so a small unsorted array is enough. */
 #include "engine/compaction/running_compactions.h"
 
 void running_compactions_init(struct running_compactions *compactions, struct core *core,

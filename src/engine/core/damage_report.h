@@ -1,6 +1,7 @@
 /*
- * engine/core/damage_report.h: tells the operator what damage has cost: findings, and the reports
- * in the store's folder lost/. Recovery, repair and the discarding of tables all report this way.
+ * engine/core/damage_report.h: tells the operator what is damaged and what is lost. It formats
+ * findings, and writes reports to the store's folder lost/. Recovery, repair and the discarding of
+ * tables all report this way.
  */
 #ifndef ENGINE_CORE_DAMAGE_REPORT_H
 #define ENGINE_CORE_DAMAGE_REPORT_H

@@ -1,6 +1,6 @@
 /*
- * A restore or crash skips at most a fraction of the remaining sequence numbers, so skipping never
- * exhausts them. See "Revisions after going back in time" in README.md.
+ * The open after a copy or a crash skips at most a fraction of the remaining sequence numbers, so
+ * skipping never exhausts them. See "Revisions after going back in time" in README.md.
  */
 #include "engine/core/revision_bump.h"
 

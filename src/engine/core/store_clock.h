@@ -1,7 +1,8 @@
 /*
  * engine/core/store_clock.h: store time, which determines when keys expire. It runs at the speed of
  * real time and never goes back, whatever happens to the wall clock. It may follow the wall clock's
- * forward jumps, though. See "Store time" in README.md. Thread safe.
+ * forward jumps, though. This file also has the clock of a replica, and converts expiries. See
+ * "Store time" in README.md. Thread safe.
  */
 #ifndef ENGINE_CORE_STORE_CLOCK_H
 #define ENGINE_CORE_STORE_CLOCK_H

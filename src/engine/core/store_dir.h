@@ -1,6 +1,7 @@
 /*
  * engine/core/store_dir.h: the directory of an open store. It is accessed by descriptor, so
- * renaming it does no harm. It is locked, so that nobody else opens it.
+ * renaming it does no harm. It is locked, so that nobody else opens it. This file also lists the
+ * files of a store, and removes a closed store.
  */
 #ifndef ENGINE_CORE_STORE_DIR_H
 #define ENGINE_CORE_STORE_DIR_H

@@ -1,6 +1,6 @@
 /*
- * engine/jobs/jobs.h: what the background jobs do: flushes, compactions and work on the log.
- * When they run is decided in background_scheduler.h.
+ * engine/jobs/jobs.h: what the background jobs do: flushes, compactions, sweeps, samples of garbage
+ * and work on the WAL. core/background_scheduler.h decides when they run.
  */
 #ifndef ENGINE_JOBS_JOBS_H
 #define ENGINE_JOBS_JOBS_H

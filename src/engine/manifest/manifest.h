@@ -1,5 +1,5 @@
 /*
- * engine/manifest/manifest.h: the structure of the store (tables, log segments, counters) in
+ * engine/manifest/manifest.h: the structure of the store (tables, WAL segments, counters) in
  * memory, and its durable edits.
  */
 #ifndef ENGINE_MANIFEST_MANIFEST_H

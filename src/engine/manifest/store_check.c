@@ -1,4 +1,6 @@
-/* Without CURRENT, the only store files allowed are the leftovers of an interrupted creation. */
+/* The checks follow the order in which a store is opened: CURRENT, the manifest, and the WAL
+ * segments and tables that it names. A directory without CURRENT counts as damaged, unless it has
+ * no store files or only the leftovers of an interrupted creation. */
 #include "engine/manifest/store_check.h"
 
 #include <assert.h>

@@ -51,10 +51,6 @@ MUST_CHECK enum varve_status store_check_segment(const struct store_files *files
  * so, so a missing one is no damage. */
 size_t store_check_kept(const struct store_files *files, const struct manifest_state *state);
 
-/*
- * Checks that the tables of a version exist.
- */
-
 /* Checks that each table's file exists and has the right length, and that its footer contains the
  * table's id, except for tables in quarantine. Reads nothing else. VARVE_CORRUPT (the error names
  * the file), VARVE_UNSUPPORTED, VARVE_NO_FILES, VARVE_IO. */

@@ -1,6 +1,7 @@
 /*
  * engine/picker/compaction_units.h: helpers for the leveled and tiered pickers. They find atomic
- * compaction units and build plans. A table is "wanted" if policy_wants accepts it. Pure.
+ * compaction units and build plans. A table is "wanted" if policy_wants accepts it. Nothing here
+ * does I/O or takes a lock.
  */
 #ifndef ENGINE_PICKER_COMPACTION_UNITS_H
 #define ENGINE_PICKER_COMPACTION_UNITS_H

@@ -1,4 +1,5 @@
-/* The entry point of planning. Chooses the picker by whether the version has damaged tables. */
+/* The entry point of planning: compaction_plan_make asks the pickers in the order of their
+ * priority, until one has a plan. The rest of this file plans around damaged tables. */
 #include "engine/picker/pickers.h"
 
 #include <assert.h>

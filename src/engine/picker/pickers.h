@@ -1,6 +1,7 @@
 /*
- * engine/picker/pickers.h: the pickers, lowest first. Each takes a version and a policy, and fills
- * a plan (plan.h). Others call compaction_plan_make, which picks among them. Pure.
+ * engine/picker/pickers.h: declares the pickers, grouped by source file. Each takes a version and a
+ * policy, and fills a plan (plan.h). Code outside this folder calls compaction_plan_make, which
+ * chooses among them. None does I/O or takes a lock.
  */
 #ifndef ENGINE_PICKER_PICKERS_H
 #define ENGINE_PICKER_PICKERS_H

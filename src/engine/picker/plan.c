@@ -1,6 +1,6 @@
 /*
  * Levels, runs and key ranges of the tables decide which compactions may run at the same time, and
- * what they may drop.
+ * what they may drop. This file also computes the compaction debt, by which writes are slowed down.
  */
 #include "engine/picker/plan.h"
 

@@ -1,7 +1,7 @@
 /*
  * engine/picker/plan.h: compaction plans, and the policy that guides the picker. Planning
- * is a pure function of a version and a policy, so a script can test it. picker/pickers.h makes
- * plans.
+ * is a pure function of a version and a policy, so it can be tested without a store.
+ * picker/pickers.h makes plans.
  *
  * There are two styles. *Leveled*, as in LevelDB: below level 0 each level is one run, and
  * `level_multiplier` times as large as the one above. If a level is too large, one of its tables is

@@ -4,8 +4,9 @@
  * tiers exceed their share of the last level, the deepest tier, which is the oldest, is compacted
  * into the last level, beginning with the unit that has the highest proportion of new data.
  *
- * Under a lasting load the tiers always exceed that share. So a tier's runs also have a soft limit,
- * from which they are merged first, and a hard limit, at which the tier takes no further run.
+ * Under a sustained load the tiers always exceed that share. So a tier's runs also have a soft
+ * limit, from which they are merged first, and a hard limit, at which the tier takes no further
+ * run.
  *
  * Plans preserve the age order of entries. A level-0 plan includes all overlapping runs. A plan for
  * a unit includes all tables in its range from the unit's levels. So the inputs hold consecutive

@@ -1,6 +1,6 @@
-/* Nothing searches for a key during log replay, so the entries need not be sorted all the time.
- * Inserting into a tree of a gibibyte costs several cache misses per entry. Instead, entries are
- * appended, and at the end an array of {number, pointer} is sorted.
+/* Nothing searches for a key during the replay of the WAL, so the entries need not be sorted all
+ * the time. Inserting into a tree of a gibibyte costs several cache misses per entry. Instead,
+ * entries are appended, and at the end an array of {number, pointer} is sorted.
  *
  * The number holds the 7 bytes of the user key that follow the common prefix of the keys being
  * sorted, padded with zeros. Its last byte is the key's length after that prefix, capped at 8. So

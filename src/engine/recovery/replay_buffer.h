@@ -1,7 +1,7 @@
 /*
- * engine/recovery/replay_buffer.h: collects log entries in log order and sorts them once at the
- * end. Large values stay in the log file until they are needed. This file changes nothing on disk.
- * Not thread safe.
+ * engine/recovery/replay_buffer.h: collects the entries of the WAL in the order in which they were
+ * written, and sorts them once at the end. Large values stay in their segment until they are
+ * needed. This file changes nothing on disk. Not thread safe.
  */
 #ifndef ENGINE_RECOVERY_REPLAY_BUFFER_H
 #define ENGINE_RECOVERY_REPLAY_BUFFER_H

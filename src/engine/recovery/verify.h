@@ -1,6 +1,6 @@
 /*
- * engine/recovery/verify.h: variants of varve_verify that take an environment, for directories that
- * nobody else is using.
+ * engine/recovery/verify.h: checks the files of a store that is not open, such as a backup, and
+ * changes none. These are the parts of varve_verify, with an environment as an argument.
  */
 #ifndef ENGINE_RECOVERY_VERIFY_H
 #define ENGINE_RECOVERY_VERIFY_H

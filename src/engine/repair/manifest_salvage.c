@@ -74,7 +74,7 @@ static int id_compare(const void *a, const void *b)
     return (x->file_id > y->file_id) - (x->file_id < y->file_id);
 }
 
-static int trace_compare(const void *a, const void *b)
+static int record_compare(const void *a, const void *b)
 {
     const struct salvaged_table_info *x = a, *y = b;
     int by_id = id_compare(a, b);
@@ -87,7 +87,7 @@ static void tables_sort(struct buf *tables)
     struct salvaged_table_info *all = (struct salvaged_table_info *)(void *)tables->data;
     size_t count = tables->size / sizeof *all, kept = 0;
     if (count > 0)
-        qsort(all, count, sizeof *all, trace_compare);
+        qsort(all, count, sizeof *all, record_compare);
     for (size_t i = 0; i < count; i++)
         if (i + 1 == count || all[i].file_id != all[i + 1].file_id)
             all[kept++] = all[i];

@@ -1,5 +1,5 @@
-/* A repair decides how far the manifest can be trusted, reads the tables and the log, and writes
- * all new files to a staging directory (the stage). The store itself changes only when the stage is
+/* A repair decides how far the manifest can be trusted, reads the tables and the WAL, and writes
+ * all new files to a staging directory. The store itself changes only when those files are
  * complete. */
 #include "engine/repair/repair.h"
 
@@ -285,7 +285,7 @@ static enum varve_status job_run(struct repair_job *job)
     return status;
 }
 
-/* Writes the new files to the stage and marks the store as under repair. */
+/* Writes the new files to the staging directory, and marks the store as under repair. */
 static enum varve_status job_run_and_commit(struct repair_job *job, struct repair_staging *staging)
 {
     job->env = staging->env;
@@ -296,7 +296,7 @@ static enum varve_status job_run_and_commit(struct repair_job *job, struct repai
     if (status == VARVE_OK)
         return repair_staging_commit(staging, buf_slice(&job->report));
     enum varve_status cleared = repair_staging_clear(staging);
-    (void)cleared; /* on failure, the next repair clears the stage */
+    (void)cleared; /* on failure, the next repair clears the directory */
     return status;
 }
 
@@ -326,7 +326,7 @@ enum varve_status store_repair(struct env *env, const char *path,
     }
 
     if (ret_result->was_damaged && options->mode == REPAIR_DRY_RUN) {
-        if (!is_resumed) /* without a stage, the job only reports */
+        if (!is_resumed) /* without a staging directory, the job only reports */
             status = job_run(&job);
     } else if (ret_result->was_damaged) {
         /* Build the new store in a staging directory, and then swap it with the old files. */

@@ -1,7 +1,6 @@
 /*
- * engine/repair/staging_dir.h: manages the directory in which a repair writes its files (the
- * stage), and swaps those files with the originals. Not thread safe. All calls return the errors of
- * the environment.
+ * engine/repair/staging_dir.h: manages the directory in which a repair writes its files, and swaps
+ * those files with the originals. Not thread safe. All calls return the errors of the environment.
  */
 #ifndef ENGINE_REPAIR_STAGING_DIR_H
 #define ENGINE_REPAIR_STAGING_DIR_H
@@ -19,7 +18,7 @@ struct repair_staging {
 /* Creates the staging directory if needed. Call repair_staging_close even if this call fails. */
 MUST_CHECK enum varve_status repair_staging_open(struct repair_staging *staging,
                                                  const struct store_dir *home);
-/* Removes the directory if it is empty. A zeroed stage is allowed. */
+/* Removes the directory if it is empty. A zeroed struct is allowed. */
 void repair_staging_close(struct repair_staging *staging);
 
 /* Removes all staged files. Not allowed between repair_staging_commit and repair_staging_install.

@@ -27,7 +27,7 @@ bool increment_is_valid(const struct varve_batch *batch)
                                         batch->bytes.data[BATCH_HEADER_BYTES] == ENTRY_PUT);
 }
 
-/* A key before the sum, even if it has expired. */
+/* A key before the increment, even if it has expired. */
 struct counter {
     struct key_state state;
     bool is_number;

@@ -1,6 +1,7 @@
 /*
- * engine/replica/counter_increment.h: the batches whose value the applier computes. See
- * "Increments" in README.md.
+ * engine/replica/counter_increment.h: increments, which are batches that add an amount to a key's
+ * decimal value. The new value is computed when the batch is applied. See "Increments" in
+ * README.md.
  */
 #ifndef ENGINE_REPLICA_COUNTER_INCREMENT_H
 #define ENGINE_REPLICA_COUNTER_INCREMENT_H

@@ -8,7 +8,8 @@
  * The limits apply to all shards together. If they are exceeded, unpinned tables are closed by the
  * CLOCK algorithm: a hand moves through the shards and their handles, and closes a table that was
  * not used since the hand last passed. So a hit changes no list. The memory limit is only checked
- * when a table is opened, and now and then while partitioned ones are used.
+ * when a table is opened, when a write needs memory, and now and then while partitioned tables are
+ * used.
  *
  * To switch between resident and partitioned, a table is closed and reopened, so its sstable_reader
  * never changes while in use. "Index and filter" in README.md has the rules.

@@ -2,8 +2,8 @@
  * engine/table/table_cache.h: a cache of open tables, limited in number and in memory. Eviction is
  * approximately LRU. Tables in use are never closed, so the limits may be exceeded. While there is
  * room, a table keeps its whole index and filter in memory (resident). Otherwise it loads parts of
- * them on demand (partitioned); see sstable_reader.h. The cache never writes or removes a file.
- * Thread safe.
+ * them on demand (partitioned); see sstable_reader.h. The cache never writes or removes a file, and
+ * is thread safe. This header also declares the iterator over a run (run_iterator.c).
  */
 #ifndef ENGINE_TABLE_TABLE_CACHE_H
 #define ENGINE_TABLE_TABLE_CACHE_H

@@ -1,6 +1,7 @@
 /*
- * engine/table/table_open.h: opens the file of a table that the manifest names, and verifies it
- * against its record there. It caches nothing. Thread safe, except where noted.
+ * engine/table/table_open.h: opens the file of a table that the manifest names, and checks it
+ * against its record there. It can also verify every block of a table. It caches nothing. Thread
+ * safe, except where noted.
  */
 #ifndef ENGINE_TABLE_TABLE_OPEN_H
 #define ENGINE_TABLE_TABLE_OPEN_H

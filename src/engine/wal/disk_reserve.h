@@ -37,7 +37,7 @@ void reserve_open(struct reserve *reserve);
 
 /* Frees space for deletes and jobs that failed on a full disk: removes the kept and spare WAL
  * segments or, if that frees nothing, the reserve. True if another attempt is worthwhile. The
- * caller may hold wal.next.lock and the locks before it in the lock order, but no others. */
+ * caller may hold wal.lock and wal.full.lock, but no other lock. */
 bool reserve_free_space(struct reserve *reserve);
 
 /* Returns the free space, plus what removing the reserve and the kept and spare segments would

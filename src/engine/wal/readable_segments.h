@@ -1,7 +1,7 @@
 /*
- * engine/wal/readable_segments.h: the segments that subscribers can read, and the revisions in
- * each. First come the kept ones, which are flushed, then the live ones. Their ids have no gap. See
- * "What is kept" in engine/changes/README.md. Thread safe.
+ * engine/wal/readable_segments.h: the list of WAL segments that subscribers can read, and the
+ * revisions in each. First come the kept ones, which are flushed, then the live ones. Their ids
+ * have no gap. See "What is kept" in engine/changes/README.md. Thread safe.
  */
 #ifndef ENGINE_WAL_READABLE_SEGMENTS_H
 #define ENGINE_WAL_READABLE_SEGMENTS_H

@@ -1,5 +1,5 @@
 /*
- * engine/wal/replay_reader.h: reads the batches of a store's log, segment after segment, and says
+ * engine/wal/replay_reader.h: reads the batches of a store's WAL, segment after segment, and says
  * whether a segment is damaged or ends in a torn tail. Recovery, verification and repair share
  * these rules. Changes nothing on disk.
  */

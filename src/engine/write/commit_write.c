@@ -1,6 +1,6 @@
 /*
  * A frame that was not written completely damages its segment. Then the segment is sealed after the
- * last complete frame, so that the outcome is known, and the log continues in the next one.
+ * last complete frame, so that the outcome is known, and the WAL continues in the next one.
  */
 #include "engine/write/commit_write.h"
 

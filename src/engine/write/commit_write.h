@@ -1,6 +1,6 @@
 /*
- * engine/write/commit_write.h: writes commit groups to the log and the memtable of a store, and
- * publishes them.
+ * engine/write/commit_write.h: writes commit groups to the WAL and the memtable of a store, and
+ * publishes them. It is the store's implementation of struct commit_env.
  */
 #ifndef ENGINE_WRITE_COMMIT_WRITE_H
 #define ENGINE_WRITE_COMMIT_WRITE_H

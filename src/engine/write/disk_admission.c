@@ -1,4 +1,5 @@
-/* The functions stand in the order in which a commit group meets them. */
+/* A commit group is first admitted or refused. Then its WAL segment is extended. If that finds no
+ * space, disk_admission_free_locked frees some, and write_controller.c tries again. */
 #include "engine/write/disk_admission.h"
 
 #include "base/minmax.h"
