@@ -8,7 +8,7 @@
  *   ENTRY_PUT has the stored form of put_encoding.h as its value.
  *   ENTRY_DELETE_RANGE has its start as the key and its end as the value; both may be empty.
  *
- * A batch contains neither a sequence nor the time of its commit; the frame of the log has both.
+ * A batch contains neither a sequence nor the time of its commit; its frame in the WAL has both.
  */
 #ifndef FORMAT_BATCH_CODEC_H
 #define FORMAT_BATCH_CODEC_H

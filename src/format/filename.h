@@ -9,7 +9,7 @@
  *   LIVE, LIVE.tmp     tells a repair which files are obsolete; LIVE.tmp is the next LIVE
  *
  * Ids are decimal with at least six digits, zero-padded only up to six, from 1 to 2^63 - 1. WAL
- * segments are numbered from 1 without gaps; all other files share one counter.
+ * segments are numbered from 1 without gaps; manifests and tables share one counter.
  */
 #ifndef FORMAT_FILENAME_H
 #define FORMAT_FILENAME_H

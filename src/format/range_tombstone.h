@@ -3,7 +3,7 @@
  *
  *   tombstone: start, end (each varint length, bytes; empty if open), sequence (varint)
  *
- * Several tombstones are kept and passed as their encodings, one after the other. Pure.
+ * Several tombstones are kept and passed as their encodings, one after the other.
  */
 #ifndef FORMAT_RANGE_TOMBSTONE_H
 #define FORMAT_RANGE_TOMBSTONE_H
