@@ -1,4 +1,5 @@
-/* Defaults are parsed like any other value, so a wrong table fails on every command line. */
+/* Parses flags and their values. A default is parsed like any other value, so an invalid one in a
+ * table of flags is noticed at once. */
 #include "base/command_line_flags.h"
 
 #include <ctype.h>

@@ -1,5 +1,5 @@
 /*
- * base/minmax.h: the smaller and the larger of two numbers. Pure.
+ * base/minmax.h: the smaller and the larger of two numbers, and saturating subtraction.
  */
 #ifndef BASE_MINMAX_H
 #define BASE_MINMAX_H

@@ -1,6 +1,6 @@
 /*
  * What root does in the directories of other users. The owner of a store can replace any of its
- * files by a link to a file of root, and waits for root to run a repair that copies it. So:
+ * files by a link to a file of root, and then wait for root to run a repair that copies it. So:
  *
  * 1. Root opens and creates the files of another user's directory as that user, and never through a
  *    symbolic link. The kernel then refuses a hard link to root's file, and new files belong to the

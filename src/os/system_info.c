@@ -1,4 +1,4 @@
-/* Nothing is cached, so a file that appears later is found. */
+/* Each call asks the system anew. Nothing is cached, so a file that appears later is found. */
 #include "os/system_info.h"
 
 #include <arpa/inet.h>

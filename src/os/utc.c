@@ -1,4 +1,4 @@
-/* A time needs its zone: whoever restores at night should not have to guess which one is meant. */
+/* The parser refuses a time without a zone, so that nobody has to guess which zone is meant. */
 #include "os/utc.h"
 
 #include <stdio.h>

@@ -2,9 +2,9 @@
  * By default glibc keeps much freed memory: it has up to 8 arenas per core, each with its own free
  * areas, and after a large allocation was freed, later allocations of that size are no longer
  * mapped separately. heap_set_up changes that. Large allocations (chunks of memtables, request
- * bodies, buffers of table writers) are always mapped, and unmapped when freed. Free memory at the
- * end of a heap goes back to the system once it exceeds a fixed threshold. There are only a few
- * arenas. Small allocations come from per-thread caches anyway.
+ * bodies, buffers of table writers) are mapped from a fixed size on, and unmapped when freed. Free
+ * memory at the end of a heap goes back to the system once it exceeds a fixed threshold. There are
+ * only a few arenas. Small allocations come from per-thread caches anyway.
  */
 #include "os/memory/heap.h"
 

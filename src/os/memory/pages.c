@@ -1,4 +1,4 @@
-/* See os/memory/pages.h. */
+/* Maps large allocations with mmap, and keeps a few freed buffers for reuse. */
 #include "os/memory/pages.h"
 
 #include <stdatomic.h>
