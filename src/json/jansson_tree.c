@@ -1,4 +1,5 @@
-/* What jansson leaves to its callers: NUL bytes, large numbers, and text that is not UTF-8. */
+/* This file handles what jansson leaves to its callers: NUL bytes, large numbers, and text that is
+ * not UTF-8. */
 #include "json/jansson_tree.h"
 
 #include <assert.h>

@@ -1,4 +1,4 @@
-/* tests/fuzz/fuzz_scanner.c compares all of this with jansson. */
+/* tests/fuzz/fuzz_scanner.c checks that this scanner agrees with jansson. */
 #include "json/scanner.h"
 
 #include <jansson.h>

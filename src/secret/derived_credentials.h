@@ -1,8 +1,8 @@
 /*
- * secret/derived_credentials.h: the certificates, keys and tokens that a node derives from the
- * cluster's secret at its start. They are files in memory (memfd_create), so no key is ever on a
- * disk, and a full disk does not prevent a start. Their paths work in this process, and in a child
- * that inherits the descriptors. Immutable, and thread safe.
+ * secret/derived_credentials.h: the certificates, keys and tokens that a single server or a node
+ * derives from the secret at its start. They are files in memory (memfd_create), so no key is ever
+ * on a disk, and a full disk does not prevent a start. Their paths work in this process, and in a
+ * child that inherits the descriptors. Immutable, and thread safe.
  */
 #ifndef SECRET_DERIVED_CREDENTIALS_H
 #define SECRET_DERIVED_CREDENTIALS_H

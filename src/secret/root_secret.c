@@ -1,6 +1,7 @@
 /*
- * Everything is derived as HMAC-SHA-256 of a label under the secret. GnuTLS imports a private key
- * only together with its public half, so Nettle, on which GnuTLS stands, computes that.
+ * The tokens and the keys of the CAs are each the HMAC-SHA-256 of a label under the secret. GnuTLS
+ * imports a private key only together with its public half, so Nettle, the library beneath GnuTLS,
+ * computes that.
  *
  * The functions that return an int return a result code of GnuTLS, which is negative on failure.
  */

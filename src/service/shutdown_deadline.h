@@ -1,7 +1,6 @@
 /*
  * service/shutdown_deadline.h: ends the process if it does not stop in time because a disk does not
  * respond. That is as safe as a crash, because all acknowledged writes are in the write-ahead log.
- * This module depends only on the service's logger.
  */
 #ifndef SERVICE_SHUTDOWN_DEADLINE_H
 #define SERVICE_SHUTDOWN_DEADLINE_H

@@ -1,4 +1,5 @@
-/* A setting that is "auto" has the value 0. config/guides/tuning.md states each rule. */
+/* A setting that is "auto" has the value 0 until it is resolved. config/guides/tuning.md states the
+ * rule for each setting. */
 #include "service/config/auto_settings.h"
 
 #include "base/minmax.h"

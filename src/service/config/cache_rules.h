@@ -1,6 +1,6 @@
 /*
- * service/config/cache_rules.h: parses the setting `cache`, a list with commas. Each rule has a
- * prefix, and after blanks a size, a time to live, or both:
+ * service/config/cache_rules.h: parses the setting `cache`, a comma-separated list of rules. Each
+ * rule has a prefix, and after blanks a size, a time to live, or both:
  *
  *     ccache/ 20GiB 14d, bazel/ 100GiB, tmp/ 1h
  *

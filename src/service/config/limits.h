@@ -1,7 +1,7 @@
 /*
- * service/config/limits.h: the limits of the HTTP interface that are not configurable, as constants
- * only. Configurable limits are in service/config/config.h, those of JSON bodies in json/limits.h,
- * and those of the store in varve/options.h.
+ * service/config/limits.h: the limits of the service that are not configurable, as constants only.
+ * Configurable limits are in service/config/config.h, those of JSON bodies in json/limits.h, and
+ * those of the store in varve/options.h.
  */
 #ifndef SERVICE_CONFIG_LIMITS_H
 #define SERVICE_CONFIG_LIMITS_H

@@ -1,6 +1,6 @@
 /*
- * service/config/machine_limits.h: what this machine offers to the settings that are "auto". Each
- * call asks the kernel. Thread safe.
+ * service/config/machine_limits.h: finds the cores, memory and file descriptors that the process
+ * may use, from which the "auto" settings are computed. Each call asks the kernel. Thread safe.
  */
 #ifndef SERVICE_CONFIG_MACHINE_LIMITS_H
 #define SERVICE_CONFIG_MACHINE_LIMITS_H

@@ -30,7 +30,7 @@ struct tls {
     struct buf certificate, key; /* contents of the files, with a NUL at the end */
     time_t expires_at;
 
-    struct mutex lock; /* a leaf lock, for the next two */
+    struct mutex lock; /* a leaf lock */
     uint8_t ticket_key[TICKET_KEY_BYTES] GUARDED;
     uint64_t ticket_key_until_ms GUARDED; /* uptime; 0: there is no key yet */
 };

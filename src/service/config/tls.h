@@ -1,6 +1,6 @@
 /*
- * service/config/tls.h: a certificate with its key, ready for use. It is not tied to a
- * connection. Thread safe.
+ * service/config/tls.h: the server's TLS certificate and private key, loaded once and shared by its
+ * connections. Thread safe.
  */
 #ifndef SERVICE_CONFIG_TLS_H
 #define SERVICE_CONFIG_TLS_H

@@ -165,7 +165,7 @@ struct meter {
     _Atomic uint64_t request_conflicts; /* attempts of requests that have lost to other writes */
     _Atomic uint64_t streams_started, stream_items;
     _Atomic uint64_t changes_sent;
-    _Atomic uint64_t subscribers_lost; /* streams that fell behind the log that is kept */
+    _Atomic uint64_t subscribers_lost;               /* streams that fell behind the retained WAL */
     _Atomic uint64_t scans_cut[CANCEL_REASON_COUNT]; /* cancelled scans, by reason */
     _Atomic uint64_t deferred[METER_OP_COUNT];       /* reads that ran on a worker */
     struct histogram latency_us[METER_OP_COUNT];

@@ -1,5 +1,5 @@
 /* A request whose client has gone is logged too. It may have written, and a client that gives up is
- * the usual end of a slow request. libmicrohttpd's memory is gone then. */
+ * the usual end of a slow request. By then libmicrohttpd has freed its memory for the request. */
 #include "service/http/request_log.h"
 
 #include <string.h>

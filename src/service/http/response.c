@@ -422,7 +422,7 @@ static void audit_response(struct exchange *exchange)
             .revision = exchange->committed_revision,
         }};
 
-    /* A client with a revoked token goes on asking for its keys, which may be secrets. */
+    /* A client with a revoked token continues to ask for its keys, which may be secrets. */
     if (exchange->has_problem && !config_logs_keys(&exchange->loop->settings->config))
         line.access.target = request_log_split_target(exchange, &line.key);
     audit_log_access(&exchange->loop->audit, exchange->loop->now_ms, &exchange->peer->address,

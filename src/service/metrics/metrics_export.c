@@ -1,4 +1,4 @@
-/* The table of all metrics, and the reading of those that the store has. */
+/* This file has the table of the plain counters and gauges, and reads the store's statistics. */
 #include "service/metrics/metrics_export.h"
 
 #include <stddef.h>
@@ -398,7 +398,7 @@ const struct metric metric_table[] = {
 const size_t metric_count = ARRAY_COUNT(metric_table);
 
 _Static_assert(AT(cluster) < AT(has_store) && AT(has_store) < AT(stats),
-               "metrics_figure_value relies on this order");
+               "metric_value relies on this order");
 
 const void *metric_value(const struct metric *metric, const struct metrics *metrics)
 {

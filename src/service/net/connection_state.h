@@ -136,7 +136,7 @@ struct shortage {
     bool of_streams;
     bool of_feed;
     bool of_tombstones;   /* range tombstones, which any stream's snapshot keeps alive */
-    uint64_t of_space_ms; /* since when the node cannot apply its log for lack of space; or 0 */
+    uint64_t of_space_ms; /* since when the node cannot apply entries for lack of space; or 0 */
 };
 
 /* Checks the time limits that apply while a connection is idle, receives a request or sends a

@@ -42,7 +42,7 @@ MUST_CHECK enum varve_status listener_open(const struct service_config *config, 
                                            struct varve_error *ret_error);
 
 /* Closes one of these sockets, so that its address can be bound again at once. A socket from
- * systemd goes on listening there, for the next varved. Thread safe. */
+ * systemd continues to listen there, for the next varved. Thread safe. */
 void listener_close(int fd);
 
 /* Lets the program that this process executes next inherit systemd's socket, if there is one. Only

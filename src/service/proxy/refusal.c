@@ -1,4 +1,5 @@
-/* The transaction has recorded the reason in the request's routing; this file words it. */
+/* The transaction has recorded the reason in the request's routing; this file turns that into a
+ * problem for the client. */
 #include "service/proxy/refusal.h"
 
 #include "service/state/node.h"

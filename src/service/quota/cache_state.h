@@ -1,6 +1,6 @@
 /*
- * service/quota/cache_state.h: what requests have to do with the prefixes that have a size: their
- * reads are remembered, and their puts wait while a cache is overfull. The evictor
+ * service/quota/cache_state.h: the state that requests share with the evictor. A cache is a prefix
+ * with a size. Reads of its keys are remembered, and puts wait while it is overfull. The evictor
  * (eviction/evictor.h) decides when that is. "Caches" in service/eviction/README.md explains the
  * design. Thread safe.
  */

@@ -1,4 +1,5 @@
-/* Only a command's name in the table and its keys are logged, so never a value or a password. */
+/* The log gets only a command's keys, and its name as the table of commands spells it. So it never
+ * gets a value or a password. */
 #include "service/resp/command_log.h"
 
 #include <assert.h>

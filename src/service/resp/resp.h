@@ -1,6 +1,6 @@
 /*
  * service/resp/resp.h: the Redis and line protocols for an event loop. It gives the sessions their
- * turns and commits their writes. It does not know what individual commands do.
+ * time slices and commits their writes. It does not know what individual commands do.
  */
 #ifndef SERVICE_RESP_RESP_H
 #define SERVICE_RESP_RESP_H

@@ -199,7 +199,7 @@ void session_audit(struct session *session, enum meter_denial denial, bool is_ad
 void session_audit_deletion(struct session *session, enum varve_status status, uint64_t revision);
 
 /* Notes that a command is refused because the server cannot serve it now. If that is a node which
- * is not ready, it closes the connection once it has answered all commands that have arrived. */
+ * is not ready, it closes the connection once it has replied to all commands that have arrived. */
 void session_note_unavailable(struct session *session);
 
 static inline struct varve_slice session_unread(const struct session *session)

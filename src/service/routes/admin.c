@@ -1,6 +1,7 @@
 /*
  * /admin/flush, /admin/compact and /admin/discard-damaged. Even starting a flush or a compaction
- * may block, so a worker does that, also if the client does not wait for the end.
+ * may block, so the event loop never does that. A low-priority worker does if the client waits for
+ * the end, and otherwise a writer.
  */
 #include "service/routes/routes.h"
 
@@ -48,7 +49,7 @@ static enum varve_status prepare_compact(struct exchange *exchange)
     return VARVE_OK;
 }
 
-/* run_flush and run_compact run on a worker thread. */
+/* run_flush and run_compact run on a worker or a writer. */
 static enum varve_status run_flush(struct exchange *exchange)
 {
     const struct admin_params *params = exchange->state;

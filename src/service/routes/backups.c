@@ -1,9 +1,10 @@
 /*
- * Workers make, list and remove backups, because that waits for a disk, and may take long. The
- * folder is always the configured one: the name in a request has no slash and no leading dot, so it
- * cannot refer to a path outside the folder. Names with the suffix of an unfinished backup are
- * refused, because the engine would remove such a backup. Details of folder errors go to the log,
- * not to the client.
+ * The routes of /admin/backup, /admin/backups and /offsite, and the download of files. Workers
+ * make, list and remove backups, because that waits for a disk, and may take long. The folder is
+ * always the configured one: the name in a request has no slash and no leading dot, so it cannot
+ * refer to a path outside the folder. Names with the suffix of an unfinished backup are refused,
+ * because the engine would remove such a backup. Details of folder errors go to the log, not to the
+ * client.
  */
 #include "service/routes/routes.h"
 

@@ -1,7 +1,7 @@
 /*
- * Get operations run before the commit, so that a batch whose response would be too large is
- * refused before anything is written. They read from one snapshot and from the batch's own earlier
- * writes.
+ * POST /kv/batch. Its get operations run before the commit, so that a batch whose response would be
+ * too large is refused before anything is written. They read from one snapshot and from the batch's
+ * own earlier writes.
  *
  * The client's checks are the transaction's first conditions. If one of them fails, the response is
  * a 412. If only the conditions of reads fail, the batch is executed again.

@@ -42,7 +42,7 @@ static enum exchange_outcome handle_file(struct exchange *exchange)
     if (status != VARVE_OK && !is_not_modified)
         return exchange_refuse(exchange);
 
-    /* A 304 needs the body too: it does not send it, but states its length. */
+    /* The body is not sent with a 304. */
     status = buf_append(&exchange->response.body, file->data, file->size);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);

@@ -1,5 +1,5 @@
 /* /health, /health/ready and /health/live. They need no token and are cheap, because load balancers
- * send them often. metrics/health.c finds out the state. */
+ * send them often. metrics/health.c determines the state. */
 #include "service/routes/routes.h"
 
 #include <varve/stats.h>

@@ -1,9 +1,9 @@
 /*
- * A page is read from one iterator, so it shows one snapshot. It ends after `limit` items, or
- * before the item that would exceed the byte limit. Pages are read by scanner threads, because
- * there may be any number of deleted keys between two items. Most pages need only one step. A page
- * that needs more takes one of the permits for long scans, and the part that is ready is charged
- * to the budget for responses.
+ * GET /kv/range, which responds with a page, a count or a stream. A page is read from one iterator,
+ * so it shows one snapshot. It ends after `limit` items, or before the item that would exceed the
+ * byte limit. Pages are read by scanner threads, because there may be any number of deleted keys
+ * between two items. Most pages need only one step. A page that needs more takes one of the permits
+ * for long scans, and the part that is ready is charged to the budget for responses.
  *
  * Long scans take turns. They end early when the client disconnects, when they exceed their time
  * limit, or when the server drains.

@@ -304,7 +304,7 @@ static enum exchange_outcome finish_change(struct exchange *exchange, enum varve
 /* Fills in what to change, from the request. After a failure the problem is set. */
 typedef enum varve_status read_change_fn(struct exchange *exchange, struct change_state *state);
 
-/* Reads a change of the managed tokens from the request with `read_change`, and has a worker make
+/* Reads a change of the managed tokens from the request with `read_change`, and has a writer make
  * it. finish_change then responds. */
 static enum exchange_outcome begin_change(struct exchange *exchange, read_change_fn *read_change)
 {

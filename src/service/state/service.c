@@ -1,4 +1,5 @@
-/* The limits of the shared resources are set here, from the settings and from the store. */
+/* This file publishes the store and the settings, and tracks write stalls. It also sets the limits
+ * of the shared resources, from the settings and from the store. */
 #include "service/state/service.h"
 
 #include <varve/db.h>
@@ -164,7 +165,7 @@ static void set_quota_limits(struct service *service, const struct settings *set
     const size_t responses = config->responses_in_flight_bytes;
     quotas_set_limit(quotas, RESOURCE_CHUNKS, responses);
 
-    /* An eighth is kept for small responses, or a few slow downloads could hold them all up. */
+    /* An eighth is kept for small responses, or a few slow downloads could delay them all. */
     quotas_set_limit(quotas, RESOURCE_SMALL_RESPONSES, responses / 8);
     quotas_set_limit(quotas, RESOURCE_RESPONSES, responses - responses / 8);
 }

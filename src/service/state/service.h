@@ -1,8 +1,8 @@
 /*
  * service/state/service.h: the state that all event loops and handlers share: the store, the
  * settings, the quotas. It has no per-request state. The server owns it. Apart from `mu`,
- * `managed`, `loaded`, `disk_space`, `backups`, `quotas` and `tombstones`, fields that are not
- * atomic do not change while an event loop runs.
+ * `managed`, `loaded`, `disk_space`, `caches`, `backups`, `quotas` and `tombstones`, fields that
+ * are not atomic do not change while an event loop runs.
  */
 #ifndef SERVICE_STATE_SERVICE_H
 #define SERVICE_STATE_SERVICE_H

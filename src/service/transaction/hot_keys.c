@@ -1,4 +1,5 @@
-/* The two words of a slot are not read together. A mixture only gives a wrong hint. */
+/* A slot's hash and deadline are not read atomically together. If they belong to different keys,
+ * the result is a wrong hint, which is harmless. */
 #include "service/transaction/hot_keys.h"
 
 #include "base/hash.h"

@@ -1,6 +1,6 @@
 /*
  * service/transaction/read_barrier.h: which barrier a request has to pass before it may read on a
- * node of a cluster. The scheduler submits that. For the thread that runs the request.
+ * node of a cluster. The scheduler submits the barrier. For the thread that runs the request.
  */
 #ifndef SERVICE_TRANSACTION_READ_BARRIER_H
 #define SERVICE_TRANSACTION_READ_BARRIER_H

@@ -439,8 +439,8 @@ static uint64_t unix_expiry_ms(struct varve_db *db, const struct transaction_wri
     return given_ms != 0 ? varve_expiry_unix_ms(db, given_ms) : 0;
 }
 
-/* Returns whether a pending put has expired already. It is judged at the same time as the keys of
- * the snapshot, if there is one. */
+/* Returns whether a pending put has expired already. Its expiry is compared with the snapshot's
+ * time, if there is a snapshot. */
 static bool has_expired(struct transaction *transaction, const struct transaction_write *write)
 {
     if (write->attributes.expires_at_ms == 0)

@@ -1,9 +1,9 @@
 /*
- * service/transaction/transaction.h: the transaction. Every protocol reads and writes the store
- * through it; README.md explains the design. Writes are kept in memory until the commit, and reads
- * see them. In a transaction that writes, every read becomes a condition of the commit (optimistic
- * concurrency control): after VARVE_CONFLICT it can be cleared and executed again. For one thread
- * at a time.
+ * service/transaction/transaction.h: a request's reads and writes, which commit atomically. Every
+ * protocol reaches the store through a transaction; README.md explains the design. Writes are kept
+ * in memory until the commit, and reads see them. In a transaction that writes, every read becomes
+ * a condition of the commit (optimistic concurrency control): after VARVE_CONFLICT it can be
+ * cleared and executed again. For one thread at a time.
  *
  * Functions that take a key or a range begin with transaction_admit, and fail like it. They also
  * return VARVE_READS_TOO_LARGE beyond WORK_READ_BYTES, and in a sharded store VARVE_MOVED. After

@@ -1,4 +1,5 @@
-/* Why a request was refused, and its reservations. quota/resource_quota.c decides on those. */
+/* This file explains why a request was refused, and keeps track of the resources that it has
+ * reserved. quota/resource_quota.c decides whether a reservation is granted. */
 #include "service/transaction/work_context.h"
 
 #include <stdio.h>
