@@ -1,4 +1,8 @@
-/* A node from outside: its options, its start and end, and the way in for requests. */
+/*
+ * Implements most of cluster.h: checks a node's options, opens its store, starts and stops its
+ * threads, and queues its requests. The timer thread is here too, and so are the operator's
+ * requests to remove a node and to raise the format.
+ */
 #include "cluster/cluster.h"
 
 #include <assert.h>

@@ -1,4 +1,4 @@
-/* Each function is one or two calls of etcd. Texts from etcd are truncated, and not trusted. */
+/* Each function wraps a few calls of etcd's API. Texts from etcd are truncated, and not trusted. */
 #include "cluster/etcd/admin.h"
 
 #include <stdio.h>

@@ -1,4 +1,7 @@
-/* The log in etcd. Each put of one key is an entry, and the key's version numbers them. */
+/*
+ * Each put of the key varve/log is an entry, and the key's version numbers the entries. README.md
+ * lists the other keys.
+ */
 #include "cluster/etcd/replicated_log.h"
 
 #include <stdio.h>

@@ -5,7 +5,7 @@
  * 3. If it falls behind, it ends the watch and begins again.
  * While the node is not ready, it takes what it has missed from its own etcd if it can, because
  * that has to fetch the same entries anyway. There is no queue between etcd and the store: the
- * connection's flow control is one.
+ * connection's flow control bounds what waits in memory.
  *
  * A second thread, the syncer, makes durable what has been applied.
  */

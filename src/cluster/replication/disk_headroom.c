@@ -1,4 +1,7 @@
-/* Numbers of different nodes and ages become comparable as limits of one counter. */
+/*
+ * Each node measures its headroom at a different entry of the log. To compare those numbers, each
+ * is converted into a limit for one counter: the bytes of all batches that this node has applied.
+ */
 #include "cluster/replication/disk_headroom.h"
 
 #include "base/minmax.h"

@@ -1,4 +1,4 @@
-/* Of two possible times, the earlier one is taken: keys then expire late, but never early. */
+/* Where two times are possible, the earlier one is taken, so keys expire late but never early. */
 #include "cluster/replication/node_clock.h"
 
 #include "base/minmax.h"

@@ -1,5 +1,5 @@
 /*
- * The threads that write to the log, one for each channel. That of channel 0 begins:
+ * The threads that write to the log, one for each proposal channel. Channel 0 starts first:
  * 1. It checks that etcd holds this store's cluster, or creates that.
  * 2. It reads the list of tokens, and claims the node's name, which fences the previous process.
  * Then each channel sends one entry at a time, to one member after the other, until that is in the

@@ -1,6 +1,6 @@
 /*
- * The thread that gives reads their barrier without an entry: it asks a follower of etcd for the
- * log's version, and waits until the node has applied that. "Reads" in README.md explains the
+ * The barrier thread, which serves read barriers without an entry: it asks a follower of etcd for
+ * the log's version, and waits until the node has applied that. "Reads" in README.md explains the
  * design, and tests/cluster/read_barrier.pml has its model.
  *
  * This only saves entries. Whenever something fails or is not certain, the reads wait for the

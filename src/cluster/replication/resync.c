@@ -1,6 +1,6 @@
 /*
  * The thread that gives up a store which the node cannot continue with; "Snapshot transfer" in
- * README.md explains the design. It only decides: it ends the node, and the server then discards
+ * README.md explains the design. It only decides: it stops the node, and the server then discards
  * the store and starts again. A peer may take minutes for its checkpoint, so the maintenance thread
  * cannot do this.
  */

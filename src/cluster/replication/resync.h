@@ -1,6 +1,6 @@
 /*
- * cluster/replication/resync.h: what the thread that gives up a node's store has to know first:
- * that other nodes have all of its data.
+ * cluster/replication/resync.h: the condition under which a node may discard its store (resync.c):
+ * two other nodes have all of its data.
  */
 #ifndef CLUSTER_REPLICATION_RESYNC_H
 #define CLUSTER_REPLICATION_RESYNC_H

@@ -1,5 +1,7 @@
-/* cluster/replication/thread_entry_points.h: the main functions of a node's threads, for cluster.c
- * to start. */
+/*
+ * cluster/replication/thread_entry_points.h: the main functions of a node's threads, which
+ * cluster.c starts.
+ */
 #ifndef CLUSTER_REPLICATION_THREAD_ENTRY_POINTS_H
 #define CLUSTER_REPLICATION_THREAD_ENTRY_POINTS_H
 

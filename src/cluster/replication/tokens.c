@@ -1,5 +1,5 @@
 /*
- * The list of managed tokens in etcd: how a node takes it, and how it changes it.
+ * How a node adopts the list of managed tokens from etcd, and how it changes that list.
  * service/tokens/README.md explains the design.
  */
 #include "cluster/replication/tokens.h"

@@ -1,6 +1,6 @@
 /*
- * etcd gets its settings as variables, in an otherwise empty environment. It ignores a variable
- * that it does not know, but not such a flag, so one list serves etcd 3.4 and 3.5.
+ * etcd gets its settings as environment variables, in an otherwise empty environment. It ignores an
+ * unknown variable, but refuses an unknown flag, so one list serves several releases of etcd.
  */
 #include "cluster/supervision/child_process.h"
 

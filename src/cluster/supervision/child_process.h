@@ -1,6 +1,7 @@
 /*
- * cluster/supervision/child_process.h: etcd as a child process. The kernel kills it when the thread
- * ends that has started it, so it never outlives varved. Only that thread may use the struct.
+ * cluster/supervision/child_process.h: runs etcd as a child process. The kernel kills it when the
+ * thread that has started it exits, so it never outlives varved. Only that thread may use the
+ * struct.
  */
 #ifndef CLUSTER_SUPERVISION_CHILD_PROCESS_H
 #define CLUSTER_SUPERVISION_CHILD_PROCESS_H

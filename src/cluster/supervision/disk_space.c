@@ -1,6 +1,7 @@
 /*
- * Whether a member fits on this machine's disks. A number that cannot be read counts in favour of
- * joining: the attempt then reports its own error, and a learner that fails harms nobody.
+ * Checks whether a member of etcd and a store fit on this machine's disks, and measures the
+ * snapshot that the child is receiving. A number that cannot be read counts in favour of joining:
+ * the attempt then reports its own error, and a learner that fails harms nobody.
  */
 #include "cluster/supervision/disk_space.h"
 

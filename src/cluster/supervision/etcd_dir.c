@@ -1,4 +1,7 @@
-/* The folder itself is never renamed, so it may be a mount point, or a link of systemd's. */
+/*
+ * Only what is inside the folder is ever renamed or removed. So the folder itself may be a mount
+ * point, or a symbolic link that systemd has made.
+ */
 #include "cluster/supervision/etcd_dir.h"
 
 #include <dirent.h>

@@ -1,4 +1,8 @@
-/* What etcd would need an operator for. Every node does all of it, so none depends on another. */
+/*
+ * The upkeep that etcd would otherwise need an operator for: removing dead learners, clearing the
+ * space alarm, noticing hosts that are in another cluster, and reading how long its syncs take.
+ * Every node does all of it, so none depends on another.
+ */
 #include "cluster/supervision/members_thread.h"
 
 #include <stdio.h>

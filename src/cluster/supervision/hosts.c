@@ -1,4 +1,4 @@
-/* A host is parsed as a URL, so that both have one syntax. */
+/* A host is turned into a URL and parsed as one, so hosts and URLs have the same syntax. */
 #include "cluster/supervision/hosts.h"
 
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /*
- * cluster/supervision/hosts.h: the address of a machine, from which those of its varved and of its
- * etcd follow, and a question to its varved. Thread safe.
+ * cluster/supervision/hosts.h: the address of a machine, from which the URLs of its varved and of
+ * its etcd follow, and the request GET /cluster to that varved. Thread safe.
  */
 #ifndef CLUSTER_SUPERVISION_HOSTS_H
 #define CLUSTER_SUPERVISION_HOSTS_H

@@ -1,6 +1,7 @@
 /*
- * Each node asks every member itself. So it can tell which ones are down even without a quorum,
- * when no node can write its record.
+ * Keeps the connections to etcd's members, reads their list, asks each for its status, and notes
+ * when certificates expire. Each node asks every member itself. So it can tell which ones are down
+ * even without a quorum, when no node can write its record.
  */
 #include "cluster/supervision/members_thread.h"
 

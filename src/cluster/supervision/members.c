@@ -1,4 +1,4 @@
-/* The thread's rounds, and what other threads ask of it. */
+/* The main loop of the thread "cluster-members", and the functions that other threads call. */
 #include "cluster/supervision/members.h"
 
 #include <stdio.h>

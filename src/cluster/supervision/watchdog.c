@@ -1,4 +1,7 @@
-/* The decisions come first, and then the probes and the restart. */
+/*
+ * The first half of this file only decides, without I/O. The second half probes the child, and
+ * restarts it.
+ */
 #include "cluster/supervision/watchdog.h"
 
 #include "base/minmax.h"

@@ -1,8 +1,8 @@
 /*
  * cluster/transfer/peer_checkpoints.h: the copies of its store that a node offers to peers
  * (snapshot_transfer.h). Each is a backup in data_dir/checkpoints, which shares its files with the
- * store. Any server also stages the bases of `varve backup to` in that folder
- * (service/backup/backup_dir.h). Thread safe.
+ * store. Any server, also one without a cluster, keeps the temporary backups that `varve backup to`
+ * asks for in that folder too (service/backup/backup_dir.h). Thread safe.
  */
 #ifndef CLUSTER_TRANSFER_PEER_CHECKPOINTS_H
 #define CLUSTER_TRANSFER_PEER_CHECKPOINTS_H

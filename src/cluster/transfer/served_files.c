@@ -1,4 +1,4 @@
-/* A name from a request is parsed as that of a store's file, so it cannot leave the directory. */
+/* A requested name must parse as the name of a store's file, so it cannot leave the directory. */
 #include "cluster/transfer/served_files.h"
 
 #include <errno.h>

@@ -1,4 +1,5 @@
 /*
+ * A transfer has these steps:
  * 1. CURRENT is replaced by a placeholder, so that the directory holds no store.
  * 2. Files that the peer does not list with that size are removed; missing ones are fetched.
  * 3. The others are compared with their checksums. That comes last because it may take longer than
@@ -27,7 +28,7 @@
 
 #define ASK_AGAIN_MS 500u /* while the peer is busy */
 
-struct transfer_round {
+struct transfer_job {
     struct snapshot_transfer *transfer;
     struct varve_error *error;
     struct download download;
@@ -49,7 +50,7 @@ static enum varve_status explain_disk_status(struct varve_error *ret_error,
 
 /* Sets the job's error for a failure of the peer, and returns its status. That is never
  * VARVE_INVALID or VARVE_LOCKED, which tell the caller that the own directory is unusable. */
-static enum varve_status peer_failed(struct transfer_round *job, enum varve_status status,
+static enum varve_status peer_failed(struct transfer_job *job, enum varve_status status,
                                      const char *text)
 {
     if (atomic_load(job->transfer->stop_requested))
@@ -59,7 +60,7 @@ static enum varve_status peer_failed(struct transfer_round *job, enum varve_stat
     return error_set(job->error, status, "%s", text);
 }
 
-static enum varve_status request_failed(struct transfer_round *job, enum varve_status status)
+static enum varve_status request_failed(struct transfer_job *job, enum varve_status status)
 {
     return peer_failed(job, status, varve_client_failure(job->download.client)->text);
 }
@@ -83,7 +84,7 @@ static bool list_is_of_store(const struct download_list *list)
 }
 
 /* Creates the HTTP client for the peer, and sets up the job's download. */
-static enum varve_status open_client(struct transfer_round *job)
+static enum varve_status open_client(struct transfer_job *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     struct varve_client_options options;
@@ -108,7 +109,7 @@ static enum varve_status open_client(struct transfer_round *job)
 
 /* Asks the peer once to make a checkpoint, and puts the list of its files into the job.
  * `*ret_timed_out` says whether the request has failed for lack of time. */
-static enum varve_status request_checkpoint(struct transfer_round *job, bool *ret_timed_out)
+static enum varve_status request_checkpoint(struct transfer_job *job, bool *ret_timed_out)
 {
     struct snapshot_transfer *transfer = job->transfer;
     if (transfer->before_request != NULL)
@@ -129,7 +130,7 @@ static enum varve_status request_checkpoint(struct transfer_round *job, bool *re
 /* Asks the peer for a checkpoint until it has made one, for as long as it seems to be working on
  * one. Changing to another peer would not help, since that would have to read its whole store
  * too. */
-static enum varve_status await_checkpoint(struct transfer_round *job)
+static enum varve_status await_checkpoint(struct transfer_job *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     const uint64_t until_ms = monotonic_ms() + WAIT_MS_MAX;
@@ -159,7 +160,7 @@ static enum varve_status await_checkpoint(struct transfer_round *job)
     }
 }
 
-static enum varve_status get_file_list(struct transfer_round *job)
+static enum varve_status get_file_list(struct transfer_job *job)
 {
     RETURN_UNLESS_OK(await_checkpoint(job));
     if (!list_is_of_store(&job->list))
@@ -167,7 +168,7 @@ static enum varve_status get_file_list(struct transfer_round *job)
     return VARVE_OK;
 }
 
-static void job_deinit(struct transfer_round *job)
+static void job_deinit(struct transfer_job *job)
 {
     store_dir_close(&job->dir);
     download_list_deinit(&job->list);
@@ -178,7 +179,7 @@ static void job_deinit(struct transfer_round *job)
 enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
                                           struct varve_error *ret_error)
 {
-    struct transfer_round job = {.transfer = transfer, .error = ret_error};
+    struct transfer_job job = {.transfer = transfer, .error = ret_error};
     enum varve_status status = open_client(&job);
     if (status == VARVE_OK)
         status = get_file_list(&job);
@@ -229,7 +230,7 @@ enum varve_status snapshot_transfer_discard_store(const char *data_dir,
 
 /* Creates and locks the data directory, and marks it as an unfinished transfer. VARVE_INVALID: it
  * cannot be used, for example because it holds a store. */
-static enum varve_status prepare_dir(struct transfer_round *job)
+static enum varve_status prepare_dir(struct transfer_job *job)
 {
     uint64_t manifest_id = 0;
     enum varve_status status = store_dir_open(&job->dir, env_posix(), job->transfer->data_dir,
@@ -257,7 +258,7 @@ static enum varve_status prepare_dir(struct transfer_round *job)
 
 /* Writes the path to which a listed file is downloaded. CURRENT gets a temporary name until the
  * end. */
-static enum varve_status path_of(const struct transfer_round *job, const char *name,
+static enum varve_status path_of(const struct transfer_job *job, const char *name,
                                  char ret_path[FILENAME_BYTES_MAX])
 {
     enum file_kind kind = FILE_CURRENT;
@@ -271,7 +272,7 @@ static enum varve_status path_of(const struct transfer_round *job, const char *n
  * callback of env_list. */
 static enum varve_status remove_if_stale(void *context, const char *name)
 {
-    const struct transfer_round *job = context;
+    const struct transfer_job *job = context;
     const struct download_file *file = download_list_find(&job->list, name);
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
@@ -291,7 +292,7 @@ static enum varve_status remove_if_stale(void *context, const char *name)
 }
 
 /* Downloads a listed file to `path`, unless a file with the right checksum is there. */
-static enum varve_status fetch_file(struct transfer_round *job, const struct download_file *file,
+static enum varve_status fetch_file(struct transfer_job *job, const struct download_file *file,
                                     const char *path)
 {
     const enum varve_status status = download_file(&job->download, &job->list, file, path);
@@ -301,7 +302,7 @@ static enum varve_status fetch_file(struct transfer_round *job, const struct dow
 }
 
 /* True if the previous round has already downloaded or verified this very file. */
-static bool is_in_place(const struct transfer_round *job, const struct download_file *file)
+static bool is_in_place(const struct transfer_job *job, const struct download_file *file)
 {
     const struct download_file *same =
         job->previous.count > 0 ? download_list_find(&job->previous, file->name) : NULL;
@@ -309,7 +310,7 @@ static bool is_in_place(const struct transfer_round *job, const struct download_
 }
 
 /* Makes the files in the data directory equal to those in the peer's list. */
-static enum varve_status fetch_files(struct transfer_round *job)
+static enum varve_status fetch_files(struct transfer_job *job)
 {
     char path[FILENAME_BYTES_MAX] = "";
     struct env_file_info info = {0};
@@ -342,7 +343,7 @@ static enum varve_status fetch_files(struct transfer_round *job)
 
 /* Downloads a checkpoint of the peer. If by then the log has been trimmed beyond it, repeats that
  * with a new one, of which only the changed files are needed. */
-static enum varve_status fetch_in_rounds(struct transfer_round *job)
+static enum varve_status fetch_in_rounds(struct transfer_job *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     for (;;) {
@@ -359,7 +360,7 @@ static enum varve_status fetch_in_rounds(struct transfer_round *job)
 
 /* Checks the downloaded manifest, tables and WAL as opening them would, so that a bad copy never
  * becomes this node's store. */
-static enum varve_status check_replica(struct transfer_round *job, const struct store_files *files,
+static enum varve_status check_replica(struct transfer_job *job, const struct store_files *files,
                                        uint64_t manifest_id)
 {
     struct manifest_state state = {0};
@@ -392,7 +393,7 @@ static enum varve_status check_replica(struct transfer_round *job, const struct 
 
 /* Checks the downloaded files, and makes them this node's store by renaming the peer's CURRENT over
  * the placeholder. */
-static enum varve_status install_current(struct transfer_round *job)
+static enum varve_status install_current(struct transfer_job *job)
 {
     char temporary[FILENAME_BYTES_MAX], current[FILENAME_BYTES_MAX];
     struct store_files files = {.env = job->dir.env, .dir = job->dir.path};
@@ -429,7 +430,7 @@ static enum varve_status install_current(struct transfer_round *job)
 enum varve_status snapshot_transfer_run(struct snapshot_transfer *transfer,
                                         struct varve_error *ret_error)
 {
-    struct transfer_round job = {.transfer = transfer, .error = ret_error};
+    struct transfer_job job = {.transfer = transfer, .error = ret_error};
     enum varve_status status = prepare_dir(&job);
     if (status == VARVE_OK)
         status = open_client(&job);
