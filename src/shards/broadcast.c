@@ -1,4 +1,4 @@
-/* The node is a client of its own store here, and learns the groups as `varve cluster` does. */
+/* The node acts as a client of its own store here, and finds the groups as `varve cluster` does. */
 #include "shards/broadcast.h"
 
 #include <stdio.h>

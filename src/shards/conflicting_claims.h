@@ -1,6 +1,6 @@
 /*
- * shards/conflicting_claims.h: slots with two owners or none, as there are after a restore from an
- * old backup. README.md explains the design.
+ * shards/conflicting_claims.h: finds and handles slots with two owners or none, as there may be
+ * after a restore from an old backup. "Two owners" in README.md explains the design.
  */
 #ifndef SHARDS_CONFLICTING_CLAIMS_H
 #define SHARDS_CONFLICTING_CLAIMS_H

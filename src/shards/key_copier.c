@@ -2,8 +2,8 @@
  * Pages and changes are written in the order in which they were read, one batch at a time. While
  * one batch is in flight, the next is filled.
  *
- * A page is never older than the changes that were read before it. It may be newer than those after
- * it, but they lead up to it again.
+ * A page is never older than the changes that were read before it. It may be newer than changes
+ * that are read after it, but the later changes then bring each key up to date again.
  */
 #include "shards/key_copier.h"
 

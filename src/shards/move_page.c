@@ -1,4 +1,7 @@
-/* What is known only after the last operation stands at the end, and is read from there. */
+/*
+ * The fields that are known only after the last operation form a footer, which is parsed from the
+ * end of the body.
+ */
 #include "shards/move_page.h"
 
 #include <varve/options.h>

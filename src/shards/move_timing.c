@@ -1,4 +1,4 @@
-/* "Moves" in README.md explains the design. */
+/* The limits and thresholds by which a move is paced. "Moves" in README.md explains the design. */
 #include "shards/move_timing.h"
 
 #include "base/minmax.h"

@@ -1,7 +1,7 @@
 /*
  * Each group of the map is watched by a thread of its own, a monitor, so that a silent group delays
- * no news of another. Each second it polls that group's map and its nodes' health, and keeps its
- * addresses current in this group's map. Three monitors also advance a move of slots:
+ * no updates from another. Each second it polls that group's map and its nodes' health, and keeps
+ * its addresses current in this group's map. Three monitors also advance a move of slots:
  *
  * - In the target group, the monitor of the source takes the slots once they are given.
  * - In the source group, its own monitor thaws slots that have been frozen for too long.
