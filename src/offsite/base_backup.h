@@ -1,6 +1,7 @@
 /*
- * offsite/base_backup.h: sends a base: the server makes a backup, and the files that the bucket
- * lacks are copied through this process's memory, one at a time. Not thread safe.
+ * offsite/base_backup.h: sends a base (a full backup): the server makes a backup, and the files
+ * that the bucket lacks are copied through this process's memory, one at a time. It also has the
+ * functions that ask the server for its position, and follow its changes. Not thread safe.
  */
 #ifndef OFFSITE_BASE_BACKUP_H
 #define OFFSITE_BASE_BACKUP_H

@@ -1,6 +1,7 @@
 /*
- * offsite/catalog.h: what a bucket has, from one listing, and which revisions that leads to. The
- * sender, the pruner and the restore all decide by it. Not thread safe.
+ * offsite/catalog.h: the objects of a bucket, from one listing, and the revisions that they can
+ * restore. It also reads and writes bases, changes and labels. Sending, pruning and restoring all
+ * base their decisions on it. Not thread safe.
  */
 #ifndef OFFSITE_CATALOG_H
 #define OFFSITE_CATALOG_H

@@ -1,5 +1,7 @@
-/* Each group stops by its own clock and at the end of its own folder, so they may not fit
- * together. */
+/*
+ * The restore of each group stops by that group's own clock, or at the end of its own folder. So
+ * the restored groups may have a slot twice, or not at all.
+ */
 #include "offsite/group_restore.h"
 
 #include <stdio.h>

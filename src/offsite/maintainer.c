@@ -1,7 +1,8 @@
 /*
- * The maintainer trusts no memory of the bucket. Each round begins with a listing, so it also
- * sees what a second command, a lifecycle rule or a person has done there. That listing leaves out
- * the changes from before the newest base, which the present state does not need.
+ * The maintainer does not rely on what it remembers of the bucket. Each round begins with a
+ * listing, so it also sees what a second command, a lifecycle rule or a person has done there. That
+ * listing usually leaves out the changes from before the newest base, which the present state does
+ * not need.
  */
 #include "offsite/maintainer.h"
 

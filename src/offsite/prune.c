@@ -1,4 +1,4 @@
-/* Bases go first, so that no base is ever left without its files or its changes. */
+/* Bases are removed first, so that no base is ever left without its files or its changes. */
 #include "offsite/prune.h"
 
 #include <assert.h>

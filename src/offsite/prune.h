@@ -1,6 +1,6 @@
 /*
- * offsite/prune.h: removes what no restore within the retention period needs. README.md argues why
- * that is safe at any point of interruption. Not thread safe.
+ * offsite/prune.h: removes what no restore within the retention period needs. README.md explains
+ * why that is safe even if it is interrupted. Not thread safe.
  */
 #ifndef OFFSITE_PRUNE_H
 #define OFFSITE_PRUNE_H

@@ -1,4 +1,7 @@
-/* The name of changes has the latest time of their commits, so few objects need to be read. */
+/*
+ * The name of an object of changes has the latest time of its commits, so few objects need to be
+ * downloaded.
+ */
 #include "offsite/recovery_target.h"
 
 #include "base/minmax.h"

@@ -1,6 +1,6 @@
 /*
- * offsite/recovery_window.h: the periods of which a bucket can restore every moment. Not thread
- * safe.
+ * offsite/recovery_window.h: finds the recovery windows of a bucket: the periods within which it
+ * can restore any point in time. Not thread safe.
  */
 #ifndef OFFSITE_RECOVERY_WINDOW_H
 #define OFFSITE_RECOVERY_WINDOW_H

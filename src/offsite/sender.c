@@ -1,7 +1,8 @@
 /*
- * A sender has three threads. The subscriber follows the change feed. It uploads from within the
- * feed's callback, so while the bucket is down it reads nothing, and holds one object. The
- * maintainer and the reporter are the other two.
+ * A sender has three threads: the subscriber, the maintainer (maintainer.c) and the reporter
+ * (reporter.c). This file starts all three, and implements the subscriber, which follows the change
+ * feed. It uploads from within the feed's callback, so while the bucket is down it reads nothing,
+ * and holds one object in memory.
  */
 #include "offsite/sender.h"
 

@@ -1,5 +1,5 @@
 /*
- * offsite/sender.h: copies one server, cluster or group to a bucket, all the time. store_sender.h
+ * offsite/sender.h: continuously copies one server, cluster or group to a bucket. store_sender.h
  * runs the senders. Failures set `ret_error`. For one thread at a time.
  */
 #ifndef OFFSITE_SENDER_H

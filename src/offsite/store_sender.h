@@ -1,5 +1,5 @@
 /*
- * offsite/store_sender.h: `varve backup to`: copies a whole store to a bucket, all the time.
+ * offsite/store_sender.h: `varve backup to`, which continuously copies a whole store to a bucket.
  */
 #ifndef OFFSITE_STORE_SENDER_H
 #define OFFSITE_STORE_SENDER_H

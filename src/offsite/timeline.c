@@ -1,4 +1,7 @@
-/* A sender begins each object exactly where another has ended, so the changes form a tree. */
+/*
+ * A sender begins each object of changes exactly where another has ended, so the objects form a
+ * tree, whose branches are the timelines.
+ */
 #include "offsite/timeline.h"
 
 #include <stdlib.h>

@@ -1,4 +1,7 @@
-/* Roles, single sign-on and instance metadata are left to AWS's tool, as a `credential_process`. */
+/*
+ * Roles, single sign-on and instance metadata work through AWS's own tool, which the profile names
+ * as its `credential_process`.
+ */
 #include "offsite/storage/aws_credentials.h"
 
 #include <errno.h>
