@@ -1,5 +1,8 @@
-/* Operations are sent one per line, so that the server can parse them one by one. A put with an
- * absolute expiry time is sent in the format of an exported item, without "op". */
+/*
+ * Implements batches and range deletions. Operations are sent one per line, so that the server can
+ * parse them one by one. A put with an absolute expiry time is sent in the format of an exported
+ * item, without "op".
+ */
 #include <stdlib.h>
 #include <string.h>
 

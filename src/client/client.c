@@ -1,5 +1,8 @@
-/* Keys are sent in the query, which can contain any byte. In a path, libraries and proxies would
- * interpret dots and double slashes as directories. */
+/*
+ * Opens and closes a client, and implements the calls for single keys and for administration. Keys
+ * are sent in the query, which can contain any byte. In a path, libraries and proxies would
+ * interpret dots and double slashes as directories.
+ */
 #include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,4 +1,7 @@
-/* Values are decoded into one buffer. Its memory is reserved first, so it never moves. */
+/*
+ * An item's encoded fields are decoded into one buffer. Its memory is reserved first, so it never
+ * moves.
+ */
 #include "client/item_json.h"
 
 #include <stdio.h>

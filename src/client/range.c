@@ -1,7 +1,7 @@
 /*
- * A stream is split into lines as it is received. Its last line has the number of keys; if that
- * line is missing, the stream is incomplete. A paged scan never makes the server wait for the
- * caller, and does not occupy one of the server's stream slots.
+ * Implements range reads and counts. A stream is split into lines as it is received. Its last line
+ * has the number of keys; if that line is missing, the stream is incomplete. A paged scan never
+ * makes the server wait for the caller, and does not occupy one of the server's stream slots.
  */
 
 #include "base/key_bounds.h"

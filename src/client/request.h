@@ -1,6 +1,7 @@
 /*
- * client/request.h: performs one HTTP request, with a timeout, at the first node that takes it. Not
- * thread safe.
+ * client/request.h: the inside of a client: its list of nodes, its token, and the functions that
+ * build an HTTP request and perform it, with a timeout, at the first node that takes it. Not thread
+ * safe.
  */
 #ifndef CLIENT_REQUEST_H
 #define CLIENT_REQUEST_H
