@@ -1,4 +1,7 @@
-/* The commands for the whole store: health, stats, flush, compact, version, top, serve. */
+/*
+ * The commands for the whole store: health, stats, flush, compact, discard-damaged, version, top
+ * and serve.
+ */
 #include <errno.h>
 #include <jansson.h>
 #include <limits.h>

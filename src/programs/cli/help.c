@@ -1,4 +1,4 @@
-/* varve help and varve completion use the tables of commands and options. */
+/* varve help and varve completion. Both are generated from the tables of commands and options. */
 #include <string.h>
 
 #include "programs/cli/command.h"

@@ -1,7 +1,8 @@
 /*
  * varve shell: reads commands, one per line, and runs them on one open store. Words can be quoted
- * as in a shell, but JSON needs no quotes. The upper-case commands PUT, SET, GET, DELETE, STATS,
- * COMPACT and QUIT respond like the small stores of textbooks: with OK, the value, or (nil).
+ * as in a shell, but JSON needs no quotes. The upper-case commands PUT, SET, GET, DELETE, DEL,
+ * STATS, COMPACT and FLUSH respond like the small stores of textbooks: with OK, the value, (nil),
+ * or a short summary.
  */
 #include <assert.h>
 #include <errno.h>

@@ -1,6 +1,6 @@
 /*
- * programs/cli/token.h: what other commands need of `varve token`. Failures are stored in the
- * client.
+ * programs/cli/token.h: the parts of `varve token` that `varve cluster` uses when a group joins a
+ * store. Failures are stored in the client.
  */
 #ifndef PROGRAMS_CLI_TOKEN_H
 #define PROGRAMS_CLI_TOKEN_H

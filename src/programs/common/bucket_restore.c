@@ -1,4 +1,7 @@
-/* Where a bucket leaves a choice, the user makes it. */
+/*
+ * If a bucket has several stores or timelines that could be meant, this file does not guess. It
+ * lists them, and the user chooses with --history.
+ */
 #include "programs/common/bucket_restore.h"
 
 #include <stdlib.h>

@@ -1,6 +1,7 @@
 /*
- * programs/common/scratch_dir.h: a private directory for a temporary store. Such a store has the
- * data of an encrypted backup in the clear, so it must not outlive its command. Not thread safe.
+ * programs/common/scratch_dir.h: a private directory for a temporary store, and temporary files.
+ * Such a store has the data of an encrypted backup in the clear, so it must not outlive its
+ * command, which therefore also handles the signals that ask it to stop. Not thread safe.
  */
 #ifndef PROGRAMS_COMMON_SCRATCH_DIR_H
 #define PROGRAMS_COMMON_SCRATCH_DIR_H

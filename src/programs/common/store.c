@@ -1,5 +1,8 @@
-/* Decides whether a name means a server or a directory. A mistake in the name must not create a
- * store: the keys would never reach the server, and a get would even find them. */
+/*
+ * Decides whether a name means a server or a directory. A mistyped address must not create a store
+ * in a directory: the keys would never reach the server, and a later get would still find them,
+ * which would hide the mistake.
+ */
 #include "programs/common/store.h"
 
 #include <arpa/inet.h>

@@ -1,4 +1,6 @@
-/* systemd is asked where the unit has its settings, so that those of other drop-ins count too. */
+/*
+ * The place of the unit's settings is read from systemd, so that the operator's drop-ins count too.
+ */
 #include "programs/common/systemd_unit_query.h"
 
 #include <libgen.h>

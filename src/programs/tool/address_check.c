@@ -1,4 +1,7 @@
-/* A wrong address would cut a healthy member off from the others, or a server from its clients. */
+/*
+ * These checks come first because a wrong address would cut a healthy member off from the others,
+ * or a server from its clients.
+ */
 #include "programs/tool/address_check.h"
 
 #include <stdio.h>

@@ -1,4 +1,7 @@
-/* varve-tool cluster: its actions and their flags, and those actions that only print. */
+/*
+ * varve-tool cluster and varve-tool secure: their flags, help and dispatch, and the actions that
+ * leave varved's settings alone. setup_commands.c has those that change them.
+ */
 #include <stdio.h>
 #include <string.h>
 

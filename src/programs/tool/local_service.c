@@ -1,4 +1,7 @@
-/* Each file is read before it is replaced, so that a failure can put it back. */
+/*
+ * The drop-in, the secret and the CA are read before they are replaced, so that they can be put
+ * back after a failure.
+ */
 #include "programs/tool/local_service.h"
 
 #include <assert.h>

@@ -1,4 +1,7 @@
-/* A damaged store may have lost any file, so one file with a name that stores use is enough. */
+/*
+ * A damaged store may have lost any file. So a folder counts as a store if it has even one file
+ * with a name that stores use.
+ */
 #include "programs/tool/replace_check.h"
 
 #include <stdio.h>

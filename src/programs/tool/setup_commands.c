@@ -1,6 +1,6 @@
 /*
  * varve-tool secure, and cluster init, join and leave. They check what they can before they change
- * anything, write the settings, restart varved, and wait. The joining itself is varved's. Without
+ * anything, write the settings, restart varved, and wait. varved itself does the joining. Without
  * systemd they only prepare the data of a stopped varved.
  */
 #include "programs/tool/setup_commands.h"

@@ -1,4 +1,6 @@
-/* Without systemd, the operator writes the settings and starts varved, so those steps do nothing.
+/*
+ * Without systemd, the operator writes the settings and starts varved, so the steps that would do
+ * that are skipped.
  */
 #include "programs/tool/setup_steps.h"
 

@@ -1,4 +1,7 @@
-/* Each take_X moves `*rest` past an X, or to its end if the X may continue beyond that. */
+/*
+ * Each function named take_... moves `*rest` past what it has parsed, or to the end of `*rest` if
+ * that may continue in input that has not been read yet.
+ */
 #include "programs/cli/import/csv.h"
 
 #define COLUMNS_MAX 100000u /* bounds the memory for a row of empty cells */

@@ -1,4 +1,6 @@
-/* One batch is filled while a thread sends the one before, so batches commit in the input's order.
+/*
+ * One batch is filled while a thread sends the one before. Only one is in flight at a time, so
+ * batches commit in the input's order.
  */
 #include "programs/cli/import/loader.h"
 

@@ -1,4 +1,7 @@
-/* The scanner finds and checks JSON records. Only the punctuation around them is parsed here. */
+/*
+ * json/scanner.h finds and checks each JSON record. Only the punctuation around the records is
+ * parsed here. CSV rows come from csv.h, and are converted to JSON objects.
+ */
 #include "programs/cli/import/records.h"
 
 #include <stdlib.h>
