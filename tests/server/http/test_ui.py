@@ -70,7 +70,7 @@ class Files(Case):
 
             self.assertEqual(
                 {urljoin("/proxy" + page, link) for link in links},
-                {"/proxy/ui/app.js", "/proxy/ui/icon.svg", "/proxy/ui/style.css"},
+                {"/proxy/ui/" + name for name in ("app.js", "icon.svg", "status.css", "style.css")},
             )
 
     def test_the_root_leads_a_browser_to_the_page_also_behind_a_proxy(self):
