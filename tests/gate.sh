@@ -270,8 +270,8 @@ part_gcc() {
     run_tests gcc-lengthy build-gcc --suite simulation --suite fuzz --suite python
 }
 
-# clang's warnings and its static analyser; the part gcc has already built everything. Debian 12 and
-# 13 both have clang 19, so the findings are the same on both.
+# clang's warnings, its check of the locks, and its static analyser; the part gcc has already built
+# everything. Debian 12 and 13 both have clang 19, so the findings are the same on both.
 part_clang() {
     step clang-sources generate_sources && step clang-tidy run_clang_tidy
 }
