@@ -78,8 +78,7 @@ struct cluster {
         uint64_t history;         /* of the store's log, or of the origin; 0: not known yet */
         uint64_t origin_revision; /* 0 until the origin has been checked */
 
-        /* How this process's entries fare in etcd. The threads of the proposal channels write
-         * it. */
+        /* The state of this process's entries in etcd. The proposal channels write it. */
         struct {
             uint64_t claim_revision; /* the first fence of all proposal channels */
             struct {
@@ -95,7 +94,7 @@ struct cluster {
             uint64_t first_version, last_version; /* 0: it has applied none */
             uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
             enum varve_status failure; /* why the applier is stuck, or VARVE_OK */
-            uint64_t own_sent_ms;      /* when its newest applied entry of its own was sent */
+            uint64_t own_sent_ms;      /* when it sent the newest of its own that it has applied */
             uint64_t timed_ms;         /* when it last applied any node's entry that had a time */
             uint64_t active_ms; /* when it last applied a batch, or saw a node that was starting */
         } applied;
