@@ -234,7 +234,11 @@ def list_runs(balancer, parts):
     if "collection" in parts:
         yield "collection", lambda: run_collection(balancer)
     names = CONTRACT if "contract" in parts else [one for one in parts if one.startswith("test_")]
-    for test in tests_of(unittest.defaultTestLoader.loadTestsFromNames(names)):
+    loader = unittest.TestLoader()
+    suite = loader.loadTestsFromNames(names)
+    if loader.errors:  # the tests of a module that cannot be imported would be left out silently
+        raise SystemExit(loader.errors[0])
+    for test in tests_of(suite):
         if isinstance(test, Case):
             yield test.id(), lambda name=test.id(): run_test(name)
 

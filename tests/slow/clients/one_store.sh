@@ -17,6 +17,10 @@ done
 prepare
 log=$build/one_store.log
 PYTHONPATH=$PYTHONPATH:$root/tests/server/routes:$root/tests/clients
-VARVE=$build/src/programs/varve python3 "$root/tests/slow/clients/one_store.py" "$@" >"$log" 2>&1 ||
+
+# The tests import pytest, which a private python3 may lack.
+python=python3
+$python -c 'import pytest' 2>/dev/null || python=/usr/bin/python3
+VARVE=$build/src/programs/varve $python "$root/tests/slow/clients/one_store.py" "$@" >"$log" 2>&1 ||
     fail "the details are in $log"
 shown "$(tail -1 "$log")"
