@@ -61,6 +61,10 @@ enum varve_status long_poll_admit(struct exchange *exchange)
     if (place->amount > 0)
         return VARVE_OK;
 
+    /* A stream would end at once, and its client would come back here instead of to another node. */
+    if (service_state(loop->service) == SERVICE_DRAINING)
+        return problem_set(&exchange->problem, PROBLEM_DRAINING, "the server is shutting down");
+
     /* Refuse at once instead of waiting in a queue. The limit exists to keep connections free, and
      * a waiting request would occupy one. */
     if (!quota_take(&loop->service->quotas, RESOURCE_SUBSCRIBERS, exchange->access.name, place, 1,

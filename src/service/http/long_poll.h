@@ -25,7 +25,7 @@ bool long_poll_is_interrupted(struct exchange *exchange, enum problem_code *ret_
 enum exchange_outcome long_poll_refuse(struct exchange *exchange, enum problem_code code);
 
 /* Counts the request among those that may sleep, unless it is counted already, and watches its
- * socket for a hang-up. If there are too many, fails and sets the problem. */
+ * socket for a hang-up. If there are too many, or the server drains, fails and sets the problem. */
 MUST_CHECK enum varve_status long_poll_admit(struct exchange *exchange);
 
 /* Suspends an admitted request until long_poll_wake, `until_ms` (of monotonic_ms), or the

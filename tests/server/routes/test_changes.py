@@ -473,8 +473,24 @@ class Ends(FeedCase):
         self.assertEqual(poll.response().json()["changes"], [])
         self.assertEqual(read.response().status, 404)
         # During the delay the server still takes requests, but they do not wait either.
-        self.assertEqual([line["op"] for line in self.follow("", ACCEPT_EVENTS)], ["start", "end"])
         self.assertEqual(self.request("GET", "/kv/k?wait=300").status, 404)
+
+    def test_a_server_that_drains_sends_a_new_subscriber_elsewhere(self):
+        """A client fails over after a 503, but returns to a node whose stream has merely ended."""
+        self.start_daemon("--drain-delay=60s")
+        self.addCleanup(self.daemon.wait_for_exit)
+        self.addCleanup(self.daemon.signal, signal.SIGINT)  # cuts the delay short
+        self.daemon.signal(signal.SIGTERM)
+        self.daemon.until(lambda: not self.daemon.responds_ok("/health/ready"))
+
+        answer = self.request("GET", "/changes")
+        for_browser = self.request("GET", "/changes", None, ACCEPT_EVENTS)
+
+        self.assertEqual((answer.status, answer.json()["code"]), (503, "draining"))
+        self.assertIsNotNone(answer.header("Retry-After"))
+        # An EventSource would give up after a 503, so it gets a stream without events.
+        self.assertEqual(for_browser.status, 200)
+        self.assertNotIn(b"data:", for_browser.body)
 
     ROOT_TOKEN_LINE = "root read,write,admin %s\n" % digest("root")
 
