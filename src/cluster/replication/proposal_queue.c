@@ -239,6 +239,9 @@ static bool gives_way(const struct proposal_queue *queue, struct varve_write_req
 {
     if (now_ms >= queue->starved.until_ms)
         return false;
+    /* Priority can pass from one attempt or batch to the next, but must not make a write fail. */
+    if (now_ms + queue->timeout_ms / 2 >= waiting_of(request)->until_ms)
+        return false;
     if (waiting_of(request)->proposal.is_increment) /* it never loses */
         return true;
     return request->tries > 0 && ranks_above(queue->starved.conflicts, queue->starved.node,
@@ -643,6 +646,21 @@ void proposals_mark_resolved(struct proposal_queue *queue, size_t channel)
     queue->channels[channel].is_unresolved = queue->channels[channel].is_in_doubt = false;
 }
 
+/* Returns for how long others give way to a batch that has just lost its attempt number `tries`.
+ * That has to cover its next attempt. */
+static uint64_t give_way_ms(const struct proposal_queue *queue, const char *node, uint32_t tries,
+                            uint64_t now_ms)
+{
+    /* It needs a barrier and a commit, perhaps from twice as far away. */
+    const uint64_t usual_ms = QUEUE_GIVE_WAY_MS + 4 * queue->fastest_ms;
+    if (tries != queue->starved.conflicts + 1 || strcmp(node, queue->starved.node) != 0)
+        return usual_ms;
+
+    /* It has had priority for the last attempt too, which shows how long a large batch takes. */
+    const uint64_t attempt_ms = now_ms - queue->starved.lost_ms;
+    return max_u64(usual_ms, min_u64(2 * attempt_ms, queue->timeout_ms / 4));
+}
+
 /* Keeps track of the starved batch, by the result of an applied batch of any node. That is a batch
  * which keeps losing conflicts, so that other batches give way to it for a while. `tries` counts
  * this batch's attempts, and a `status` other than VARVE_OK means that it has lost again. */
@@ -664,11 +682,10 @@ static void track_starved_batch(struct proposal_queue *queue, const char *node, 
     const bool has_starved = now_ms < queue->starved.until_ms;
     if (tries >= QUEUE_CONFLICTS_MAX &&
         (!has_starved || ranks_above(tries, node, queue->starved.conflicts, queue->starved.node))) {
+        queue->starved.until_ms = now_ms + give_way_ms(queue, node, tries, now_ms);
+        queue->starved.lost_ms = now_ms;
         snprintf(queue->starved.node, sizeof queue->starved.node, "%s", node);
         queue->starved.conflicts = tries;
-
-        /* Its next attempt needs a barrier and a commit, perhaps from twice as far away. */
-        queue->starved.until_ms = now_ms + QUEUE_GIVE_WAY_MS + 4 * queue->fastest_ms;
     }
 }
 

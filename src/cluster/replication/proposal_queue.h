@@ -101,9 +101,9 @@ struct proposal_queue {
     struct {
         char node[CLUSTER_NAME_BYTES];
         uint32_t conflicts;
-        uint64_t until_ms;
-        uint64_t won_ms; /* when such a batch last won */
-    } starved;           /* a batch of any node that keeps losing conflicts, and so has priority */
+        uint64_t lost_ms, until_ms; /* when it last lost, and when its priority ends */
+        uint64_t won_ms;            /* when such a batch last won */
+    } starved; /* a batch of any node that keeps losing conflicts, and so has priority */
 };
 void proposals_deinit(struct proposal_queue *queue); /* it must hold no requests */
 

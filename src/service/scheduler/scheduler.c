@@ -12,10 +12,13 @@
 #define LONG_ATTEMPT_BYTES (WORK_TURN_BYTES / 16)
 
 /* On a node, a request is starving once it has had priority for this long while no batch with
- * priority has won. */
+ * priority has won, and has lost this many attempts with it. The first of them shows how long an
+ * attempt takes, and the second may lose to writes that were already on their way. */
 #define PRIORITY_IN_VAIN_MS 500u
+#define PRIORITY_LOSSES_MIN 3u
 #define PRIORITY_MS_MAX 10000u /* after this long it is starving even if others win */
-/* It then pauses for a sixteenth to an eighth of its time with priority, but at most a second. */
+/* It then pauses for a sixteenth to an eighth of the time since its first conflict, but at most a
+ * second. */
 #define BACKOFF_FRACTION 16u
 #define BACKOFF_MS_MAX 1000u
 
@@ -185,8 +188,12 @@ static bool priority_has_failed(struct scheduler *scheduler, uint64_t now_ms)
     uint64_t last_win_ms = 0;
     if (!service_gives_priority(scheduler->service, scheduler->conflicts, &last_win_ms))
         return false;
-    if (scheduler->priority_ms == 0)
+    if (scheduler->priority_ms == 0) {
         scheduler->priority_ms = now_ms;
+        scheduler->conflicts_before_priority = scheduler->conflicts;
+    }
+    if (scheduler->conflicts - scheduler->conflicts_before_priority < PRIORITY_LOSSES_MIN)
+        return false;
 
     const uint64_t with_priority_ms = now_ms - scheduler->priority_ms;
     const uint64_t in_vain_ms = min_u64(with_priority_ms, left_of(now_ms, last_win_ms));
@@ -198,13 +205,18 @@ static bool priority_has_failed(struct scheduler *scheduler, uint64_t now_ms)
 static void plan_backoff(struct scheduler *scheduler)
 {
     const uint64_t now_ms = monotonic_ms();
-    if (!scheduler->is_starving)
-        scheduler->is_starving = priority_has_failed(scheduler, now_ms);
-    if (!scheduler->is_starving)
+    const uint64_t age_ms = now_ms - scheduler->first_conflict_ms;
+    if (scheduler->starving_until_ms == 0 && priority_has_failed(scheduler, now_ms))
+        scheduler->starving_until_ms = now_ms + age_ms;
+
+    /* Priority may have failed only because of an election or a slow node, and without it the
+     * request would never win against a counter. So it asks again once its age has doubled. */
+    if (scheduler->starving_until_ms != 0 && now_ms > scheduler->starving_until_ms)
+        scheduler->starving_until_ms = scheduler->priority_ms = 0;
+    if (scheduler->starving_until_ms == 0)
         return;
 
-    const uint64_t half_ms =
-        min_u64((now_ms - scheduler->priority_ms) / BACKOFF_FRACTION, BACKOFF_MS_MAX / 2);
+    const uint64_t half_ms = min_u64(age_ms / BACKOFF_FRACTION, BACKOFF_MS_MAX / 2);
     const uint64_t jitter_ms = monotonic_us() % (half_ms + 1);
     const uint64_t last_attempt_ms =
         scheduler->first_conflict_ms + atomic_load(&scheduler->service->request_timeout_ms) + 1;
@@ -380,8 +392,7 @@ void scheduler_forget_conflicts(struct scheduler *scheduler)
 {
     scheduler->conflicts = 0;
     scheduler->has_used_worker = scheduler->is_long = scheduler->has_been_rerun = false;
-    scheduler->priority_ms = scheduler->backoff.until_ms = 0;
-    scheduler->is_starving = false;
+    scheduler->priority_ms = scheduler->starving_until_ms = scheduler->backoff.until_ms = 0;
 }
 
 void scheduler_forget_waits(struct scheduler *scheduler)

@@ -84,7 +84,10 @@ struct scheduler {
     /* In a cluster. Times are of monotonic_ms. */
     uint64_t first_conflict_ms;
     uint64_t priority_ms; /* when all nodes first gave it priority; 0: they have not */
-    bool is_starving;     /* that has not helped, so it pauses before each attempt */
+    unsigned conflicts_before_priority;
+    /* Priority has not helped, so until then it has none, and pauses before each attempt. 0: it is
+     * not starving. */
+    uint64_t starving_until_ms;
 
     /* The commit or the barrier. Whatever the request waits for, this arrives in the mailbox. */
     struct varve_write_request write;
@@ -178,7 +181,7 @@ MUST_CHECK enum varve_status scheduler_take_back(struct scheduler *scheduler);
 /* Returns the conflicts by which a cluster ranks the request when it gives priority to one. */
 static inline unsigned scheduler_rank(const struct scheduler *scheduler)
 {
-    return scheduler->is_starving ? 0 : scheduler->conflicts;
+    return scheduler->starving_until_ms != 0 ? 0 : scheduler->conflicts;
 }
 
 /* Returns whether a commit is planned, or is in flight and has not been taken back. */

@@ -656,6 +656,45 @@ TEST_EACH(retries_give_way_to_a_transaction_that_keeps_losing, end, priority_end
     ck_assert(!end->starved_one_wins || queue.starved.won_ms == now_ms);
 }
 
+static const struct slow_attempt {
+    const char *name;
+    uint64_t attempt_ms, give_way_ms;
+} slow_attempts[] = {
+    {"a short one", 10, QUEUE_GIVE_WAY_MS},
+    {"twice its time", 120, 240},
+    {"at most a quarter of the timeout", 400, TIMEOUT_MS / 4},
+};
+
+/* Otherwise a large batch would lose each time to the writes that go once its priority has ended. */
+TEST_EACH(retries_give_way_for_as_long_as_an_attempt_of_the_starved_batch_takes, row, slow_attempts)
+{
+    apply_transaction_of_node_z(QUEUE_CONFLICTS_MAX, VARVE_CONFLICT);
+    pass_ms(row->attempt_ms);
+    apply_transaction_of_node_z(QUEUE_CONFLICTS_MAX + 1, VARVE_CONFLICT);
+
+    add_retry(/* tries */ 1);
+
+    ck_assert_uint_eq(proposals_due_ms(&queue, now_ms), now_ms + row->give_way_ms);
+    pass_ms(row->give_way_ms);
+    expect_next_entry_commits_batches(1);
+}
+
+TEST(a_retry_gives_way_for_at_most_half_of_its_timeout)
+{
+    const uint64_t attempt_ms = TIMEOUT_MS / 20;
+    uint32_t tries = QUEUE_CONFLICTS_MAX;
+    apply_transaction_of_node_z(tries, VARVE_CONFLICT);
+    add_retry(/* tries */ 1);
+
+    for (uint64_t waited_ms = 0; waited_ms < TIMEOUT_MS / 2; waited_ms += attempt_ms) {
+        ck_assert_uint_gt(proposals_due_ms(&queue, now_ms), now_ms);
+        pass_ms(attempt_ms);
+        apply_transaction_of_node_z(++tries, VARVE_CONFLICT);
+    }
+
+    expect_next_entry_commits_batches(1);
+}
+
 TEST(only_the_batch_of_this_node_that_has_lost_most_often_has_priority)
 {
     const uint32_t tries = QUEUE_CONFLICTS_MAX;

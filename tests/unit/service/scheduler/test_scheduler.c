@@ -140,6 +140,13 @@ TEST(a_node_gives_up_only_after_request_timeout)
     ck_assert_int_eq(action_after_commit(VARVE_CONFLICT, OWN_BATCH), SCHEDULER_FINISH);
 }
 
+/* Makes the request one that has had priority for so long, and has lost many attempts with it. */
+static void pretend_priority_since(uint64_t ago_ms)
+{
+    scheduler.first_conflict_ms = scheduler.priority_ms = monotonic_ms() - ago_ms;
+    scheduler.conflicts = MANY_CONFLICTS;
+}
+
 static const struct backoff {
     const char *name;
     uint64_t with_priority_ms; /* so long ago it has first got priority */
@@ -165,13 +172,47 @@ TEST_EACH(on_a_node_a_request_pauses_only_once_priority_has_failed, row, backoff
     has_priority = row->has_priority;
     others_win = row->others_win;
     if (row->with_priority_ms > 0)
-        scheduler.priority_ms = monotonic_ms() - row->with_priority_ms;
+        pretend_priority_since(row->with_priority_ms);
 
     const uint64_t pause_ms = pause_after_conflict_ms(row->batch);
 
     ck_assert_uint_ge(pause_ms, row->pause_ms_min);
     ck_assert_int_eq(pause_ms > 0, row->pause_ms_min > 0);
-    ck_assert_uint_eq(scheduler_rank(&scheduler), pause_ms > 0 ? 0 : 1);
+    ck_assert_uint_eq(scheduler_rank(&scheduler), pause_ms > 0 ? 0 : scheduler.conflicts);
+}
+
+/* One attempt of a large batch takes longer than a small one has for all of its attempts. */
+TEST(a_request_keeps_its_priority_for_three_attempts_however_long_they_take)
+{
+    init_scheduler_of_node();
+    has_priority = true;
+    others_win = false;
+    ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0); /* this loss gives it priority */
+
+    scheduler.first_conflict_ms -= 2000;
+    scheduler.priority_ms -= 2000;
+
+    ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0);
+    ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0);
+    ck_assert_uint_gt(pause_after_conflict_ms(OWN_BATCH), 0);
+}
+
+/* Its priority may have failed in an election. Without any, it would lose to a counter forever. */
+TEST(a_starving_request_asks_for_priority_again_once_its_age_has_doubled)
+{
+    const uint64_t age_ms = 60000;
+    init_scheduler_of_node();
+    has_priority = true;
+    others_win = false;
+    pretend_priority_since(age_ms);
+    ck_assert_uint_gt(pause_after_conflict_ms(OWN_BATCH), 0);
+    ck_assert_uint_ge(scheduler.starving_until_ms, scheduler.first_conflict_ms + 2 * age_ms);
+
+    scheduler.starving_until_ms = monotonic_ms() - 1;
+
+    ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0);
+    ck_assert_uint_eq(scheduler_rank(&scheduler), scheduler.conflicts);
+    ck_assert_uint_eq(pause_after_conflict_ms(OWN_BATCH), 0); /* it has all its time again */
 }
 
 TEST(a_failed_shared_commit_is_repeated_alone_if_that_is_safe_and_may_help)
