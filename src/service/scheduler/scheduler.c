@@ -415,12 +415,13 @@ void scheduler_plan_commit(struct scheduler *scheduler, struct transaction *tran
         return;
     }
 
-    /* The nodes of a cluster use `tries` to let a batch win that keeps losing conflicts. */
-    scheduler->write.tries = transaction_has_read(transaction) ? scheduler_rank(scheduler) + 1 : 0;
+    /* The nodes of a cluster use `tries` to let a batch win that keeps losing conflicts. A client's
+     * own check counts too, or its transactions could starve those that the node runs. */
+    const struct transaction_mark size = transaction_mark(transaction);
+    scheduler->write.tries = size.conditions > 0 ? scheduler_rank(scheduler) + 1 : 0;
 
     /* Submitting looks at each key, for duplicates and for its revision. With many keys that takes
      * too long for an event loop. */
-    const struct transaction_mark size = transaction_mark(transaction);
     const bool is_large =
         (size.writes + size.conditions) * WORK_ENTRY_BYTES > WORK_TIME_SLICE_BYTES;
     scheduler->destination = is_large ? SCHEDULER_TO_STORE_BY_WORKER : SCHEDULER_TO_STORE;
