@@ -77,12 +77,12 @@ info:
     421 (`wrong_group`), and a range must lie within one tag (`needs_group`). The rule for ranges
     always applies to `/changes`, to a range with `wait`, and to a range in a batch. All keys of a
     batch must have the same slot (`cross_slot`). A request with `group` covers all slots of that
-    group instead.
+    group instead. While one group has all slots, its nodes need no tag in a batch or a range.
 
     A write to a slot that is being moved waits for up to `cluster_timeout`, and then gets a 503
     (`slot_moving`). During a move, a range can only be deleted within a tag whose slot is not
     moving. Each group has its own revisions and feed positions. When a group's slots change, its
-    earlier positions get a 410.
+    earlier positions get a 410, except for a subscriber of one key or tag whose slot stays.
 
     **Web pages.** A request from a web page of another origin (`Origin`, `Sec-Fetch-Site`) gets a
     403 (`foreign_origin`), unless the setting `cors_origins` lists that origin. For listed origins,
