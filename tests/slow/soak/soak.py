@@ -1,7 +1,6 @@
 """The tests of server.sh and cluster.sh. They append their samples to the file SOAK_SAMPLES."""
 
 import collections
-import concurrent.futures
 import json
 import os
 import subprocess
@@ -13,11 +12,14 @@ import pytest
 
 import harness
 import http_client
-from buckets import BackupProcess, BucketCase, FolderAsS3, export
-from clients import Clients, Subscriber
-from cluster import open_site, varve
+from buckets import export
+from clients import Cache, Locks, Queue, Records, Sessions
+from connections import Connections
 from samples import find_problems, measure_node
+from store_case import StoreCase
+from subscriber import Subscriber
 from usage import disk_bytes, in_background, measure_process
+from workers import working
 
 pytestmark = pytest.mark.races_timer
 
@@ -34,41 +36,62 @@ def checksums(place):
     return {key.decode(): zlib.crc32(item[0]) for key, item in export(place).items()}
 
 
-class Soak(BucketCase):
+class Soak(StoreCase):
     def setUp(self):
         super().setUp()
         assert CYCLES >= 5, "the bucket alone takes three cycles to level off"
-        harness.DEFAULTS.clear()  # the settings of other tests; users have varved's own
-        self.site = open_site(self)
-        self.samples, self.bucket_requests = [], []
+        self.samples = []
+        self.records = Records(count=200_000, value_bytes=1000)
+        self.locks, self.queue, self.cache = Locks(), Queue(), Cache()
+        self.sessions = Sessions(ttl_s=45)
 
     def test_server(self):
         """README.md lists what must hold. The node runs as a single server, with TLS."""
-        (node,) = self.nodes = self.site.group("server", 1).nodes
-        self.members = []
-        node.settings = SETTINGS | {
-            "secret_file": self.site.secret_file,
-            "peer_url": node.url,
-            "resp_listen": node.settings["resp_listen"],
-        }
-        self.add_backup_dir(node).start()
+        self.start_server(SETTINGS)
         self.soak()
 
     def test_cluster(self):
         """README.md lists what must hold. The etcd of each node is measured too."""
-        group = self.site.group("node", 3, **SETTINGS)
-        self.nodes = [self.add_backup_dir(node) for node in group.nodes]
-        self.members = [machine.member for machine in group.machines]
-        group.start()
+        self.start_clusters(["node"], SETTINGS)
         self.soak()
 
+    def steps_of(self, phase):
+        """(step, per second) for each thread that works in this phase."""
+        return {
+            "busy": [
+                *[(self.locks.take_turn, 3)] * 3,
+                (self.records.replace_one, 9),
+                (self.queue.add_job, 30),
+                (self.queue.take_jobs_by_http, 10),
+                (self.sessions.begin, 50),
+                (self.sessions.read, 50),
+                (self.cache.fill, 20),
+                (self.locks.subscribe_briefly, 2),
+            ],
+            "quiet": [
+                (self.locks.take_turn, 1),
+                (self.records.replace_one, 1),
+                (self.queue.add_job, 1),
+                (self.queue.take_jobs_by_http, 1),
+                (self.sessions.begin, 1),
+                (self.sessions.read, 1),
+                (self.cache.read_by_http, 1),
+                (self.locks.subscribe_briefly, 0.1),
+            ],
+            "idle": [],
+        }[phase]
+
     def soak(self):
-        self.clients = Clients(self.nodes, self.create_token("app", "read,write"))
-        self.subscriber = Subscriber(self.clients.dbs[-1])
+        self.connections = Connections(self)
+        self.addCleanup(self.connections.close)
+        self.subscriber = Subscriber(self.connections.db)
         self.following = in_background(self.subscriber.follow_until, LAST_KEY)
-        self.clients.load_records()
+        self.records.import_all(self.connections)
         self.start_prometheus()
-        self.start_continuous_backup()
+
+        # It makes a base now, and one in each later cycle.
+        day = f"{CYCLE_S + 10}s"
+        self.start_continuous_backup("--interval=10s", "--every=" + day, "--keep=" + day)
 
         # The phases keep to the clock, so that each base of the backup falls into a busy one.
         self.began = end = time.monotonic()
@@ -77,33 +100,9 @@ class Soak(BucketCase):
                 end += seconds
                 self.run_phase(cycle, phase, end)
 
-        self.print_logs()
+        print(self.logs())
         self.check_that_nothing_is_lost()
         self.assertEqual(find_problems(self.samples), [])
-
-    def create_token(self, name, scopes):
-        return varve(self.nodes, "token", "create", name, "--scopes=" + scopes).strip()
-
-    def start_continuous_backup(self):
-        """It makes a base now, and one in each later cycle."""
-        bucket = self.serve_as_s3(FolderAsS3(self.dir))
-        bucket.page_size = 1000
-        bucket.hook = lambda method, key: self.bucket_requests.append(method)
-        self.use_encryption()
-
-        env = self.env | {
-            "VARVE_CACERT": self.site.ca_file,
-            "VARVE_CLIENT_TOKEN": self.create_token("backup", "backup"),
-        }
-        options = [
-            "--interval=10s",
-            f"--every={CYCLE_S + 10}s",
-            f"--keep={CYCLE_S + 10}s",
-            *self.key_args,
-        ]
-        urls = ",".join(node.address_url for node in self.nodes)
-        self.sender = BackupProcess(urls, self.bucket, options, env).start()
-        self.addCleanup(self.sender.remove)
 
     def start_prometheus(self):
         """With the shipped alerts. Returns when it has scraped every node."""
@@ -158,22 +157,20 @@ class Soak(BucketCase):
             return [series["metric"] for series in json.load(answer)["data"]["result"]]
 
     def run_phase(self, cycle, phase, end):
-        seconds = end - time.monotonic()
-        if phase == "idle":
-            working = in_background(time.sleep, seconds)
-        else:
-            working = in_background(self.clients.run, phase, seconds)
+        with working(self, self.steps_of(phase)) as workers:
+            while (seconds_left := end - time.monotonic()) > 0:
+                assert not self.following.done(), self.following.result()
+                assert self.sender.process.poll() is None, self.sender.log()
+                self.add_sample(cycle=cycle, phase=phase, seconds_left=seconds_left)
+                time.sleep(max(0, min(SAMPLE_EVERY_S, end - time.monotonic())))
 
-        while not working.done():
-            assert not self.following.done(), self.following.result()
-            assert self.sender.process.poll() is None, self.sender.log()
-            self.add_sample(cycle=cycle, phase=phase, seconds_left=end - time.monotonic())
-            concurrent.futures.wait([working], SAMPLE_EVERY_S)
-        working.result()
+        for worker in workers:
+            assert not worker.wrong_answer, worker.wrong_answer
+            self.assertEqual(worker.failures, [], worker.name)
 
     def add_sample(self, **when):
         owners = {node.machine.name: measure_node(node) for node in self.nodes}
-        for member in self.members:
+        for member in (node.machine.member for group in self.groups for node in group.nodes):
             owners[member.machine.name + "'s etcd"] = measure_process(member.pid) | {
                 "disk": disk_bytes(member.data_dir)
             }
@@ -202,16 +199,19 @@ class Soak(BucketCase):
         with open(os.environ["SOAK_SAMPLES"], "a", encoding="utf-8") as file:
             print(json.dumps(self.samples[-1]), file=file)
 
-    def print_logs(self):
-        for node in self.nodes:
-            print(f"--- {node.machine.name}\n{node.log()}")
-        print(f"--- backup\n{self.sender.log()}")
-
     def check_that_nothing_is_lost(self):
         """From the clients to the subscriber, and from there to the bucket and each node's disk."""
-        revision = self.clients.dbs[0].put(LAST_KEY, "")
+        for client in (self.locks, self.queue, self.records):
+            client.check(self.connections)
+        revision = self.connections.db.put(LAST_KEY, "")
         self.following.result(harness.WAIT_TIMEOUT_S)
-        acknowledged = collections.Counter(self.clients.acknowledged)
+        acknowledged = {
+            "records": self.records.written,
+            "turns": self.locks.tally.acknowledged,
+            "jobs": len(self.queue.added),
+            "sessions": self.sessions.begun,
+            "builds": self.cache.written,
+        }
         self.assertEqual({name: self.subscriber.puts[name] for name in acknowledged}, acknowledged)
         expected = {key: copy.checksum for key, copy in self.subscriber.live().items()}
 
@@ -226,4 +226,4 @@ class Soak(BucketCase):
         for node in self.nodes:
             node.wait_ready()
             self.assertTrue(checksums(node) == expected, node.machine.name + " differs")
-        print(f"{len(self.clients.acknowledged):,} acknowledged puts: {dict(acknowledged)}")
+        print(f"{sum(acknowledged.values()):,} acknowledged puts: {acknowledged}")
