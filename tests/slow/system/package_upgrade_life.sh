@@ -6,7 +6,6 @@
 export DEBIAN_FRONTEND=noninteractive
 bucket=/mnt/safe/shop url=https://localhost:7070
 WRITES_PER_STEP=20
-USAGE_ERROR=2 # the exit status of varve
 
 version_in() {
     dpkg-deb --field "$1"/varved_*.deb Version | cut -d- -f1
@@ -80,11 +79,7 @@ keys_and_values() {
     varve "$@" export | grep '^{"key"' | cut -d, -f1,2
 }
 
-backup_has_exited_with() {
-    [ "$(systemctl show -P ExecMainStatus varve-backup)" = "$1" ]
-}
-
-# The old release, set up by its own guides. The backup relies on the default of --keep.
+# The old release, set up by its own guides. The backup relies on the unit's --keep.
 wait_until varve health
 varve-tool secure --address localhost
 app_token=$(varve token create app --scopes read,write)
@@ -112,32 +107,13 @@ switch_to /old
 set_backup_options '--every 24h --keep 14d'
 switch_to /new
 
-# A --keep in minutes is the one setup that has to change. The log says how.
-set_backup_options '--every 10m --keep 90m'
-systemctl restart varve-backup
-wait_until backup_has_exited_with $USAGE_ERROR
-wait_until journalctl -u varve-backup --grep 'keep.*minutes'
-set_backup_options '--every 24h --keep 14d'
-systemctl restart varve-backup
-expect_all_to_work /new
-
-# The old release does not start while a token expires, and the installation says so.
-expiring_token=$(varve token create guest --scopes read --ttl 30d)
-request "$expiring_token" /kv/range?limit=1
-if install_from /old >/output 2>&1; then
-    exit 1
-fi
-cat /output
-if systemctl restart varved || request "$expiring_token" /kv/range?limit=1; then
-    exit 1
-fi
-
-# The way out, as in "Go back to the earlier version" of operate.md.
-install_from /new
-systemctl restart varved
-varve token revoke guest
+# The old release takes over what the new one has done to the tokens.
+guest_token=$(varve token create guest --scopes read --ttl 30d)
+revoked_token=$(varve token create former --scopes read)
+varve token revoke former
 switch_to /old
-if request "$expiring_token" /kv/range?limit=1; then
+request "$guest_token" /kv/range?limit=1
+if request "$revoked_token" /kv/range?limit=1; then
     exit 1
 fi
 

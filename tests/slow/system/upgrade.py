@@ -211,7 +211,7 @@ class Upgrade(BucketCase):
         print(len(written), "acknowledged keys")
 
 
-class Access(unittest.TestCase):
+class MixedCluster(unittest.TestCase):
     def assert_status(self, status, token, nodes):
         """Checks how each node responds to a put with this token."""
         for node in nodes:
@@ -235,29 +235,16 @@ class Access(unittest.TestCase):
             varve(revoker, "token", "revoke", name)
             self.assert_status(401, token, nodes)
 
-    def test_an_old_node_admits_a_token_that_expires_only_if_it_can_enforce_that(self):
+    def test_an_old_node_keeps_a_time_to_live_that_only_a_new_one_accepts(self):
+        ttl_s = 30_000 * 24 * 3600  # the limit of 0.5.0 is 3,650 days
         nodes = open_site(self).group("shop").start().nodes
         new, old = nodes[0], nodes[-1]
-        kept, revoked = (
-            varve(new, "token", "create", name, "--scopes=write").strip()
-            for name in ("kept", "revoked")
-        )
-        expiring = varve(new, "token", "create", "guest", "--scopes=write", "--ttl=30d").strip()
-
-        # Version 0.4.0 cannot read the list, whether it finds that at its start or later.
-        with programs_of(OLD):
-            knows_expiry = " 0.4." not in run_varved("--version").stdout
         old.stop()
         start_with(OLD, old)
-        self.assert_status(200, expiring, [new])
-        self.assert_status(200 if knows_expiry else 401, expiring, [old])
-        varve(new, "token", "revoke", "revoked")
-        self.assert_status(401, revoked, nodes)
 
-        varve(new, "token", "revoke", "guest")
+        self.assertEqual(new.request("PUT", f"/raw/k?ttl={ttl_s}", b"v").status, 200)
 
-        self.assert_status(200, kept, nodes)
-        self.assert_status(401, expiring, nodes)
+        self.assertEqual(old.request("GET", "/kv/k").json(), new.request("GET", "/kv/k").json())
 
 
 class Settings(unittest.TestCase):

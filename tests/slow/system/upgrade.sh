@@ -5,12 +5,12 @@
 #
 #   tests/slow/system/upgrade.sh [COMMIT]
 #
-# Builds COMMIT, unless OLD_BUILD names a finished build of it. The default is that of 0.4.0. Needs
+# Builds COMMIT, unless OLD_BUILD names a finished build of it. The default is that of 0.5.0. Needs
 # etcd and Node.js. Takes about six minutes.
 title="upgrade"
 . "$(dirname "$0")/../../support/script.sh"
 
-commit=${1:-3e8da629}
+commit=${1:-b18b6251}
 prepare
 export OLD_SOURCES="$work/sources"
 git -C "$root" archive --prefix=sources/ "$commit" | tar -x -C "$work" || fail "no commit $commit"
