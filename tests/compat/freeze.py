@@ -25,7 +25,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "support/pytho
 
 import test_interface
 from buckets import BackupProcess, format_utc, url_of
-from cluster import LONG_TIMEOUTS, Site, addresses_of
+from cluster import LONG_TIMEOUTS, Site, addresses_of, start_groups, varve
 from harness import Daemon, b64, until, url64
 from test_released import DATA, export, guarded_daemon, key_options, run_program
 from tokens import bearer_token, digest
@@ -238,6 +238,36 @@ def freeze_cluster(folder, stack):
     return expected
 
 
+def freeze_sharded(folder, stack):
+    """Writes the bucket of two groups, whose changes have a move of slots. Returns its content."""
+    work = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    site = stack.enter_context(contextlib.closing(Site()))
+    groups = [site.group(name, 1, backup_dir=work, **LONG_TIMEOUTS) for name in ("east", "west")]
+    east, west = (group.nodes[0] for group in start_groups(groups))
+    bucket = work / "bucket"
+
+    def write_all(prefix):
+        for number in range(20):  # enough for each group to get some
+            ask(east, "PUT", f"/raw/{prefix}{number}", b"%d" % number)
+
+    def is_in_bucket(node):
+        view = ask(node, "GET", "/cluster").json()
+        return list(bucket.glob(f"{view['history']}/changes/*-{view['revision']:016}-*"))
+
+    write_all("base/")
+    varve(east, "cluster", "shard", east.url, west.url)
+    sender = BackupProcess(east.url, bucket, (), {}, site.client_launcher).start()
+    stack.callback(sender.remove)
+    sender.until(lambda: len(list(bucket.glob("*/base/*"))) == len(groups))
+
+    varve(east, "cluster", "rebalance")
+    write_all("moved/")
+    sender.until(lambda: is_in_bucket(east) and is_in_bucket(west))
+    sender.stop()
+    copy_store(bucket, folder / "sharded")
+    return {"sharded": export(east)}
+
+
 def write_packed(path, document):
     path.write_bytes(gzip.compress(json.dumps(document).encode()))
 
@@ -246,6 +276,7 @@ def freeze_data(target):
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         expected = freeze_server(folder, stack) | freeze_cluster(folder, stack)
+        expected |= freeze_sharded(folder, stack)
         freeze_secured(folder, stack)
         write_packed(folder / "expected.json.gz", expected)
         shutil.copytree(folder, target)

@@ -188,7 +188,15 @@ class Released:
         self.assertEqual(daemon.request("PUT", "/raw/other", b"", bearer_token("app")).status, 403)
 
 
+class ReleasedWithShards(Released):
+    """From 0.6.0 on, one bucket can have several groups. Their export is "sharded"."""
+
+    def test_a_bucket_of_two_groups_is_restored_across_a_move_of_slots(self):
+        self.assert_equals_export(self.restore("sharded"), "sharded", has_revisions=False)
+
+
 # A class of tests for each release, such as release_0_4_0.
 for release in sorted(DATA.glob("release-*")):
     class_name = release.name.replace("-", "_").replace(".", "_")
-    globals()[class_name] = type(class_name, (Released, unittest.TestCase), {"folder": release})
+    tests = ReleasedWithShards if (release / "sharded").exists() else Released
+    globals()[class_name] = type(class_name, (tests, unittest.TestCase), {"folder": release})
