@@ -30,9 +30,9 @@ struct varve_write_request {
     struct varve_batch *batch; /* borrowed until delivered */
     struct varve_write_receiver *receiver;
     enum varve_sync sync;
-    /* 0 for a batch without conditions, and otherwise 1 plus the number of conflicts after which the
-     * caller has rebuilt it. A store ignores it. The nodes of a cluster use it to give priority to
-     * a batch that keeps losing. */
+    /* 0 for a batch without conditions, and otherwise 1 plus the number of conflicts after which
+     * the caller has rebuilt it. A store ignores it. The nodes of a cluster use it to give priority
+     * to a batch that keeps losing. */
     uint32_t tries;
     /* set on delivery */
     enum varve_status status; /* as varve_write returns it */

@@ -61,7 +61,8 @@ enum varve_status long_poll_admit(struct exchange *exchange)
     if (place->amount > 0)
         return VARVE_OK;
 
-    /* A stream would end at once, and its client would come back here instead of to another node. */
+    /* A stream would end at once, and its client would come back here instead of to another
+     * node. */
     if (service_state(loop->service) == SERVICE_DRAINING)
         return problem_set(&exchange->problem, PROBLEM_DRAINING, "the server is shutting down");
 

@@ -665,7 +665,8 @@ static const struct slow_attempt {
     {"at most a quarter of the timeout", 400, TIMEOUT_MS / 4},
 };
 
-/* Otherwise a large batch would lose each time to the writes that go once its priority has ended. */
+/* Otherwise a large batch would lose each time to the writes that go once its priority has
+ * ended. */
 TEST_EACH(retries_give_way_for_as_long_as_an_attempt_of_the_starved_batch_takes, row, slow_attempts)
 {
     apply_transaction_of_node_z(QUEUE_CONFLICTS_MAX, VARVE_CONFLICT);
