@@ -96,7 +96,7 @@ class Bank:
     are between the first and the last ones, so a reader that has no snapshot gets another sum."""
 
     PREFIX, COPY_PREFIX = f"accounts/{TAG}/", "copies/"
-    ACCOUNTS = 2500
+    ACCOUNTS = 5000
 
     def __init__(self, counter):
         self.counter = counter
@@ -277,9 +277,9 @@ class Sessions:
     """Keys that expire neither early nor late, and never come back."""
 
     CLOCK_ERROR_S = 1  # a cluster's time comes from its log; see cluster.md
-    GUESTS = 2000
 
-    def __init__(self, ttl_s):
+    def __init__(self, ttl_s, guests=0):
+        self.guest_keys = [f"guests/{TAG}/{number}" for number in range(guests)]
         self.ttl_s, self.recent, self.begun = ttl_s, collections.deque(maxlen=200), 0
 
     def begin(self, to):
@@ -319,7 +319,7 @@ class Sessions:
 
     def delete_guests(self, to):
         """Deletes many keys with one command, while one of them expires each millisecond."""
-        keys = [f"guests/{TAG}/{number}" for number in range(self.GUESTS)]
+        keys = self.guest_keys
         to.transaction(TAG, [("set", key, "", "px", 1 + at) for at, key in enumerate(keys)])
         to.redis("del", *keys)
         assert to.redis("exists", *keys) == 0

@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import itertools
+import math
 import os
 import pathlib
 import random
@@ -161,14 +162,16 @@ class Mix(StoreCase):
     def make_clients(self):
         """Sets `clients` to {name: [(step, per second)]}, and `models` to what has a `check`."""
         counter, locks, queue, log, files = Counter(), Locks(), Queue(), Log(), Files()
-        bank, sessions, self.cache = Bank(counter), Sessions(ttl_s=2), Cache()
+        bank, self.cache = Bank(counter), Cache()
+        # In a cluster, the DEL of the guests may starve until the last of them has expired; see
+        # "Many clients on one key" in cluster.md. A single server has no such excuse.
+        sessions = Sessions(ttl_s=2, guests=2000 if self.groups else 2 * WAIT_MAX_S * 1000)
         records = Records(count=10_000, value_bytes=300)
         self.models = [counter, bank, locks, queue, log, records, files]
         self.clients = {
             "counters": [
                 (counter.add, 100),
-                (counter.incr, 500),
-                (counter.incr, 500),
+                *[(counter.incr, math.inf)] * 3,
                 (counter.incr_and_get, 50),
             ],
             "transactions": [(bank.transfer_by_http, 10), (bank.transfer_by_redis, 20)] * 2,
