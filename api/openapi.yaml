@@ -1015,9 +1015,9 @@ paths:
 
         With `wait`, the request is a long poll that returns one JSON document. The server responds
         as soon as there is a change. It responds without changes when `wait` has passed, or when it
-        shuts down. The response has all changes up to the store's revision, unless it stops after
-        the commit that reaches `limit` or 4 MiB. Send the next request with
-        `since=HISTORY.REVISION` from the response.
+        begins to shut down; a later poll that would wait gets a 503. The response has all changes
+        up to the store's revision, unless it stops after the commit that reaches `limit` or 4 MiB.
+        Send the next request with `since=HISTORY.REVISION` from the response.
 
         Watchers and waiting reads together may use three quarters of `max_connections`; further
         ones get a 503. If there are several tokens, each may use half of that.

@@ -61,8 +61,8 @@ enum varve_status long_poll_admit(struct exchange *exchange)
     if (place->amount > 0)
         return VARVE_OK;
 
-    /* A stream would end at once, and its client would come back here instead of to another
-     * node. */
+    /* The wait would end at once. Its client would take that for a timeout, and ask again here in a
+     * tight loop, instead of pausing or trying another node. */
     if (service_state(loop->service) == SERVICE_DRAINING)
         return problem_set(&exchange->problem, PROBLEM_DRAINING, "the server is shutting down");
 
@@ -155,13 +155,13 @@ enum exchange_outcome long_poll_or_respond(struct exchange *exchange, bool is_em
     enum problem_code code;
     if (!has_nothing_new || long_poll_time_is_up(exchange))
         return EXCHANGE_DONE;
+    if (long_poll_admit(exchange) != VARVE_OK)
+        return exchange_refuse(exchange);
     if (long_poll_is_interrupted(exchange, &code)) {
-        if (code == PROBLEM_DRAINING) /* at a shutdown, respond as if the time were over */
+        if (code == PROBLEM_DRAINING) /* it has waited since before, so its time is simply over */
             return EXCHANGE_DONE;
         return long_poll_refuse(exchange, code);
     }
-    if (long_poll_admit(exchange) != VARVE_OK)
-        return exchange_refuse(exchange);
 
     /* Sleep until the client's deadline, or until a key that the request has read expires, since no
      * commit announces that. */

@@ -283,10 +283,12 @@ static enum exchange_outcome continue_poll(struct exchange *exchange, enum varve
         return exchange_enqueue(exchange, /* until_ms */ 0, continue_poll);
 
     /* There are no changes yet. Respond with none if the time is up, or sleep until a commit. */
-    if (must_end || long_poll_time_is_up(exchange))
+    if (long_poll_time_is_up(exchange))
         return respond_poll(exchange);
     if (long_poll_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
+    if (must_end) /* it has waited since before the drain */
+        return respond_poll(exchange);
     return long_poll_until(exchange, exchange->long_poll.until_ms, continue_poll);
 }
 

@@ -472,22 +472,25 @@ class Ends(FeedCase):
         self.assertEqual(list(stream)[1:], [{"op": "end", "code": "draining"}])
         self.assertEqual(poll.response().json()["changes"], [])
         self.assertEqual(read.response().status, 404)
-        # During the delay the server still takes requests, but they do not wait either.
-        self.assertEqual(self.request("GET", "/kv/k?wait=300").status, 404)
 
-    def test_a_server_that_drains_sends_a_new_subscriber_elsewhere(self):
-        """A client fails over after a 503, but returns to a node whose stream has merely ended."""
+    def test_a_server_that_drains_sends_new_subscribers_and_waits_elsewhere(self):
+        """A client pauses or fails over after a 503. After a stream or a wait that has merely
+        ended, it would ask the same node again at once."""
         self.start_daemon("--drain-delay=60s")
         self.addCleanup(self.daemon.wait_for_exit)
         self.addCleanup(self.daemon.signal, signal.SIGINT)  # cuts the delay short
         self.daemon.signal(signal.SIGTERM)
         self.daemon.until(lambda: not self.daemon.responds_ok("/health/ready"))
 
-        answer = self.request("GET", "/changes")
-        for_browser = self.request("GET", "/changes", None, ACCEPT_EVENTS)
+        for target in ("/changes", "/changes?wait=300", "/kv/k?wait=300"):
+            with self.subTest(target):
+                answer = self.request("GET", target)
 
-        self.assertEqual((answer.status, answer.json()["code"]), (503, "draining"))
-        self.assertIsNotNone(answer.header("Retry-After"))
+                self.assertEqual((answer.status, answer.json()["code"]), (503, "draining"))
+                self.assertIsNotNone(answer.header("Retry-After"))
+        self.assertEqual(self.request("GET", "/kv/k").status, 404)  # it still serves all else
+
+        for_browser = self.request("GET", "/changes", None, ACCEPT_EVENTS)
         # An EventSource would give up after a 503, so it gets a stream without events.
         self.assertEqual(for_browser.status, 200)
         self.assertNotIn(b"data:", for_browser.body)
