@@ -45,7 +45,7 @@ shell variable that you forgot to set never means "all keys", or "the default".
 	new token. So *backup to*, *watch* and *lock* can outlive their first token.
 
 *--cacert* _FILE_
-	Certificates to trust, in PEM, in place of the system's.
+	Certificates to trust, in PEM, in place of the system's. Each new connection reads the file.
 
 *--insecure*
 	Send the token to another machine even over *http://*, where the network can read it. Without

@@ -61,7 +61,8 @@ struct varve_client_options {
     /* A private file whose first line is the token; default NULL: no token. After a 401 the client
      * reads this path again, and repeats the request once if it finds a new token. */
     const char *token_file;
-    const char *ca_file; /* the only CAs to trust, in PEM; default NULL: the system's */
+    /* The only CAs to trust, in PEM; default NULL: the system's. Each new connection reads it. */
+    const char *ca_file;
     /* The time limit for connecting, and for any period in which no data is transferred; default
      * 10,000. It grows by a second for each 32 KB that were sent, which a slow link may still be
      * carrying. For requests whose duration depends on the size of the store (ranges, counts,

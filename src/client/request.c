@@ -466,6 +466,12 @@ bool tls_set_trust(CURL *curl, const char *ca_file)
         return system_cas == NULL || curl_easy_setopt(curl, CURLOPT_CAINFO, system_cas) == CURLE_OK;
     }
 
+    /* libcurl would keep the file's content for a day. A backup that is running would then stop at
+     * a renewed certificate, although its CA had been added to the file in time. */
+#if LIBCURL_VERSION_NUM >= 0x075700
+    curl_easy_setopt(curl, CURLOPT_CA_CACHE_TIMEOUT, 0L);
+#endif
+
     /* Besides the file, libcurl searches a directory of CAs, by default the system's. Some of its
      * TLS libraries have no such directory. */
     const CURLcode cleared = curl_easy_setopt(curl, CURLOPT_CAPATH, (char *)NULL);

@@ -34,7 +34,8 @@ struct nodes {
 bool url_may_carry_secret(const char *url, bool insecure);
 
 /* Makes `curl` trust the CAs in the PEM file `ca_file`, and no others. NULL stands for the system's
- * CAs. Returns false if libcurl refuses that; the handle must not be used then. */
+ * CAs. The file is read for each new connection. Returns false if libcurl refuses that; the handle
+ * must not be used then. */
 MUST_CHECK bool tls_set_trust(CURL *curl, const char *ca_file);
 
 /* Appends the comma-separated URLs in `text` to `nodes`. Every URL that a client uses is checked

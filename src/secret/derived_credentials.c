@@ -10,6 +10,7 @@
 
 #include <gnutls/crypto.h>
 
+#include "base/hash.h"
 #include "base/text/hex.h"
 #include "os/secret_file.h"
 
@@ -102,6 +103,7 @@ enum varve_status credentials_new(const struct secret *secret,
     if (status == VARVE_OK &&
         make_tokens(secret, &texts[CREDENTIAL_PEER_TOKEN], &credentials->token_lines) != VARVE_OK)
         status = error_no_memory(ret_error);
+    credentials->peer_ca_hash = hash_slice(buf_slice(&texts[CREDENTIAL_PEER_CA]));
 
     /* This loop also runs after a failure, to free the texts and mark the files as not open. */
     for (enum credential which = 0; which < CREDENTIAL_COUNT; which++) {

@@ -24,6 +24,7 @@ struct credentials {
     int fds[CREDENTIAL_COUNT];
     char paths[CREDENTIAL_COUNT][32];
     struct buf token_lines; /* the derived tokens, in the form of a token file */
+    uint64_t peer_ca_hash;  /* of that credential's text; it tells whether a CA has changed */
 };
 
 struct credentials_options {

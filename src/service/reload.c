@@ -104,7 +104,8 @@ static enum varve_status load_new_settings(const struct settings *running,
 
 /* Warns if the secret file has changed since the start, or can no longer be used. The server
  * derives its tokens and its CA from the secret only at the start. An operator who replaces a
- * leaked secret must not believe that a reload has locked the old one out. */
+ * leaked secret must not believe that a reload has locked the old one out. peer_ca_file is read
+ * together with the secret, so it gets such a warning too. */
 static void warn_if_secret_changed(const struct logger *logger, const struct settings *settings)
 {
     const char *path = settings->config.secret_file;
@@ -127,6 +128,10 @@ static void warn_if_secret_changed(const struct logger *logger, const struct set
                      "reload: the secret in %s has changed, which needs a restart; until then the "
                      "old one stays valid",
                      path);
+    else if (fresh != NULL && fresh->peer_ca_hash != settings->credentials->peer_ca_hash)
+        logger_print(logger, VARVE_LOG_WARNING,
+                     "reload: the CAs in %s have changed, which needs a restart",
+                     settings->config.peer_ca_file);
     credentials_free(fresh);
 }
 

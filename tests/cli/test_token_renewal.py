@@ -1,4 +1,5 @@
-"""Commands that run for long continue with the new token in their token file."""
+"""Commands that run for long continue with the new token in their token file, and with the new
+certificate in their CA file."""
 
 import json
 import os
@@ -121,3 +122,16 @@ class Renewal(AccessCase):
             return any(span["last_revision"] >= revision for span in spans)
 
         until(bucket_has_the_put, self.output.read_text)
+
+    def test_watch_trusts_a_certificate_that_was_added_to_its_ca_file_meanwhile(self):
+        self.daemon.stop()
+        self.daemon.use_tls()
+        self.daemon.start()
+        self.start_watch()
+
+        self.daemon.stop()
+        self.daemon.use_tls()  # a new certificate, in the file that is also the command's CA
+        self.daemon.start()
+        self.put("after")
+
+        self.wait_for_output("after")

@@ -21,6 +21,7 @@ from harness import (
     Daemon,
     client_context,
     crc32c,
+    make_certificate,
     free_port,
     make_certificate,
     percent,
@@ -357,6 +358,19 @@ class Commands(Secured):
         self.reload()
 
         self.assertIn("warning reload: the certificate needs a restart", self.daemon.log())
+
+    def test_a_reload_says_that_new_cas_of_the_peers_need_a_restart(self):
+        peer_ca, _ = make_certificate(self.dir, "peer")
+        self.daemon.stop()
+        self.daemon.args += ["--peer-ca-file", peer_ca]
+        self.daemon.start()
+        self.reload()
+        self.assertNotIn("restart", self.daemon.log())
+
+        make_certificate(self.dir, "peer")
+        self.reload()
+
+        self.assertRegex(self.daemon.log(), "warning reload: the CAs in .* needs a restart")
 
     def test_a_damaged_list_stops_the_start_and_is_left_as_it_is(self):
         self.create_token("shop", "write", "--prefix", "shop/")
