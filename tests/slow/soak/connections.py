@@ -174,7 +174,7 @@ class Connections:
 
     def _node_named_by(self, redirect):
         port = int(str(redirect).rpartition(":")[2])
-        (node,) = [node for node in self.store.site.nodes if node.resp_port == port]
+        (node,) = [node for node in self.store.past_and_present_nodes() if node.resp_port == port]
         return node
 
     def _take_connection(self, node):

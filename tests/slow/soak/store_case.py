@@ -83,7 +83,11 @@ class StoreCase(BucketCase):
         self.senders.append(self.sender)
         self.addCleanup(self.sender.remove)
 
+    def past_and_present_nodes(self):
+        return [machine.node for group in self.site.groups for machine in group.machines]
+
     def logs(self):
         """The logs of all nodes that have ever run, and of the backup."""
-        parts = [f"--- {node.machine.name}\n{node.log()}" for node in self.site.nodes]
+        nodes = self.past_and_present_nodes()
+        parts = [f"--- {node.machine.name}\n{node.log()}" for node in nodes]
         return "\n".join([*parts, "--- backup", *(sender.log() for sender in self.senders)])
