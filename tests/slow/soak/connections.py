@@ -9,6 +9,7 @@ import collections
 import contextlib
 import pathlib
 import random
+import re
 import subprocess
 import time
 
@@ -27,15 +28,18 @@ TIMEOUT_S = 60
 REDIRECTS_MAX = 5
 
 NO_CONNECTION, NO_RESPONSE, STREAM_ENDED = "no connection", "no response", "stream ended"
-CODES_OF_REDIS = {
-    "LOADING": "recovering",
-    "TRYAGAIN slot": "slot_moving",
-    "TRYAGAIN": "no_quorum",
-    "WRONGPASS": "invalid_token",
-    "ERR the command was cancelled": "invalid_token",
-    "ERR the write may": "outcome_unknown",
+# The Redis port and `varve` have no codes, so their messages stand for them. The first match counts.
+CODES_OF_MESSAGES = {
+    "^LOADING|is not ready|store is not open|store is being opened": "recovering",
+    "is shutting down|the store is closed": "draining",
+    "being moved": "slot_moving",
+    "^TRYAGAIN|the cluster cannot be reached": "no_quorum",
+    "^WRONGPASS|^ERR the command was cancelled": "invalid_token",
+    "^ERR the write may or may not": "outcome_unknown",
+    "may lack later writes": "backup is behind",
+    "An earlier time works": "backup has a handover",
 }
-CODES_OF_VARVE = {
+CODES_OF_EXITS = {
     VarveExit.UNREACHABLE: NO_CONNECTION,
     VarveExit.OUTCOME_UNKNOWN: "outcome_unknown",
 }
@@ -57,10 +61,9 @@ def error_with(code, text):
     return kind(text, problem={"code": code})
 
 
-def error_of_reply(reply):
-    text = str(reply)
-    codes = (code for start, code in CODES_OF_REDIS.items() if text.startswith(start))
-    return error_with(next(codes, text.split()[0]), text)
+def error_of_message(text, other_code):
+    codes = (code for pattern, code in CODES_OF_MESSAGES.items() if re.search(pattern, text))
+    return error_with(next(codes, other_code), text)
 
 
 @contextlib.contextmanager
@@ -77,7 +80,7 @@ def send_calls(conn, calls, if_silent=NO_RESPONSE):
         replies = cleanup.enter_context(conn).pipeline(calls)
         for reply in replies:
             if isinstance(reply, ReplyError):
-                raise error_of_reply(reply)
+                raise error_of_message(str(reply), other_code=str(reply).split()[0])
         cleanup.pop_all()
     return replies
 
@@ -208,7 +211,8 @@ class Connections:
             timeout=COMMAND_TIMEOUT_S,
             check=False,
         )
+        if done.returncode in CODES_OF_EXITS:
+            raise error_with(CODES_OF_EXITS[done.returncode], done.stderr)
         if done.returncode not in (VarveExit.OK, *accepts):
-            code = CODES_OF_VARVE.get(done.returncode, f"exit status {done.returncode}")
-            raise error_with(code, done.stderr.strip())
+            raise error_of_message(done.stderr, other_code=f"exit status {done.returncode}")
         return done

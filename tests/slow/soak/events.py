@@ -16,7 +16,7 @@ import varve
 from buckets import format_utc
 from clients import TAG
 from cluster import SLOTS, read_map, slot_of
-from connections import NO_CONNECTION, NO_RESPONSE, STREAM_ENDED, Connections, error_with
+from connections import NO_CONNECTION, NO_RESPONSE, STREAM_ENDED, Connections, error_of_message
 from exit_status import VarveExit
 from http_client import ProtocolError
 from workers import repeat_until_success
@@ -162,30 +162,31 @@ class Compaction(Event):
 
 class Backup(Event):
     """Makes a single backup, deletes some keys and gets them back from the bucket, and drills both
-    backups. Undo has to wait for the continuous backup; see "If something
-    goes wrong" in backup.md."""
+    backups."""
 
-    errors = {"backup is behind"}
     PREFIX, KEYS = "archive/", 20
     CLOCK_ERROR_S = 1  # of a cluster's commits; see cluster.md
 
     def happen(self):
         self.persist(self.drill_single_backup)
+        self.persist(self.make_and_undo_mistake)
+        self.persist(self.drill_bucket)
 
+    def make_and_undo_mistake(self, to):
+        """After an error it begins again, since no undo can go to the time of a handover."""
         keys = [f"{self.PREFIX}{number:02}" for number in range(self.KEYS)]
         content = {key: self.random.randbytes(100) for key in keys}
         for key, value in content.items():
-            self.persist(lambda to, key=key, value=value: to.db.put(key, value))
+            to.db.put(key, value)
         time.sleep(self.CLOCK_ERROR_S)
         before_mistake = format_utc(int(time.time() * 1000))
         time.sleep(self.CLOCK_ERROR_S)
         for key in keys:
-            self.persist(lambda to, key=key: to.db.delete(key))
+            to.db.delete(key)
 
-        self.persist(lambda to: self.undo(to, before_mistake))
-        found = self.persist(lambda to: {item.key: item.value for item in to.db.range(self.PREFIX)})
+        harness.until(lambda: self.try_undo(to, before_mistake), "the backup catches up")
+        found = {item.key: item.value for item in to.db.range(self.PREFIX)}
         assert found == content, "undo has not restored all keys"
-        self.persist(self.drill_bucket)
 
     def drill_single_backup(self, to):
         node, name = self.random.choice(self.store.nodes), f"b{self.random.getrandbits(32):x}"
@@ -193,14 +194,16 @@ class Backup(Event):
         self.drill(os.path.join(node.backup_dir, name))
         to.administer("backup", "rm", name, nodes=[node])
 
-    def undo(self, to, until):
+    def try_undo(self, to, until):
+        """Returns False while the continuous backup has not reached that time."""
         bucket = [self.store.bucket, *self.store.key_args]
         try:
             to.run("backup", "undo", *bucket, self.PREFIX, "--until", until, "--yes")
         except varve.VarveError as error:
-            if "may lack later writes" in str(error):
-                raise error_with("backup is behind", str(error)) from None
-            raise
+            if error.code != "backup is behind":
+                raise
+            return False
+        return True
 
     def drill_bucket(self, _):
         self.drill(self.store.bucket, *self.store.key_args)
@@ -214,7 +217,7 @@ class Backup(Event):
             check=False,
         )
         if done.returncode != 0:
-            raise error_with("drill has failed", done.stderr)
+            raise error_of_message(done.stderr, other_code="drill has failed")
 
 
 class Restart(Event):
@@ -276,7 +279,9 @@ class Move(Event):
     """Moves slots to the other group twice: some that lack the tag of the clients, and some that
     have it."""
 
-    errors, pause_s = {"slot_moving", "history_changed", "MOVED", STREAM_ENDED}, CLUSTER_TIMEOUT_S
+    # The last is for a drill or an undo; see "Back up a sharded store" in shards.md.
+    errors = {"slot_moving", "history_changed", "MOVED", STREAM_ENDED, "backup has a handover"}
+    pause_s = CLUSTER_TIMEOUT_S
     groups_min = 2
     SLOTS_MAX = 2000  # on each side of the chosen one
 
