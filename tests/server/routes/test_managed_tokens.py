@@ -21,7 +21,6 @@ from harness import (
     Daemon,
     client_context,
     crc32c,
-    make_certificate,
     free_port,
     make_certificate,
     percent,

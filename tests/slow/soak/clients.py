@@ -96,11 +96,10 @@ class Bank:
     are between the first and the last ones, so a reader that has no snapshot gets another sum."""
 
     PREFIX, COPY_PREFIX = f"accounts/{TAG}/", "copies/"
-    ACCOUNTS = 5000
 
-    def __init__(self, counter):
+    def __init__(self, counter, accounts):
         self.counter = counter
-        self.keys = [f"{self.PREFIX}{number:04}" for number in range(self.ACCOUNTS)]
+        self.keys = [f"{self.PREFIX}{number:04}" for number in range(accounts)]
 
     def load(self, to):
         with to.db.batch() as batch:
@@ -109,7 +108,7 @@ class Bank:
 
     def assert_balanced(self, values):
         balances = list(map(int, values))
-        assert len(balances) == self.ACCOUNTS, f"there are {len(balances)} accounts"
+        assert len(balances) == len(self.keys), f"there are {len(balances)} accounts"
         assert sum(balances) == 0, f"the balances add up to {sum(balances)}"
 
     def choose_transfer(self):
@@ -169,7 +168,7 @@ class Bank:
 
     def wait_for_mirror(self, to):
         """A write reaches the mirror, which never shows half of a commit."""
-        mirror, key = to.mirror(self.PREFIX), self.keys[self.ACCOUNTS // 2]
+        mirror, key = to.mirror(self.PREFIX), self.keys[len(self.keys) // 2]
         revision = to.db.batch().add(key, 0).commit().revision
         until(lambda: mirror[key].revision >= revision, lambda: f"the mirror lags: {mirror.error}")
         self.assert_balanced(item.text for item in mirror.values())

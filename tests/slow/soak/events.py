@@ -5,6 +5,7 @@ see during maintenance" in config/guides/troubleshooting.md names them. `pause_s
 than usual a client may wait meanwhile.
 """
 
+import collections
 import os
 import signal
 import subprocess
@@ -19,6 +20,7 @@ from cluster import SLOTS, read_map, slot_of
 from connections import NO_CONNECTION, NO_RESPONSE, STREAM_ENDED, Connections, error_of_message
 from exit_status import VarveExit
 from http_client import ProtocolError
+from usage import in_background
 from workers import repeat_until_success
 
 CLUSTER_TIMEOUT_S = 5  # the default of that setting
@@ -26,6 +28,9 @@ LOCK_TTL_S = 15  # the default of the clients
 TOKEN_GRACE_S = 2  # within this time varved closes all that uses a token that has become invalid
 CACHE_MIB_MAX = 20
 DISCONNECTED = NO_CONNECTION, NO_RESPONSE, STREAM_ENDED
+
+# It was created between these times of time.monotonic.
+NewToken = collections.namedtuple("NewToken", "token began ended")
 
 
 class Event:
@@ -99,37 +104,42 @@ class Reload(Event):
 
 
 class NewTokens(Event):
-    """Rotates the tokens of the clients and of the backup twice. The old tokens are revoked, and
-    the next ones expire."""
+    """Rotates the tokens of the clients and of the backup, and revokes the old ones. In between,
+    the clients get a token that expires."""
 
     errors = {*DISCONNECTED, "invalid_token", "outcome_unknown"}
-    SCOPES = {"app": "read,write", "backup": "backup"}
-    TTL_S = 20
+    TTL_S, RENEWAL_S = 20, 15
 
     def happen(self):
-        old_names = self.names()
-        expires_at = self.replace_tokens(f"--ttl={self.TTL_S}s") + self.TTL_S
-        for name in old_names:
-            self.administer("token", "revoke", name, accepts=[VarveExit.NO_SUCH_KEY])
+        old_names = self.names_in_use()
+        self.store.replace_token_file("backup", self.create("backup", "backup").token)
+        permanent = self.create("app", "read,write")
+        expiring = self.create("app", "read,write", f"--ttl={self.TTL_S}s")
+        self.store.replace_token_file("app", expiring.token)
 
-        time.sleep(TOKEN_GRACE_S)  # the clients take up the tokens that expire
-        self.replace_tokens()
-        time.sleep(max(0, expires_at - time.monotonic()) + TOKEN_GRACE_S)
+        # The file gets its next token in time, however long the revocations take.
+        revoking = in_background(self.revoke, old_names)
+        time.sleep(max(0, expiring.began + self.RENEWAL_S - time.monotonic()))
+        self.store.replace_token_file("app", permanent.token)
+        revoking.result()
+        time.sleep(max(0, expiring.ended + self.TTL_S - time.monotonic()) + TOKEN_GRACE_S)
 
-    def names(self):
+    def names_in_use(self):
         lines = self.administer("token", "ls").splitlines()
-        return [line.split()[0] for line in lines if line.startswith(tuple(self.SCOPES))]
+        return [line.split()[0] for line in lines if " managed " in line and "[exp" not in line]
 
-    def replace_tokens(self, *options):
-        """Returns a time by which the new tokens exist."""
-        for user, scopes in self.SCOPES.items():
+    def create(self, user, scopes, *options):
+        def create_once(to):
+            name = f"{user}-{self.random.getrandbits(32):x}"  # a failed try may have used one
+            began = time.monotonic()
+            done = to.administer("token", "create", name, "--scopes", scopes, *options)
+            return NewToken(done.stdout.strip(), began, time.monotonic())
 
-            def create(to, user=user, scopes=scopes):
-                name = f"{user}-{self.random.getrandbits(32):x}"  # a failed try may have used one
-                return to.administer("token", "create", name, "--scopes", scopes, *options)
+        return self.persist(create_once)
 
-            self.store.replace_token_file(user, self.persist(create).stdout.strip())
-        return time.monotonic()
+    def revoke(self, names):
+        for name in names:  # an earlier try may have revoked it
+            self.administer("token", "revoke", name, accepts=[VarveExit.NO_SUCH_KEY])
 
 
 class NewCertificate(Event):

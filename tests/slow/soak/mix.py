@@ -165,7 +165,10 @@ class Mix(StoreCase):
     def make_clients(self):
         """Sets `clients` to {name: [(step, per second)]}, and `models` to what has a `check`."""
         counter, locks, queue, log, files = Counter(), Locks(), Queue(), Log(), Files()
-        bank, self.cache = Bank(counter), Cache()
+        self.cache = Cache()
+        # Each large batch changes all accounts. Beside the nodes of a cluster, this process gets too
+        # little of two cores for its mirror to decode 5,000 changes a second.
+        bank = Bank(counter, accounts=1200 if self.groups else 5000)
         # In a cluster, the DEL of the guests may starve until the last of them has expired; see
         # "Many clients on one key" in cluster.md. A single server has no such excuse.
         sessions = Sessions(ttl_s=2, guests=2000 if self.groups else 2 * WAIT_MAX_S * 1000)
