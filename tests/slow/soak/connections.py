@@ -28,7 +28,8 @@ TIMEOUT_S = 60
 REDIRECTS_MAX = 5
 
 NO_CONNECTION, NO_RESPONSE, STREAM_ENDED = "no connection", "no response", "stream ended"
-# The Redis port and `varve` have no codes, so their messages stand for them. The first match counts.
+# The Redis port and `varve` have no codes, so their messages stand for them. The first match
+# counts.
 CODES_OF_MESSAGES = {
     "^LOADING|is not ready|store is not open|store is being opened": "recovering",
     "is shutting down|the store is closed": "draining",

@@ -166,8 +166,8 @@ class Mix(StoreCase):
         """Sets `clients` to {name: [(step, per second)]}, and `models` to what has a `check`."""
         counter, locks, queue, log, files = Counter(), Locks(), Queue(), Log(), Files()
         self.cache = Cache()
-        # Each large batch changes all accounts. Beside the nodes of a cluster, this process gets too
-        # little of two cores for its mirror to decode 5,000 changes a second.
+        # Each large batch changes all accounts. Beside the nodes of a cluster, this process gets
+        # too little of two cores for its mirror to decode 5,000 changes a second.
         bank = Bank(counter, accounts=1200 if self.groups else 5000)
         # In a cluster, the DEL of the guests may starve until the last of them has expired; see
         # "Many clients on one key" in cluster.md. A single server has no such excuse.
