@@ -123,6 +123,20 @@ class BrokenFeed(unittest.TestCase):
             ["", HISTORY + ".5", HISTORY + ".5", HISTORY + ".6"],
         )
 
+    def test_each_new_reason_for_an_outage_is_printed_once(self):
+        start = {"op": "start", "history": HISTORY, "revision": 5}
+        close = [("Connection", "close")]
+        responses = [stream(json_lines(start))]
+        responses += [http_response(status, headers=close) for status in (502, 502, 504)]
+        responses.append(http_response(410, b'{"code":"history_gone"}', close))
+
+        done, _ = run_on_scripted_server(responses, "watch")
+
+        notes = [line for line in done.stderr.splitlines() if line.endswith(b"; trying again")]
+        self.assertEqual(len(notes), 3, notes)  # the first is about the end of the stream
+        self.assertRegex(notes[1], rb"\b502\b")
+        self.assertRegex(notes[2], rb"\b504\b")
+
     def test_watch_of_expirations_refuses_a_listing_that_has_a_key_twice(self):
         """After the start of the feed, it lists the keys that have an expiry."""
         start = {"op": "start", "history": HISTORY, "revision": 5}

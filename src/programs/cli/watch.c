@@ -21,7 +21,8 @@ struct watch {
      * blocks if the command does not read them. */
     FILE *input;
     char done[POSITION_BYTES]; /* the last position that was handled; empty: none yet */
-    bool is_retrying;          /* the connection is lost, and the user has been told */
+    /* Why the feed is interrupted, as the user was last told. Its text is empty while it works. */
+    struct varve_client_failure outage;
     struct expirations expirations;
     struct store *probe_store; /* the second connection of --expirations, or NULL */
     enum cli_exit result;      /* CLI_OK, or the exit status of a failure that has been printed */
@@ -169,13 +170,16 @@ static enum varve_status handle_change(void *context, const struct varve_client_
         return VARVE_END;
     }
 
-    /* The client reconnects by itself. Say so once for each outage. */
-    const bool is_retrying = change->kind == VARVE_CLIENT_CHANGE_RETRY;
-    if (is_retrying && !watch->is_retrying)
-        cli_note("%s; trying again", store_failure(watch->cli->store)->text);
-    watch->is_retrying = is_retrying;
-    if (is_retrying)
+    /* The client reconnects by itself. Say so once for each reason, since a server that was only
+     * down at first may come back with a certificate that is not trusted. */
+    if (change->kind == VARVE_CLIENT_CHANGE_RETRY) {
+        const struct varve_client_failure *failure = store_failure(watch->cli->store);
+        if (strcmp(failure->text, watch->outage.text) != 0)
+            cli_note("%s; trying again", failure->text);
+        watch->outage = *failure;
         return VARVE_OK;
+    }
+    watch->outage.text[0] = '\0';
 
     /* If the change replaces a key that had expired, the expiry is reported first. */
     const bool tracks_expiry = GIVEN(watch->cli, expirations);
