@@ -739,7 +739,7 @@ def endings_of(paths):
 
 def check_pages(root):
     """Pages only link to and name files and sections that exist. A name is a file's path or the
-    end of it, such as `core/options.c` or `options.c`."""
+    end of it, such as `core/options.c` or `options.c`. Each code fence has a line of its own."""
     paths = os.listdir(root) + list(find_files(root, WORD_FOLDERS))
     endings = endings_of(paths)
     for page in sorted(path for path in paths if path.endswith(".md")):
@@ -756,6 +756,9 @@ def check_pages(root):
             if match[0] not in endings and match[0] not in FOREIGN_NAMES:
                 line = text.count("\n", 0, match.start()) + 1
                 yield page, line, f"{match[0]} is not there", False
+        for line, content in enumerate(text.splitlines(), 1):
+            if "```" in content and not re.fullmatch(r" *```+\w*", content):
+                yield page, line, "a code fence is in the middle of other text", False
 
 
 def check_mentions(root, sources):

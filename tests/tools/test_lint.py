@@ -538,6 +538,13 @@ class Texts(LintCase):
                 self.write("src/README.md", f"See {gone}.\n")
                 self.assert_lint_fails_only("pages")
 
+    def test_a_code_block_that_was_filled_like_a_paragraph_is_found(self):
+        self.write("src/README.md", "```console\n$ make\n$ make install\n```\n")
+        self.assert_lint_passes()
+
+        self.write("src/README.md", "```console\n$ make $ make install ```\n")
+        self.assert_lint_fails_only("pages")
+
     def test_a_comment_may_name_only_files_and_sections_that_exist(self):
         self.write("src/format/README.md", "# format\n\n## Rows\n\n**Columns** are not stored.\n")
         opening = "Rows, read in order."
