@@ -94,6 +94,11 @@ class WrongDelete(SharedBackupCase):
         for until in ("2026-03-01T14:05", "2026-02-30T14:05Z", "-1", "yesterday"):
             self.assert_restore_fails("--until=" + until, code=ToolExit.USAGE)
 
+    def test_a_restore_of_one_group_is_refused_if_the_bucket_names_no_groups(self):
+        message = self.assert_restore_fails("--group=east", code=ToolExit.USAGE)
+
+        self.assertIn("leave out --group", message)
+
     def test_backup_ls_prints_one_period_from_the_base_to_the_last_write(self):
         listed = self.backup_ls(self.bucket).stdout.decode()
 

@@ -258,8 +258,12 @@ static enum varve_status choose_folders(struct bucket_restore *job, struct varve
     if (job->folder_count > 0)
         return VARVE_OK;
 
-    if (job->server_count == 0 || (job->group != NULL && catalog_has_label(&job->catalog, NULL) &&
-                                   !catalog_has_label(&job->catalog, job->group)))
+    /* A store that is not sharded has no labels, and neither has a group's bucket from 0.5.0. */
+    const bool has_labels = catalog_has_label(&job->catalog, NULL);
+    if (job->server_count == 0 && !has_labels)
+        SAY(job, "the backups in %s name no group; leave out --group", job->address);
+    else if (job->server_count == 0 ||
+             (job->group != NULL && has_labels && !catalog_has_label(&job->catalog, job->group)))
         SAY(job, "%s has no backup of the group %s", job->address, job->group);
     else
         SAY(job,
