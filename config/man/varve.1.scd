@@ -343,6 +343,9 @@ The guides are _cluster.md_ and _shards.md_.
 	members. It is 4 if none of the given nodes serves, or if the cluster is split. For a sharded
 	store, the exit status is that of the least healthy group.
 
+	The node that responds knows the others from their last reports, which it trusts for ten
+	seconds. So to wait for a node that you have just restarted, give only its URL.
+
 *cluster init*
 	Create a cluster at the first host of the setting *cluster_join*. This is for containers; with
 	systemd, use *cluster init* of *varve-tool*(1).
