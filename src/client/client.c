@@ -101,7 +101,7 @@ enum varve_status client_copy(struct varve_client *client, struct varve_client *
     copy->named.count = client->named.count;
     copy->named.at = client->named.at;
     copy->is_direct = client->is_direct;
-    copy->is_confined = client->is_confined;
+    copy->only_url = client->only_url;
     copy->needs_forwarding = client->needs_forwarding;
     copy->connect_to = client->connect_to;
     *ret_copy = copy;

@@ -582,8 +582,8 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     request->part_status = VARVE_OK;
     request->begun = request->has_part = false;
 
-    /* A confined client may send its token only to the URL that it was opened with. */
-    if (client->is_confined && strcmp(nodes_url(client->nodes), nodes_url(&client->named)) != 0)
+    /* This holds for each attempt, whether its URL is from a map, an operand or the options. */
+    if (client->only_url != NULL && strcmp(nodes_url(client->nodes), client->only_url) != 0)
         return request_fail(client, VARVE_UNREACHABLE,
                             "the token from this machine's secret is not sent to %s; give a token "
                             "with --token-file or VARVE_CLIENT_TOKEN",

@@ -71,7 +71,7 @@ struct varve_client {
     } signing;
     const char *cert_file, *key_file; /* borrowed: a client certificate in PEM; or both NULL */
     bool is_direct;                   /* ignores http_proxy and the like, as always for loopback */
-    bool is_confined;                 /* its token may go only to the one URL in `named` */
+    const char *only_url;             /* borrowed: its token may go nowhere else; or NULL */
     struct curl_slist *connect_to;    /* borrowed; for CURLOPT_CONNECT_TO, or NULL */
     struct buf target, body;          /* path with query, and body of the request */
     struct buf header_lines;          /* of the response, each with a NUL at its end */

@@ -235,6 +235,9 @@ enum varve_status local_server_open(struct varve_client_options options, struct 
 
     /* The token from the secret must not leave this machine. So the client contacts no other node,
      * and lets this one forward its requests. */
-    client->is_confined = client->needs_forwarding = options.token != NULL;
+    if (options.token != NULL) {
+        client->only_url = local.url;
+        client->needs_forwarding = true;
+    }
     return VARVE_OK;
 }

@@ -645,12 +645,14 @@ class Finding(SharedSecured):
 
         self.assertIn("certificate", error)
 
+    @pytest.mark.quick
     def test_the_token_from_the_secret_goes_to_no_url_that_a_command_names(self):
         url = "https://localhost:%d" % self.daemon.port
 
-        error = self.varve("cluster", "shard", url, exits=VarveExit.UNREACHABLE)
+        for subcommand in ("shard", "add"):
+            error = self.varve("cluster", subcommand, url, exits=VarveExit.UNREACHABLE)
 
-        self.assertIn("is not sent to", error)
+            self.assertIn("is not sent to", error)
 
     def test_in_a_container_varve_finds_the_server_by_the_flags_of_process_1(self):
         """Process 1 is a shell here, but the arguments after its script are those of varved."""
