@@ -507,7 +507,8 @@ class CutOff(ClusterCase):
 
         # Behind a load balancer, the client cannot tell whose folder it has asked for.
         detail = node.request("GET", "/admin/backups/saved").json()["detail"]
-        self.assertEqual(detail, "there is no such backup on the node " + node.machine.name)
+        name = node.settings["node_name"]
+        self.assertEqual(detail, "there is no such backup on the node " + name)
 
     def follow(self, node, *targets):
         """Returns a connection for each target, or None if the node's short timeout strikes."""

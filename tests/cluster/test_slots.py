@@ -835,10 +835,16 @@ class Groups(unittest.TestCase):
     def test_the_target_takes_only_slots_that_were_given_with_the_id_of_its_move(self):
         a, b, key = self.a[0], self.b[0], MOVING_KEYS[0]
 
-        # The source has committed another move of the same slots, so the target drops its own.
+        # The source has committed another move of the same slots, so the target does not take them.
+        # It keeps its move for as long as no group has them, since its copies may be the last ones.
         self.set_map(a, AFTER_MOVE, phase="given", id="m0")
         self.set_map(b, HALVES, phase="importing", id="m1")
         self.assert_wrong_group(put(b, key), key, owner="a")
+        until(lambda: "keeps their keys" in str(self.map_of(b)["move"]), "b reports a problem")
+        self.assertEqual(self.map_of(b)["slots"], HALVES)
+
+        # Once a group has them again, the target drops its move.
+        self.set_map(a, HALVES)
         until(lambda: "move" not in self.map_of(b), "b drops its move")
         self.assertEqual(self.map_of(b)["slots"], HALVES)
 
