@@ -324,7 +324,8 @@ part_tsan() {
     if setarch -R true 2>/dev/null; then
         launcher="setarch -R"
     fi
-    select_python concurrent "concurrent and quick and not full_only"
+    select_python "concurrent and not integration" \
+        "concurrent and quick and not full_only and not integration"
     # Here a cluster needs half a processor to start.
     PYTEST_ADDOPTS="$PYTEST_ADDOPTS --maxprocesses=4"
     suites="--suite concurrent"
