@@ -582,7 +582,7 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     request->part_status = VARVE_OK;
     request->begun = request->has_part = false;
 
-    /* This holds for each attempt, whether its URL is from a map, an operand or the options. */
+    /* Keep a restricted token from any other URL, whether a map or an operand has named it. */
     if (client->only_url != NULL && strcmp(nodes_url(client->nodes), client->only_url) != 0)
         return request_fail(client, VARVE_UNREACHABLE,
                             "the token from this machine's secret is not sent to %s; give a token "
