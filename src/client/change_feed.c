@@ -1,10 +1,9 @@
 /*
- * Follows GET /changes. The lines of a commit are held back until its last one has arrived, so a
+ * Follows GET /changes. The changes of a commit are held back until its last one has arrived, so a
  * connection that breaks inside a commit leaves the caller at a position to resume from. The
  * present keys may be more than memory holds; they are passed on at once, and begin again after a
  * break.
  */
-#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -17,7 +16,7 @@
 #define HEARTBEAT_DEFAULT_S 15u
 #define PAUSE_MS_MIN 50u
 #define PAUSE_MS_MAX 2000u
-#define HELD_BYTES_MAX (4 * REQUEST_BODY_BYTES_MAX) /* of one commit */
+#define HELD_BYTES_MAX (6 * REQUEST_BODY_BYTES_MAX) /* of one commit, as lines and decoded */
 
 struct subscription {
     struct varve_client *client;
@@ -31,7 +30,7 @@ struct subscription {
     struct change_memory memory; /* of the line that was parsed last */
     /* Of the present connection: */
     struct request_lines lines;
-    struct buf held; /* the lines of a commit whose last one is missing */
+    struct buf held; /* the changes of a commit whose last one is missing; see hold_change */
     bool has_started;
     char end_code[32]; /* of the line "end" */
 };
@@ -76,45 +75,59 @@ static enum varve_status handle_start(struct subscription *subscriber,
     return deliver(subscriber, change);
 }
 
-/* Parses the lines that were held back until their commit was complete, passes each to the caller,
- * and empties the buffer. A failure ends the connection, and the next one empties it. */
-static enum varve_status deliver_held_lines(struct subscription *subscriber)
+/* Appends a change to `held`: the struct, and then the bytes of its slices, because the next line
+ * reuses their memory. Holding only the line would take less memory, but parsing it a second time
+ * makes a backup slower than an import. */
+static enum varve_status hold_change(struct buf *held, const struct varve_client_change *change)
 {
-    struct buf *text = &subscriber->held;
-    for (size_t at = 0; at < text->size;) {
-        const uint8_t *feed = memchr(text->data + at, '\n', text->size - at);
-        assert(feed != NULL); /* each held line ends with one */
-        const struct varve_slice line =
-            varve_slice_of(text->data + at, (size_t)(feed - text->data) - at);
-        struct varve_client_change change;
-        RETURN_UNLESS_OK(item_read_change(line, &subscriber->memory, &change));
-        RETURN_UNLESS_OK(deliver(subscriber, &change));
-        at += line.size + 1;
+    const struct varve_slice parts[] = {varve_slice_of(change, sizeof *change), change->json,
+                                        change->item.key, change->item.value, change->end};
+    for (size_t i = 0; i < ARRAY_COUNT(parts); i++) {
+        if (held->size + parts[i].size > HELD_BYTES_MAX)
+            return status_raise(VARVE_TOO_LARGE);
+        RETURN_UNLESS_OK(buf_append_slice(held, parts[i]));
     }
-    buf_clear(text);
     return VARVE_OK;
 }
 
-/* Passes a change to the caller, or holds its line back until the last line of its commit has
- * arrived. So a broken connection never leaves the caller with a part of a commit. */
+/* Passes the changes that were held back until their commit was complete to the caller, and empties
+ * the buffer. A failure ends the connection, and the next one empties it. */
+static enum varve_status deliver_held_changes(struct subscription *subscriber)
+{
+    struct buf *held = &subscriber->held;
+    for (size_t at = 0; at < held->size;) {
+        struct varve_client_change change;
+        memcpy(&change, held->data + at, sizeof change);
+        at += sizeof change;
+
+        /* Point the slices to their copies, in the order of hold_change. */
+        struct varve_slice *slices[] = {&change.json, &change.item.key, &change.item.value,
+                                        &change.end};
+        for (size_t i = 0; i < ARRAY_COUNT(slices); i++) {
+            if (slices[i]->data != NULL) /* a member that the line lacks stays absent */
+                slices[i]->data = held->data + at;
+            at += slices[i]->size;
+        }
+        RETURN_UNLESS_OK(deliver(subscriber, &change));
+    }
+    buf_clear(held);
+    return VARVE_OK;
+}
+
+/* Passes a change to the caller, or holds it back until the last line of its commit has arrived. So
+ * a broken connection never leaves the caller with a part of a commit. */
 static enum varve_status deliver_or_hold(struct subscription *subscriber,
                                          struct varve_client_change *change)
 {
-    struct buf *text = &subscriber->held;
     subscriber->pause_ms = PAUSE_MS_MIN; /* the connection works, so the backoff begins anew */
 
     /* Before the first position come the keys that exist already, which may be too many to hold. A
      * commit of one line need not be held either. */
-    if (subscriber->position[0] == '\0' || (!change->more && text->size == 0))
+    if (subscriber->position[0] == '\0' || (!change->more && subscriber->held.size == 0))
         return deliver(subscriber, change);
 
-    if (text->size + change->json.size > HELD_BYTES_MAX)
-        return status_raise(VARVE_TOO_LARGE);
-    RETURN_UNLESS_OK(buf_append_slice(text, change->json));
-    RETURN_UNLESS_OK(buf_append_byte(text, '\n'));
-    if (change->more)
-        return VARVE_OK;
-    return deliver_held_lines(subscriber);
+    RETURN_UNLESS_OK(hold_change(&subscriber->held, change));
+    return change->more ? VARVE_OK : deliver_held_changes(subscriber);
 }
 
 /* Handles one line of the change feed: its start, a change, or its end. */
