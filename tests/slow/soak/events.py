@@ -189,12 +189,12 @@ class Backup(Event):
         for key, value in content.items():
             to.db.put(key, value)
         time.sleep(self.CLOCK_ERROR_S)
-        before_mistake = format_utc(int(time.time() * 1000))
+        before_mistake_ms = int(time.time() * 1000)
         time.sleep(self.CLOCK_ERROR_S)
         for key in keys:
             to.db.delete(key)
 
-        harness.until(lambda: self.try_undo(to, before_mistake), "the backup catches up")
+        harness.until(lambda: self.try_undo(to, before_mistake_ms), "the backup catches up")
         found = {item.key: item.value for item in to.db.range(self.PREFIX)}
         assert found == content, "undo has not restored all keys"
 
@@ -204,9 +204,15 @@ class Backup(Event):
         self.drill(os.path.join(node.backup_dir, name))
         to.administer("backup", "rm", name, nodes=[node])
 
-    def try_undo(self, to, until):
+    def try_undo(self, to, until_ms):
         """Returns False while the continuous backup has not reached that time."""
-        bucket = [self.store.bucket, *self.store.key_args]
+        # Undo restores the bucket before it finds that out. In a loop, it would take a whole core
+        # from the backup that it waits for.
+        if all(span["last_time_ms"] <= until_ms for span in self.store.poll_spans()):
+            return False
+
+        # The folder of the other group may still be behind.
+        bucket, until = [self.store.bucket, *self.store.key_args], format_utc(until_ms)
         try:
             to.run("backup", "undo", *bucket, self.PREFIX, "--until", until, "--yes")
         except varve.VarveError as error:

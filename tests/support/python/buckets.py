@@ -200,7 +200,7 @@ class BucketCase(unittest.TestCase):
         self.bucket = self.folder = self.dir / "shop"
         self.env = {}
         self.key_args = []  # for all commands
-        self.listed = None, []  # what can_restore has last seen: the objects and their spans
+        self.listed = None, []  # what poll_spans has last seen: the objects and their spans
 
     def add_backup_dir(self, daemon):
         """Gives a daemon a folder for backups, and removes it at the end."""
@@ -256,15 +256,18 @@ class BucketCase(unittest.TestCase):
         )
         return json.loads(done.stdout)["spans"] if done.stdout else []
 
-    def can_restore(self, revision):
-        """Whether the bucket can restore this revision. Tests poll this, so it starts the program
-        again only when the objects have changed."""
+    def poll_spans(self):
+        """Like `spans`, but it starts the program again only when the objects have changed."""
         objects = self.bucket, self.object_sizes()
         if objects != self.listed[0] or not self.listed[1]:
             time.sleep(0.1)
             self.listed = objects, self.spans()
+        return self.listed[1]
+
+    def can_restore(self, revision):
         return any(
-            span["first_revision"] <= revision <= span["last_revision"] for span in self.listed[1]
+            span["first_revision"] <= revision <= span["last_revision"]
+            for span in self.poll_spans()
         )
 
     def object_sizes(self):
