@@ -46,12 +46,17 @@ static void set_up(void)
 
 static struct event_loop *resp_loop; /* NULL unless the test has started it */
 
-/* A loop is freed only after the store, whose commit thread may still be waking it. */
+/* Stops the loop here, so that a test that has failed leaves no thread behind. It is freed only
+ * after the store, whose commit thread may still be waking it. */
 static void tear_down(void)
 {
+    const uint64_t long_ago_ms = 1; /* 0 would mean no shutdown */
+    if (resp_loop != NULL) {
+        event_loop_drain(resp_loop, long_ago_ms, long_ago_ms);
+        event_loop_join(resp_loop);
+    }
     service_stop();
-    if (resp_loop != NULL)
-        event_loop_free(resp_loop);
+    event_loop_free(resp_loop);
     resp_loop = NULL;
 }
 
@@ -140,7 +145,6 @@ static const struct command_case {
 
 TEST_EACH(redis_command_reads_its_keys_from_the_disk_together, command, command_cases)
 {
-    const uint64_t long_ago_ms = 1; /* 0 would mean no shutdown */
     char address[ADDRESS_BYTES], reply_type = 0;
     struct http_client client;
     struct text request = {0};
@@ -161,8 +165,6 @@ TEST_EACH(redis_command_reads_its_keys_from_the_disk_together, command, command_
     ck_assert_uint_le(traffic.round_trips, ROUND_TRIPS_MAX);
 
     http_client_close(&client);
-    event_loop_drain(resp_loop, long_ago_ms, long_ago_ms);
-    event_loop_join(resp_loop);
     text_deinit(&request);
 }
 

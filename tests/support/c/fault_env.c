@@ -144,7 +144,7 @@ static bool pages_access(struct fault_file *file, uint64_t offset, uint64_t size
     bool are_there = true;
 
     mutex_lock(&file->fault->mu.lock);
-    if (file->fault->mu.page_cache != 0) {
+    if (file->fault->mu.page_cache != 0 && !path_matches("CURRENT", file->path)) {
         arrivals_prepare_locked(file, end);
         for (size_t page = (size_t)(offset / PAGE_BYTES); page < end; page++) {
             uint64_t *arrival = &file->arrivals[page];

@@ -100,7 +100,8 @@ struct disk_traffic {
 
 /* Simulates a page cache from now on, and empties it. A read of a missing page takes a round trip,
  * or fails if it must not wait. A prefetched page arrives with the next round trip. No real time
- * passes. Each open file has pages of its own. */
+ * passes. Each open file has pages of its own. CURRENT is always in the cache: a store's background
+ * thread reads it every second, which would make the traffic depend on a test's speed. */
 void fault_env_empty_page_cache(struct fault_env *fault);
 /* Returns the traffic since the last call of fault_env_empty_page_cache. */
 struct disk_traffic fault_env_disk_traffic(struct fault_env *fault);
