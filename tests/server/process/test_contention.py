@@ -93,7 +93,8 @@ class ContentionCase(unittest.TestCase):
     @contextlib.contextmanager
     def losing_to_put(self, key, value, reads=1):
         """The requests that are sent meanwhile lose a conflict: they read `key` before a put of it
-        becomes visible. `reads` is the number of their lookups in the store."""
+        becomes visible. `reads` is the number of lookups in the store until all have read it.
+        Wait for no more than those, because after a stall of 5 s the server refuses writes."""
         hung_syncs = self.switches.injected_count()
         self.switches.set("sync_hangs", ALWAYS)
         winner = self.send(make_request("PUT", "/raw/" + key, value, self.headers))
@@ -250,7 +251,7 @@ class Reruns(ContentionCase):
         adds = [op("add", "n%d" % i) for i in range(BATCH_OPS_MAX)]
 
         with self.counting() as counts:
-            with self.losing_to_put("n0", b"5", reads=BATCH_OPS_MAX):
+            with self.losing_to_put("n0", b"5"):
                 conn = self.send(batch(*adds))
             answer = conn.response()
 
@@ -419,11 +420,13 @@ class OneTime(ContentionCase):
         request = batch(put(value="5", ttl_ms=1), *others, op("add"))
 
         answers = [self.send(request).response()]
-        with self.losing_to_put("other", b"1", reads=len(others)):
-            conn = self.send(request)
-        answers.append(conn.response())
+        with self.counting() as counts:
+            with self.losing_to_put("other", b"1"):
+                conn = self.send(request)
+            answers.append(conn.response())
 
         self.assertEqual([a.json()["results"][-1]["value"] for a in answers], ["6", "6"])
+        self.assertEqual(counts["reruns"], 1)
 
     def test_a_del_of_many_keys_commits_while_they_expire(self):
         """From its first command on, one of the keys expires in each millisecond."""
