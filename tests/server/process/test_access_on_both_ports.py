@@ -405,16 +405,14 @@ class ArgumentLists(BothPortsCase):
     settings = {"bodies_in_flight_bytes": "32MiB", "request_timeout": NEVER, "body_min_rate": "0"}
     COMMAND = pack("unknown", *[b""] * (COUNT - 1))
 
-    def wait_until_charged(self):
-        self.daemon.until(
-            lambda: self.server_stat("body_bytes_in_flight") >= self.COUNT * self.LISTED_BYTES
-        )
-
     def begin_command_that_takes_the_tokens_share(self):
         """Its lists and its input take over half of the 32 MiB, and its last byte is missing."""
         conn = self.resp("both")
         conn.send(self.COMMAND[:-1])
-        self.wait_until_charged()
+
+        # The lists are charged after the first bytes, but alone they take less than half.
+        charged = self.COUNT * self.LISTED_BYTES + len(self.COMMAND[:-1])
+        self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") >= charged)
         return conn
 
     def test_the_lists_are_charged_from_before_the_commands_last_byte_until_its_reply(self):
