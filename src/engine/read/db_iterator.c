@@ -24,8 +24,9 @@
  * is told to compact that range.
  *
  * The merged iterator may be replaced between two moves, or freed during a pause. The new one has
- * all visible entries, but may lack hidden ones and have newer ones. So the position is saved as an
- * internal key: a forward scan resumes at the first entry at or after it, a backward scan at the
+ * each entry that the iterator shows. All others may differ: hidden ones may be gone, newer ones may
+ * have come, and point tombstones may have replaced a range tombstone. So the position is saved as
+ * an internal key: a forward scan resumes at the first entry at or after it, a backward scan at the
  * last entry before it. */
 #include "engine/read/db_iterator.h"
 
@@ -836,10 +837,14 @@ static enum varve_status position_save(struct varve_iterator *it)
     if (it->paused_on_copy) /* the merged iterator has passed the key */
         return target_set(it, buf_slice(&it->current), TAG_BEFORE_ALL);
 
-    /* A backward scan resumes before `target`. Tags descend, so tag - 1 sorts just after this
-     * entry. */
-    const uint64_t tag = entry_key_tag(it->merged->key);
-    return target_set(it, merged_user_key(it), it->backward ? tag - 1 : tag);
+    /* A forward scan must resume at the key's newest visible entry, which need not be this one any
+     * more: a flush may put a point tombstone before it, in place of a range tombstone. */
+    if (!it->backward)
+        return target_set(it, merged_user_key(it), entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
+
+    /* A backward scan resumes before `target`. Tags descend, so tag - 1 sorts just after this entry.
+     * The user key alone would not do: this may be a new entry of a key that was shown already. */
+    return target_set(it, merged_user_key(it), entry_key_tag(it->merged->key) - 1);
 }
 
 static void position_restore(struct varve_iterator *it)

@@ -257,6 +257,46 @@ TEST_EACH(scan_seeks_over_a_deleted_range_without_reading_it, place, tombstone_p
     fixture_deinit(&f);
 }
 
+static const struct paused_scan {
+    const char *name;
+    enum varve_status (*seek)(struct varve_iterator *it);
+    enum varve_status (*during_pause)(struct varve_db *db, bool wait);
+} paused_scans[] = {
+    {"forward, with a flush", varve_iterator_seek_first, varve_flush},
+    {"forward, with a compaction", varve_iterator_seek_first, varve_compact},
+    {"backward, with a flush", varve_iterator_seek_last, varve_flush},
+    {"backward, with a compaction", varve_iterator_seek_last, varve_compact},
+};
+
+/* The flush turns the range into point tombstones, which sort before the entry on which the scan
+ * has paused. A scan that resumed at that entry would show the key's overwritten value. */
+TEST_EACH(scan_that_pauses_in_a_deleted_range_shows_none_of_its_keys, scan, paused_scans)
+{
+    const unsigned deleted_keys = 20;
+    struct fixture f;
+    struct varve_iterator *it = NULL;
+    fixture_open_new_store(&f);
+    put_keys(&f, 0, deleted_keys);
+    rig_flush(f.db);
+    put_keys(&f, 0, deleted_keys);
+    ck_ok(delete_range(&f, 0, deleted_keys));
+    put_keys(&f, deleted_keys, deleted_keys + 1); /* or the scan would seek past the memtable */
+    const struct varve_iterator_options options = {.end = rig_key_slice(deleted_keys),
+                                                   .max_hidden = deleted_keys / 4};
+    ck_ok(varve_iterator_new(f.db, &options, &it));
+    enum varve_status status = scan->seek(it);
+    ck_status(status, VARVE_BUSY); /* it has stopped among the deleted keys */
+
+    varve_iterator_pause(it);
+    ck_ok(scan->during_pause(f.db, /* wait */ true));
+    while (status == VARVE_BUSY)
+        status = varve_iterator_resume(it);
+
+    ck_status(status, VARVE_END);
+    varve_iterator_free(it);
+    fixture_deinit(&f);
+}
+
 TEST(snapshot_keeps_the_keys_of_a_deleted_range_until_it_is_released)
 {
     struct fixture f;

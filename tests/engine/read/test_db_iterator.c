@@ -30,8 +30,8 @@ struct shown {
     uint64_t revision;
 };
 
-/* Simulates how a store replaces memtables and tables: entries that the iterator can see stay,
- * others may disappear. */
+/* Simulates how a store replaces memtables and tables: entries that the iterator shows stay, others
+ * may disappear, and a key that is absent may get a newer tombstone. */
 struct source {
     struct entry_source base;
     struct fixture *fixture;
@@ -151,6 +151,8 @@ static struct entry_iterator *merge_parts(struct fixture *f)
 /*
  * Redistributes the entries among the children. Randomly drops entries that a compaction could
  * drop: those hidden by a newer visible entry, and visible entries that are tombstones or expired.
+ * It may also replace such an entry by a newer tombstone, and keep the older values below that. A
+ * flush does so when it turns a range tombstone into point tombstones.
  */
 static void collect_garbage(struct fixture *f)
 {
@@ -163,17 +165,22 @@ static void collect_garbage(struct fixture *f)
         const struct array_entry *entry = &f->all.entries[i];
         struct varve_slice key = entry_user_key(buf_slice(&entry->key));
         uint64_t tag = entry_key_tag(buf_slice(&entry->key));
+        struct varve_slice stored = buf_slice(&entry->value);
         if (i == 0 || varve_slice_compare(key, entry_user_key(buf_slice(&entry[-1].key))) != 0) {
             drops = prng_chance(&f->prng, 50);
             is_covered = false;
         }
         if (entry_tag_sequence(tag) <= f->snapshot) {
             bool is_garbage = is_covered || is_dead(entry);
+            if (!is_covered && is_garbage && prng_chance(&f->prng, 50)) {
+                tag = entry_tag(f->snapshot, ENTRY_DELETE);
+                stored.size = 0;
+            }
             is_covered = true;
             if (drops && is_garbage)
                 continue;
         }
-        array_add(&f->parts[prng_below(&f->prng, f->count)], key, tag, buf_slice(&entry->value));
+        array_add(&f->parts[prng_below(&f->prng, f->count)], key, tag, stored);
     }
 }
 
