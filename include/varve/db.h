@@ -173,8 +173,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact_range(struct varve_db
  *
  * Without `accept_data_loss` nothing changes. `each`, unless it is NULL, is called for each part
  * that is or would be discarded, even if the call fails later. Fails like varve_compact.
- * VARVE_CORRUPT: there is damage that was not known before; try again when the statistics show
- * it. */
+ * VARVE_CORRUPT: there is damage that was not known before, or an I/O error that may be temporary;
+ * try again when the statistics show it. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_discard_damaged(struct varve_db *db,
                                                                    bool accept_data_loss,
                                                                    varve_loss_fn each,

@@ -12,6 +12,7 @@
 #include "engine/changes/api.h"
 #include "engine/compaction/discard_damage.h"
 #include "engine/compaction/manual.h"
+#include "engine/compaction/quarantine.h"
 #include "engine/core/core.h"
 #include "engine/core/fixed_time.h"
 #include "engine/db_impl.h"
@@ -224,6 +225,11 @@ enum varve_status varve_discard_damaged(struct varve_db *db, bool accept_data_lo
         status = manual_discard(&db->manual, &losses);
     else
         status = discard_preview(&db->compactions, &losses); /* changes nothing */
+
+    /* Success must mean that reads work again. But jobs learn only of the latest failed read, and
+     * discard nothing for an I/O error that may be temporary. */
+    if (status == VARVE_OK && accept_data_loss)
+        status = quarantine_check_no_damage(&db->compactions);
 
     /* The losses that were found are reported even after a failure. */
     if (each != NULL)

@@ -480,8 +480,9 @@ static enum varve_status plan_choose(struct compaction *compaction,
     const bool is_manual = task->mode == COMPACTION_ON_REQUEST;
     const bool only_discards = task->losses != NULL;
 
-    /* A table in which a read has met damage comes before ordinary compactions. */
-    if (!is_manual)
+    /* A table in which a read has met damage comes before ordinary compactions. A discard
+     * verifies it when no other table is left, because it takes only those in quarantine. */
+    if (!is_manual || (only_discards && policy->only == NULL))
         RETURN_UNLESS_OK(plan_suspected(compaction, policy));
     if (plan->source_count == 0 && !only_discards)
         RETURN_UNLESS_OK(compaction_plan_make(compaction->version, policy, plan));
@@ -553,7 +554,9 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
      * discarding a table has to read all that are older. */
     if (task->losses != NULL) {
         policy.only = oldest_quarantined(compaction->version);
-        if (policy.only == NULL) { /* no damage is left, unless a worker is about to confirm some */
+        if (policy.only == NULL &&
+            table_cache_suspected(compaction->all->tables, /* take */ false) == 0) {
+            /* No damage is left, unless a worker is about to confirm some. */
             *ret_is_unblocked = !is_inspecting_locked(compaction->all);
             return VARVE_OK;
         }

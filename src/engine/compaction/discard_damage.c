@@ -17,6 +17,7 @@
 #include "base/text/log_escape.h"
 #include "engine/compaction/merge.h"
 #include "engine/compaction/neighbor_runs.h"
+#include "engine/compaction/quarantine.h"
 #include "engine/core/damage_report.h"
 #include "engine/picker/compaction_units.h"
 #include "engine/table/merge_iterator.h"
@@ -787,7 +788,7 @@ enum varve_status discard_preview(struct running_compactions *compactions, struc
                                   .table = tables->tables[i],
                                   .read_state = read_state,
                                   .is_preview = true};
-        if (table_is_quarantined(discard.table))
+        if (table_may_be_damaged(discard.table))
             status = table_preview(&discard, losses);
         discard_deinit(&discard);
     }

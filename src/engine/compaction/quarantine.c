@@ -353,6 +353,32 @@ enum varve_status quarantine_damaged_inputs(struct running_compactions *compacti
     return status;
 }
 
+bool table_may_be_damaged(const struct table *table)
+{
+    /* The read may have failed before the table was moved to its level. */
+    for (const struct table *same = table; same != NULL; same = same->before)
+        if (atomic_load(&same->has_failed_read))
+            return true;
+    return table_is_quarantined(table);
+}
+
+enum varve_status quarantine_check_no_damage(struct running_compactions *compactions)
+{
+    uint64_t sequence = 0;
+    enum varve_status status = VARVE_OK;
+    struct read_state *read_state =
+        read_state_slot_acquire(&compactions->versions->read_state, &sequence);
+    const struct table_list *tables = &read_state->version->by_id;
+    for (size_t i = 0; status == VARVE_OK && i < tables->count; i++) {
+        if (!table_may_be_damaged(tables->tables[i]))
+            continue;
+        status = table_reverify(compactions, tables->tables[i], NULL);
+        table_cache_suspect(compactions->tables, tables->tables[i], status);
+    }
+    read_state_unref(read_state);
+    return status_is_damage(status) ? VARVE_CORRUPT : status;
+}
+
 /* Records in `edit` that the table leaves quarantine, by restoring the entry counts and expiry
  * times from the table's file. */
 static enum varve_status edit_restore(struct table_cache *tables, struct manifest_edit *edit,

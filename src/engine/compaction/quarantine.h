@@ -61,6 +61,14 @@ MUST_CHECK enum varve_status quarantine_damaged_inputs(struct running_compaction
                                                        const struct compaction_plan *plan,
                                                        enum varve_status failure);
 
+/* True if the table is in quarantine, or a read of its file has ever failed. It takes a job some
+ * time to verify such a table, and to put it in quarantine. */
+bool table_may_be_damaged(const struct table *table);
+
+/* Verifies each table that may be damaged. VARVE_CORRUPT: one is damaged or unreadable; a job will
+ * examine it next, unless it is in quarantine. VARVE_NO_MEMORY, VARVE_NO_FILES. */
+MUST_CHECK enum varve_status quarantine_check_no_damage(struct running_compactions *compactions);
+
 /* Restores table files that were deleted from outside, if the store still has them open. */
 void quarantine_rescue_deleted(struct running_compactions *compactions);
 

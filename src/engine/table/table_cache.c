@@ -567,6 +567,7 @@ void table_cache_suspect(struct table_cache *cache, const struct table *table,
 {
     if (!status_is_damage(failure) || table_is_quarantined(table))
         return;
+    atomic_store(&((struct table *)(uintptr_t)table)->has_failed_read, true);
     uint64_t before =
         atomic_exchange_explicit(&cache->suspect, table->meta.file_id, memory_order_relaxed);
     if (before != table->meta.file_id && cache->watcher != NULL)

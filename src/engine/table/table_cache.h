@@ -61,7 +61,7 @@ struct table_watcher {
 void table_cache_watch(struct table_cache *cache, struct table_watcher *watcher);
 
 /* Records the table as suspect if the read error `failure` may be due to damage. Only the latest
- * suspect is kept. Ignores tables in quarantine. */
+ * suspect is kept, but each such table gets `has_failed_read`. Ignores tables in quarantine. */
 void table_cache_suspect(struct table_cache *cache, const struct table *table,
                          enum varve_status failure);
 /* Returns the file id of the suspect table, or 0. With `take`, also clears the suspect. */

@@ -34,6 +34,7 @@ struct table {
      * that struct is freed too. */
     struct table *before;
     struct table_owner *owner;
+    _Atomic bool has_failed_read; /* a read has met what may be damage; never reset */
     /* The monotonic time at which verifying the table first failed with an I/O error; 0 if it never
      * did, or has succeeded since. */
     _Atomic uint64_t unreadable_since_us;

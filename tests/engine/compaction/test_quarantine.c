@@ -736,6 +736,93 @@ SERIAL_TEST(discarding_the_newest_entry_of_a_key_does_not_uncover_one_in_the_nex
     free_store(&s);
 }
 
+static enum varve_status look_up(struct checked_store *s, const char *key)
+{
+    struct varve_value value = {0};
+    return varve_get_with(s->f.db, varve_slice_str(key), NULL, VARVE_GET_NO_VALUE, &value);
+}
+
+static void put_into_new_damaged_table(struct checked_store *s, const char *key)
+{
+    rig_put(s->f.db, key, "value", VARVE_SYNC_OFF);
+    rig_flush(s->f.db);
+    const struct table_list *tables = &s->f.db->versions.manifest.mu.state.version->by_id;
+    damage_first_block(s, tables->tables[tables->count - 1]);
+}
+
+SERIAL_TEST(discard_right_after_a_failed_read_removes_the_damage)
+{
+    struct checked_store s;
+    open_store(&s, /* seed */ 1, VARVE_COMPACTION_TIERED);
+    put_into_new_damaged_table(&s, "key");
+    ck_status(look_up(&s, "key"), VARVE_CORRUPT); /* no job has verified the table yet */
+
+    ck_ok(varve_discard_damaged(s.f.db, /* accept_data_loss */ true, NULL, NULL));
+
+    rig_expect_absent(s.f.db, "key");
+    free_store(&s);
+}
+
+SERIAL_TEST(preview_right_after_a_failed_read_lists_the_damage)
+{
+    struct checked_store s;
+    open_store(&s, /* seed */ 1, VARVE_COMPACTION_TIERED);
+    put_into_new_damaged_table(&s, "key");
+    ck_status(look_up(&s, "key"), VARVE_CORRUPT); /* no job has verified the table yet */
+
+    struct losses previewed = {0};
+    ck_ok(varve_discard_damaged(s.f.db, /* accept_data_loss */ false, add_loss, &previewed));
+
+    ck_assert_uint_eq(previewed.parts, 1);
+    free_store(&s);
+}
+
+/* The store keeps only the latest suspect, so the first discard removes only the damage of "b". */
+SERIAL_TEST(discard_after_failed_reads_of_two_tables_succeeds_only_when_both_are_discarded)
+{
+    struct checked_store s;
+    open_store(&s, /* seed */ 1, VARVE_COMPACTION_TIERED);
+    s.f.db->core.options.level0_trigger = 3; /* so that no compaction finds the damage */
+    put_into_new_damaged_table(&s, "a");
+    put_into_new_damaged_table(&s, "b");
+    ck_status(look_up(&s, "a"), VARVE_CORRUPT);
+    ck_status(look_up(&s, "b"), VARVE_CORRUPT);
+
+    ck_status(varve_discard_damaged(s.f.db, /* accept_data_loss */ true, NULL, NULL),
+              VARVE_CORRUPT);
+    ck_ok(varve_discard_damaged(s.f.db, /* accept_data_loss */ true, NULL, NULL));
+
+    rig_expect_absent(s.f.db, "a");
+    rig_expect_absent(s.f.db, "b");
+    free_store(&s);
+}
+
+/* An I/O error counts as damage only once it has lasted, so nothing is discarded for it before. */
+SERIAL_TEST(discard_fails_for_as_long_as_a_temporary_read_error_lasts)
+{
+    struct checked_store s;
+    open_store(&s, /* seed */ 1, VARVE_COMPACTION_TIERED);
+    rig_put(s.f.db, "key", "value", VARVE_SYNC_OFF);
+    rig_flush(s.f.db);
+    fault_env_set_rule(s.f.fault, &(struct fault_rule){.operations = FAULT_READ,
+                                                       .pattern = "*.sst",
+                                                       .nth_call = 1,
+                                                       .is_permanent = true,
+                                                       .status = VARVE_IO});
+    ck_status(look_up(&s, "key"), VARVE_IO);
+
+    ck_status(varve_discard_damaged(s.f.db, /* accept_data_loss */ true, NULL, NULL),
+              VARVE_CORRUPT);
+    fault_env_set_rule(s.f.fault, NULL);
+    struct losses losses = {0};
+    ck_ok(varve_discard_damaged(s.f.db, /* accept_data_loss */ false, add_loss, &losses));
+    ck_ok(varve_discard_damaged(s.f.db, /* accept_data_loss */ true, add_loss, &losses));
+
+    ck_assert_uint_eq(losses.parts, 0);
+    rig_expect_value(s.f.db, "key", "value");
+    free_store(&s);
+}
+
 static void expect_only_new_values(struct varve_db *db)
 {
     struct model found = {0};
