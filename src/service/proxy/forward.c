@@ -223,7 +223,8 @@ bool forward_take_response(struct exchange *exchange, struct forward_part *part)
         is_complete = false;
     }
 
-    /* Once the call has ended, libcurl no longer reads the request's body, so free it early. */
+    /* Once the call has ended, libcurl no longer reads the request's body, so free it early. A
+     * request whose response is relayed is never restarted. */
     if (call->state == PEER_CALL_DONE) {
         buf_deinit(&exchange->body);
         work_release(&exchange->work, RESOURCE_FORWARDED);

@@ -11,7 +11,6 @@
  */
 #include "service/routes/routes.h"
 
-#include <assert.h>
 #include <stdlib.h>
 
 #include <varve/db.h>
@@ -27,7 +26,7 @@
 #include "service/transaction/counter.h"
 
 struct batch_request {
-    struct batch_ops ops; /* kept as long as the batch may have to be executed again */
+    struct batch_ops ops; /* kept to the end, because any wait executes the batch again */
     struct batch_traits traits;
     bool is_parsed;
     bool is_refused;              /* by an operation, which has set the problem */
@@ -132,9 +131,13 @@ static enum varve_status parse_batch(struct exchange *exchange, struct batch_req
                                                         exchange->transaction.max_value_bytes,
                                                         &batch->ops, &exchange->problem);
 
-    /* The body may be large, so free it now, unless it may have to be forwarded to a group. */
-    if (!exchange->work.routing.may_forward || exchange->work.routing.placement == NULL)
+    /* The body may be large, and a restart needs only the operations. So free it now, unless it may
+     * have to be forwarded to a group. If the store becomes sharded meanwhile, it cannot be. */
+    struct routing *routing = &exchange->work.routing;
+    if (!routing->may_forward || routing->placement == NULL) {
         buf_deinit(&exchange->body);
+        routing->may_forward = false;
+    }
     batch->traits = batch_traits_of(batch->ops.ops, batch->ops.count);
     if (status != VARVE_OK)
         return status;
@@ -253,15 +256,6 @@ static enum varve_status execute_batch(struct exchange *exchange)
         return status;
     if (status != VARVE_OK)
         return set_batch_problem(exchange, status);
-
-    /* A batch may have to be repeated if it reads, and its checks are needed for a 412. In a
-     * cluster any commit may be repeated, because the map of slots or the list of tokens can
-     * change. Otherwise free the operations now, unless the request log is to name their keys. */
-    const bool may_be_repeated = transaction->conditions.size > 0 ||
-                                 work_is_rerun(&exchange->work) ||
-                                 service_is_node(exchange->loop->service);
-    if (!may_be_repeated && !exchange->logs_keys)
-        batch_ops_deinit(&batch->ops);
     return VARVE_OK;
 }
 
@@ -378,34 +372,19 @@ static enum varve_status prepare_batch(struct exchange *exchange)
                                &exchange->problem);
 }
 
-/* Executes and commits the batch. jansson parses most bytes of a batch, but few of a single value,
- * so batches leave the event loop at a smaller size than other bodies. */
-static enum exchange_outcome start_batch(struct exchange *exchange)
+static enum exchange_outcome handle_batch(struct exchange *exchange)
 {
+    /* A batch that the scheduler has restarted has its state already, with its operations. */
+    if (exchange->state == NULL) {
+        if (exchange_new_state(exchange, sizeof(struct batch_request), free_batch) == NULL)
+            return exchange_refuse(exchange);
+    }
+
+    /* jansson parses most bytes of a batch, but few of a single value, so batches leave the event
+     * loop at a smaller size than other bodies. */
     if (exchange->body_seen > LIMIT_INLINE_BATCH_BYTES)
         return exchange_work(exchange, THREAD_JOB_HIGH, execute_batch, commit_batch);
     return exchange_execute(exchange, execute_batch, commit_batch);
-}
-
-/* Executes a batch again that the scheduler has restarted, with the operations that it has kept. */
-static enum exchange_outcome handle_batch_again(struct exchange *exchange)
-{
-    const struct batch_request *batch = exchange->state;
-    assert(batch->ops.count > 0 || !batch->traits.writes);
-
-    /* If the body was freed after parsing, the batch cannot be forwarded to another group. */
-    if (exchange->body.size == 0)
-        exchange->work.routing.may_forward = false;
-    return start_batch(exchange);
-}
-
-static enum exchange_outcome handle_batch(struct exchange *exchange)
-{
-    if (exchange->state != NULL) /* the scheduler has restarted the request */
-        return handle_batch_again(exchange);
-    if (exchange_new_state(exchange, sizeof(struct batch_request), free_batch) == NULL)
-        return exchange_refuse(exchange);
-    return start_batch(exchange);
 }
 
 static const char *const batch_params[] = {"sync", "consistency", NULL};

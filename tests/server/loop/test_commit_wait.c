@@ -45,6 +45,39 @@ TEST(commit_completes_after_its_client_has_disconnected)
     ck_assert(is_stored("abandoned", "steam"));
 }
 
+static const struct kind_of_write {
+    const char *name;
+    const char *method, *target, *fields, *body;
+} writes_of_1[] = {
+    {"raw put", "PUT", "/raw/k", RAW_FIELD, "1"},
+    {"put in JSON", "PUT", "/kv/k", JSON_FIELD, "{\"value\":\"MQ==\"}"},
+    {"batch that only puts", "POST", "/kv/batch", JSON_FIELD,
+     "{\"ops\":[{\"op\":\"put\",\"key\":\"k\",\"value\":\"MQ==\"}]}"},
+    {"batch in lines", "POST", "/kv/batch", "Content-Type: application/x-ndjson\r\n",
+     "{\"op\":\"put\",\"key\":\"k\",\"value\":\"MQ==\"}\n"},
+    {"batch that reads", "POST", "/kv/batch", JSON_FIELD,
+     "{\"ops\":[{\"op\":\"add\",\"key\":\"k\"}]}"},
+};
+
+/* On a crowded server a write needs a permit, and asks for it only when it is ready to commit. After
+ * the wait it starts again, so it must still have its input. */
+TEST_EACH(write_that_has_waited_for_a_permit_commits, write, writes_of_1)
+{
+    struct quotas *quotas = &service.quotas;
+    struct reservation all_permits = {0};
+    atomic_store(&service.uncrowded_connections, 0);
+    quota_set(quotas, RESOURCE_WRITES, "", &all_permits, quotas_limit(quotas, RESOURCE_WRITES));
+    send_request(write->method, write->target, write->fields, write->body);
+    while (!quota_has_waiters(quotas, RESOURCE_WRITES))
+        (void)try_run_worker_job();
+
+    quota_reduce(quotas, RESOURCE_WRITES, &all_permits, 0);
+    while (!is_stored("k", "1"))
+        (void)try_run_worker_job();
+
+    expect_response(200, "");
+}
+
 int main(void)
 {
     return suite_run(service_start, service_stop);
