@@ -338,7 +338,7 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
     size_t bytes = 0;
     enum varve_status status =
         lookup_key_state(source->iterators->lookups, source->stripe->read_state, sequence, user_key,
-                         LOOKUP_MAY_WAIT, &state, &bytes);
+                         /* flags */ 0, &state, &bytes);
     *ret_revision = state.revision;
     return status;
 }

@@ -100,13 +100,16 @@ static struct block_fetcher *lookup_fetcher(const struct lookup *lookup)
  * VARVE_OK the entry is in `lookup`. VARVE_NOT_FOUND: the table has no visible entry of the key. */
 static enum varve_status lookup_table(struct lookup *lookup, struct sstable_reader *reader)
 {
-    struct block_fetcher *fetcher = lookup_fetcher(lookup);
+    struct counting_fetcher counting = {
+        {.fetch = counting_fetch, .fetch_at = counting_fetch_at, .release = counting_release},
+        lookup_fetcher(lookup),
+        &lookup->read_bytes};
     const bool has_filter = sstable_reader_has_filter(reader);
     lookup->runs++;
     if (has_filter)
         lookup->filters++;
 
-    enum varve_status status = sstable_reader_probe(reader, fetcher, lookup->hash);
+    enum varve_status status = sstable_reader_probe(reader, &counting.base, lookup->hash);
     if (status == VARVE_NOT_FOUND) {
         lookup->filtered_out++;
         return VARVE_NOT_FOUND;
@@ -118,10 +121,6 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
 
     /* The table may have the key, so read its data block. */
     lookup->blocks++;
-    struct counting_fetcher counting = {
-        {.fetch = counting_fetch, .fetch_at = counting_fetch_at, .release = counting_release},
-        fetcher,
-        &lookup->read_bytes};
     status = sstable_reader_get(reader, &counting.base, lookup->target, fills_cache(lookup),
                                 &lookup->tag, &lookup->value, &lookup->ref);
     if (has_filter && status == VARVE_NOT_FOUND)
@@ -284,11 +283,10 @@ static enum varve_status entry_to_key_state(uint64_t tag, struct varve_slice val
 }
 
 enum varve_status lookup_key_state(const struct lookup_env *env, struct read_state *read_state,
-                                   uint64_t sequence, struct varve_slice key,
-                                   enum lookup_waiting waiting, struct key_state *ret_state,
-                                   size_t *bytes)
+                                   uint64_t sequence, struct varve_slice key, unsigned flags,
+                                   struct key_state *ret_state, size_t *bytes)
 {
-    const bool must_not_wait = waiting != LOOKUP_MAY_WAIT;
+    const bool must_not_wait = (flags & LOOKUP_MUST_NOT_WAIT) != 0;
     uint8_t target[ENTRY_KEY_BYTES_MAX];
     struct lookup lookup = {.env = env,
                             .read_state = read_state,
@@ -310,11 +308,10 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
         status = core_expiry_seen(env->core, ret_state->expires_ms, !must_not_wait);
 
     /* Add the work of this lookup to *bytes: the size of the entry, or that of the blocks that were
-     * not cached and had to be unpacked. The blocks count only on an event loop, or if they are
-     * large. */
+     * not cached and had to be unpacked. The blocks count only on request, or if they are large. */
     const size_t value_bytes = status == VARVE_OK ? lookup.value.size : 0;
     const bool counts_blocks =
-        waiting == LOOKUP_ON_EVENT_LOOP || lookup.read_bytes > LARGE_BLOCK_BYTES;
+        (flags & LOOKUP_COUNTS_BLOCKS) != 0 || lookup.read_bytes > LARGE_BLOCK_BYTES;
     *bytes += counts_blocks ? max_u64(lookup.read_bytes, value_bytes) : value_bytes;
 
     struct block_fetcher *fetcher = block_cache_fetcher(env->blocks);

@@ -77,18 +77,17 @@ MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
  * lookup_find, but never with VARVE_NOT_FOUND. */
 MUST_CHECK enum varve_status lookup_read_value(struct lookup *lookup, struct put *put);
 
-enum lookup_waiting {
-    LOOKUP_MAY_WAIT,
-    LOOKUP_TRIES_MEMORY,  /* returns VARVE_WOULD_BLOCK instead of waiting for the disk */
-    LOOKUP_ON_EVENT_LOOP, /* the same, and all blocks that it unpacks count as its work */
+enum lookup_flag {
+    LOOKUP_MUST_NOT_WAIT = 1 << 0, /* returns VARVE_WOULD_BLOCK instead of waiting for the disk */
+    LOOKUP_COUNTS_BLOCKS = 1 << 1, /* all blocks that it unpacks count as its work */
 };
 
 /* Reads the key's revision and expiry as of `sequence`, even if the key has expired. It reads no
  * value block. Adds its work to `*bytes`: the entry's size, or that of the blocks that it had to
- * read if they are large. */
+ * read if they are large. `flags` are of enum lookup_flag. */
 MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env,
                                               struct read_state *read_state, uint64_t sequence,
-                                              struct varve_slice key, enum lookup_waiting waiting,
+                                              struct varve_slice key, unsigned flags,
                                               struct key_state *ret_state, size_t *bytes);
 
 /* Reads the revision and expiry of the key's newest entry in the memtables of `read_state`. Returns

@@ -11,10 +11,6 @@
 #include "engine/write/conditions.h"
 #include "engine/write/stall.h"
 
-/* The maximum number of attempts to read a batch's condition keys without the lock. If a flush
- * makes every attempt stale, the keys are read under the lock. */
-#define CONDITION_READS_MAX 4u
-
 void commit_group_count(struct commit_group *group, struct varve_write_request *request,
                         bool sync_by_default)
 {

@@ -288,7 +288,7 @@ static bool condition_validate(struct varve_batch *batch, struct condition *cond
     return condition->held;
 }
 
-/* Decides whether another key may be read. `bytes` is the size of the values read so far. */
+/* Decides whether another key may be read. `bytes` is the work of the reads so far. */
 static enum varve_status check_may_read_more(const struct varve_batch *batch, size_t bytes,
                                              bool must_not_wait)
 {
@@ -321,6 +321,12 @@ static enum varve_status observe_all(const struct lookup_env *env, struct varve_
     const uint64_t sequence = batch->conditions.sequence;
     const size_t count = batch->conditions.count;
     size_t bytes = 0, prefetched = 0;
+
+    /* On an event loop and under the WAL's lock, others wait for these reads. So all that they
+     * unpack counts against the limit, and not only the values. */
+    const bool is_under_lock = batch->conditions.reads >= CONDITION_READS_MAX;
+    const unsigned counting = must_not_wait || is_under_lock ? LOOKUP_COUNTS_BLOCKS : 0;
+
     for (size_t i = 0; i < count; i++) {
         struct condition *condition = condition_at(batch, i);
         struct varve_slice key = condition_key(batch, condition);
@@ -330,14 +336,14 @@ static enum varve_status observe_all(const struct lookup_env *env, struct varve_
 
         /* A key that needs the disk starts the reads of the next ones together with its own. An
          * event loop starts none, because even that may wait. */
-        enum lookup_waiting waiting = must_not_wait ? LOOKUP_ON_EVENT_LOOP : LOOKUP_MAY_WAIT;
-        if (!must_not_wait && i >= prefetched && i + 1 < count)
-            waiting = LOOKUP_TRIES_MEMORY;
+        const bool may_prefetch = !must_not_wait && i >= prefetched && i + 1 < count;
+        const unsigned flags =
+            counting | (must_not_wait || may_prefetch ? LOOKUP_MUST_NOT_WAIT : 0);
         enum varve_status status =
-            lookup_key_state(env, read_state, sequence, key, waiting, &condition->observed, &bytes);
-        if (status == VARVE_WOULD_BLOCK && waiting == LOOKUP_TRIES_MEMORY) {
+            lookup_key_state(env, read_state, sequence, key, flags, &condition->observed, &bytes);
+        if (status == VARVE_WOULD_BLOCK && may_prefetch) {
             prefetched = prefetch_from(env, batch, read_state, i);
-            status = lookup_key_state(env, read_state, sequence, key, LOOKUP_MAY_WAIT,
+            status = lookup_key_state(env, read_state, sequence, key, counting,
                                       &condition->observed, &bytes);
         }
         RETURN_UNLESS_OK(status);

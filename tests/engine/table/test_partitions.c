@@ -272,6 +272,21 @@ TEST_EACH(get_survives_a_damaged_read_only_if_that_is_of_the_filter, read, reads
     must_ok(varve_close(db));
 }
 
+/* The service limits a request by `read_bytes`. An absent key may cost nothing but filters. */
+TEST(get_of_an_absent_key_counts_the_partition_of_the_filter_that_it_has_read)
+{
+    uint8_t key[KEY_BYTES];
+    struct varve_value value = {0};
+    open_all_tables_by_a_scan_with_a_small_cache();
+    const uint64_t before = fault_env_read_bytes(fault);
+
+    ck_status(varve_get(db, key_of(OLDEST_KEY + 1, key), NULL, &value), VARVE_NOT_FOUND);
+
+    ck_assert_uint_gt(value.read_bytes, 0);
+    ck_assert_uint_eq(value.read_bytes, fault_env_read_bytes(fault) - before);
+    must_ok(varve_close(db));
+}
+
 /* Compactions load the whole filter of a quarantined table, even if the table is partitioned. */
 TEST(loading_the_whole_filter_of_a_partitioned_table_is_charged_once)
 {

@@ -371,6 +371,39 @@ static enum varve_status put_new_with_50_conditions_each_on_long_and_short(struc
     return varve_write(db, batch, VARVE_SYNC_OFF, NULL);
 }
 
+#define NEIGHBOR_BYTES 2000u /* the value of "a", which shares its block with "b" */
+
+/* Makes each read of the conditions stale, by a flush, until the store reads them under the WAL's
+ * lock. Keeps what it is told then in `*context`. */
+static enum varve_status flush_or_note_bytes_under_the_lock(void *context, size_t bytes)
+{
+    if (mutex_is_held(&db->wal.lock)) {
+        *(size_t *)context = bytes;
+        return VARVE_OK;
+    }
+
+    static const uint8_t neighbor[NEIGHBOR_BYTES];
+    must_ok(varve_put(db, varve_slice_str("a"), varve_slice_of(neighbor, sizeof neighbor),
+                      VARVE_SYNC_OFF, NULL));
+    rig_put(db, "b", "v", VARVE_SYNC_OFF);
+    return varve_flush(db, /* wait */ true);
+}
+
+/* All writes wait for such a read, so the caller must be able to limit what it really costs. */
+TEST(conditions_that_are_read_under_the_lock_count_whole_blocks)
+{
+    size_t bytes_before_last_read = 0;
+    add_condition("b", VARVE_CHECK_IS_NOT, ABSENT);
+    add_condition("c", VARVE_CHECK_IS, ABSENT);
+    varve_batch_set_check_fn(batch, flush_or_note_bytes_under_the_lock, &bytes_before_last_read);
+    ck_ok(varve_batch_put(batch, varve_slice_str("new"), varve_slice_str("v")));
+    rig_put(db, "b", "v", VARVE_SYNC_OFF);
+
+    ck_ok(varve_write(db, batch, VARVE_SYNC_OFF, NULL));
+
+    ck_assert_uint_gt(bytes_before_last_read, NEIGHBOR_BYTES);
+}
+
 /* The batch's callback (varve_batch_set_check_fn) is asked before each read of a key. Here it
  * refuses those beyond `allowed_reads`. */
 TEST(conditions_read_each_key_only_once_and_the_caller_can_refuse_a_read)
