@@ -4232,7 +4232,7 @@ components:
                 type: /errors/reads-too-large
                 title: The batch reads too much
                 status: 413
-                detail: the total size of the values that the batch has to read is too large; nothing was applied
+                detail: the batch has to read too many bytes of values or uncached blocks; nothing was applied
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: reads_too_large
                 limit: 268435456

@@ -162,7 +162,7 @@ static enum varve_status set_batch_problem(struct exchange *exchange, enum varve
     struct problem *problem = &exchange->problem;
     if (status == VARVE_READS_TOO_LARGE) {
         (void)problem_set(problem, PROBLEM_READS_TOO_LARGE,
-                          "the total size of the values that the batch has to read is too large; "
+                          "the batch has to read too many bytes of values or uncached blocks; "
                           "nothing was applied");
         problem->limit = WORK_READ_BYTES;
     } else if (status == VARVE_TOO_LARGE) { /* keys and values were validated by the parser */

@@ -492,8 +492,13 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
 
     /* A value that is not wanted still counts if it had to be read with its key's block. */
     const size_t unwanted_bytes = min_u64(ret_value->value_bytes, ret_value->read_bytes);
-    work->read_bytes += max_u64(ret_value->data.size, unwanted_bytes);
-    work_charge(work, max_u64(ret_value->data.size, ret_value->read_bytes));
+    const size_t value_bytes = max_u64(ret_value->data.size, unwanted_bytes);
+    const size_t work_bytes = max_u64(ret_value->data.size, ret_value->read_bytes);
+    work_charge(work, work_bytes);
+
+    /* A rerun has no steps, and all writes wait for it. So its limit also covers the blocks that it
+     * unpacks, which can be thousands of times larger than its values. */
+    work->read_bytes += work_is_rerun(work) ? work_bytes : value_bytes;
 
     /* The slot map of a snapshot was confirmed when the snapshot was taken. */
     if (transaction->snapshot == NULL && confirm_map(transaction) != VARVE_OK) {

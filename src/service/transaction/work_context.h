@@ -24,7 +24,8 @@
 #define WORK_STEP_BYTES (4u << 20)       /* the budget of one job on a worker or scanner */
 #define WORK_TURN_BYTES (1u << 20)       /* after this much, a turn begins no further rerun */
 #define WORK_ENTRY_BYTES 256u            /* the cost of a key that is read, written or visited */
-#define WORK_READ_BYTES (256u << 20) /* the values that a request may look up in all its steps */
+/* The values that a request may look up in all its steps. In a rerun, uncached blocks count too. */
+#define WORK_READ_BYTES (256u << 20)
 
 enum work_place {
     WORK_ON_LOOP,   /* must not wait for the disk */

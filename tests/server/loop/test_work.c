@@ -792,9 +792,10 @@ TEST(transaction_is_refused_once_it_has_read_more_than_the_limit)
     add_line("EXISTS hot");
     const char *replies = run_commands_within_budgets("GETRANGE");
 
-    ck_assert_ptr_nonnull(strstr(replies, "+QUEUED\r\n"
-                                          "-ERR the command reads more than 256 MiB of values\r\n"
-                                          ":1\r\n")); /* EXISTS: the connection still works */
+    ck_assert_ptr_nonnull(
+        strstr(replies, "+QUEUED\r\n"
+                        "-ERR the command reads more than 256 MiB of values or uncached blocks\r\n"
+                        ":1\r\n")); /* EXISTS: the connection still works */
 }
 
 /* Any number of transactions can be paused, so the writes that each holds meanwhile are charged to

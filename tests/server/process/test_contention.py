@@ -438,3 +438,69 @@ class OneTime(ContentionCase):
 
         self.assertLessEqual(counts["conflicts"], 1)
         self.assertEqual(conn.call("dbsize"), 0)
+
+
+class UncachedKeys(ContentionCase):
+    """All writes wait during a rerun, so it may unpack only 256 MiB. Here the tiny keys are in a
+    block of 240 KiB, which is too large for the cache. So each lookup unpacks it again."""
+
+    KEYS = tuple("cold/%04d" % number for number in range(1200))  # 280 MiB of blocks
+
+    def setUp(self):
+        self.start("--block-bytes=1MiB", "--block-cache-bytes=1MiB")
+        self.resp().call("mset", *(word for key in self.KEYS for word in (key, 1)))
+        self.request("PUT", "/raw/cold/neighbor", bytes(215 * KIB))
+        self.request("POST", "/admin/flush?wait=true")
+
+    def lose_conflict(self, request):
+        """Returns the response to a request that reads "k" first. That key becomes 10."""
+        with self.losing_to_put("k", b"10"):
+            conn = self.send(request)
+        return conn.response()
+
+    def assert_exec_fails_alone(self, conn, commands):
+        """Sends the commands, which increment "k" and end with EXEC, and then another write."""
+        commands = [*commands, ("set", "later", 1)]
+        # The event loop gives up after a few lookups, and a worker begins again with a snapshot.
+        with self.losing_to_put("k", b"10", reads=20):
+            self.send_commands(commands, conn)
+        *_, result, later = self.read_replies(conn, commands)
+
+        self.assertRegex(str(result), "^ERR the command reads more than 256 MiB")
+        self.assertEqual((later, conn.call("get", "k")), ("OK", b"10"))
+
+    def test_a_batch_whose_rerun_unpacks_too_much_fails_and_writes_nothing(self):
+        for name, reads in {
+            "gets": [op("get", key) for key in self.KEYS],
+            "checks": [op("check", key, revision=1) for key in self.KEYS],
+        }.items():
+            with self.subTest(name):
+                answer = self.lose_conflict(batch(op("add"), *reads))
+
+                self.assertEqual((answer.status, answer.json().get("code")), (413, "reads_too_large"))
+                self.assertEqual(self.request("GET", "/raw/k").body, b"10")
+
+    def test_a_transaction_whose_rerun_unpacks_too_much_fails_alone(self):
+        commands = transaction(("incr", "k"), ("exists", *self.KEYS))
+
+        self.assert_exec_fails_alone(self.resp(), commands)
+
+    def test_watched_keys_count_towards_the_limit(self):
+        conn = self.resp()
+        conn.call("watch", *self.KEYS)
+
+        self.assert_exec_fails_alone(conn, transaction(("incr", "k")))
+
+    def test_each_rerun_has_the_whole_limit_for_itself(self):
+        request = batch(op("add"), *(op("get", key) for key in self.KEYS[: len(self.KEYS) * 3 // 4]))
+
+        with self.losing_to_put("k", b"10"):
+            conns = [self.send(request), self.send(request)]
+
+        self.assertEqual([conn.response().status for conn in conns], [200, 200])
+        self.assertEqual(self.request("GET", "/raw/k").body, b"12")
+
+    def test_blocks_do_not_count_without_a_conflict(self):
+        request = batch(op("add"), *(op("get", key) for key in self.KEYS))
+
+        self.assertEqual(self.send(request).response().status, 200)
