@@ -224,6 +224,12 @@ OWNED_CALLS = [
         "src/service/transaction/transaction.c",
         "keys are followed through a transaction",
     ),
+    (
+        "service",
+        r"\bpause_reason\s*=(?!=)",
+        "src/service/transaction/work_context.h",
+        "a request pauses by work_pause(), which never hides a wait",
+    ),
 ]
 
 # The folders of the service's protocols, and what they leave to src/service/scheduler/scheduler.c.
@@ -239,6 +245,7 @@ SCHEDULER_NAMES = [
         "holds a request for a slot",
     ),
     (r"quota_wait", "enqueues a request"),
+    (r"work_end_pause", "ends a pause"),
     (r"thread_pool_submit", "hands a request to another thread"),
 ]
 

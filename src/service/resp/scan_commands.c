@@ -133,15 +133,15 @@ static enum varve_status open_or_resume_walk(struct call *call, struct varve_sli
     return varve_iterator_seek_first(walk->iterator);
 }
 
-/* Returns `status`, unless it only means that this step is over: its budget is spent
- * (VARVE_PAUSED), or the iterator has stopped among many deleted keys (VARVE_BUSY). Then it unpins
- * the iterator's memory, which other threads may need, and returns VARVE_PAUSED. */
+/* Returns `status`, unless the walk is only interrupted: it has paused (VARVE_PAUSED), or the
+ * iterator has stopped among many deleted keys (VARVE_BUSY). Then it unpins the iterator's memory,
+ * which other threads may need, and returns VARVE_PAUSED. */
 static enum varve_status pause_walk_if_unfinished(struct call *call, enum varve_status status)
 {
-    const bool starts_over = call->transaction->work->reason == RETRY_BARRIER;
-    if (starts_over || (status != VARVE_PAUSED && status != VARVE_BUSY))
+    struct varve_iterator *iterator = call->session->progress.walk.iterator;
+    if (iterator == NULL || (status != VARVE_PAUSED && status != VARVE_BUSY))
         return status;
-    varve_iterator_pause(call->session->progress.walk.iterator);
+    varve_iterator_pause(iterator);
     return work_pause(call->transaction->work, RETRY_BUDGET);
 }
 

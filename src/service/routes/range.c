@@ -99,7 +99,7 @@ static enum varve_status run_page(struct exchange *exchange)
         status = scan_move_page(exchange->scan, body);
     else
         status = scan_page(exchange->scan, body);
-    if (status != VARVE_PAUSED || exchange->scan->lacks_memory)
+    if (!work_has_next_step(&exchange->work, status))
         return status;
 
     /* A page that needs another step takes a permit for long scans, and memory for what it has. If

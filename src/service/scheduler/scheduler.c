@@ -332,7 +332,7 @@ enum scheduler_action scheduler_decide(struct scheduler *scheduler, enum varve_s
 {
     switch (*status) {
     case VARVE_PAUSED: /* the handler has left the reason in its work */
-        return decide(scheduler, scheduler->work->reason, status);
+        return decide(scheduler, work_end_pause(scheduler->work), status);
     case VARVE_MOVED: /* the slot map has refused a key */
         return decide(scheduler, reason_of_refusal(scheduler->work->routing.refusal), status);
     case VARVE_WOULD_BLOCK: /* only from a commit; a read returns VARVE_PAUSED instead */
@@ -500,7 +500,7 @@ static void run_in_turn(struct scheduler *scheduler, struct transaction_turn *tu
 
     /* If the store pauses the request after all, an earlier batch of the turn has failed. */
     if (status != VARVE_PAUSED)
-        work->reason = RETRY_SHARED_FAILURE;
+        (void)!work_pause(work, RETRY_SHARED_FAILURE);
 
     meter_add(&service->reruns, 1);
     meter_add(&service->rerun_us, monotonic_us() - began_us);
@@ -656,5 +656,9 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
         origin == SCHEDULER_TO_SLOT || origin == SCHEDULER_TO_TIMER ||
         (origin == SCHEDULER_TO_WAIT_QUEUE && scheduler->reason == RETRY_QUOTA))
         return work_pause(scheduler->work, RETRY_WAIT_IS_OVER);
+
+    /* No decision follows, so an earlier reason must not outrank that of the next pause. */
+    if (scheduler->write.status != VARVE_PAUSED && scheduler->work != NULL)
+        (void)work_end_pause(scheduler->work);
     return scheduler->write.status;
 }

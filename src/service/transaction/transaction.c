@@ -1039,7 +1039,7 @@ enum varve_status transaction_validate_reads(struct transaction *transaction)
     do {
         work = (struct work){.has_barrier = true};
         status = transaction_seal(transaction);
-    } while (status == VARVE_PAUSED && work.reason == RETRY_BUDGET);
+    } while (status == VARVE_PAUSED && work.pause_reason == RETRY_BUDGET);
     transaction->work = NULL;
 
     /* Any other pause is for the disk, for which the event loop cannot wait. */

@@ -33,17 +33,20 @@ enum work_place {
     WORK_UNBOUNDED, /* in a program that serves nobody else */
 };
 
-/* Why a request has to run again. `decide` in scheduler/scheduler.c says what follows from each. */
+/* Why a request has to run again. `decide` in scheduler/scheduler.c says what follows from each.
+ * The order matters: if a request pauses for several reasons, the last one in this list counts. */
 enum retry_reason {
     RETRY_NONE,
 
-    /* A handler has returned VARVE_PAUSED. */
-    RETRY_DISK,         /* a read on an event loop would wait for the disk */
-    RETRY_SYNC,         /* the store has to write and sync a record first */
-    RETRY_LONG_WORK,    /* something that cannot be divided takes too long for an event loop */
-    RETRY_SCAN,         /* it visits many keys */
+    /* A handler has returned VARVE_PAUSED, and can continue, perhaps on another thread. */
+    RETRY_BUDGET,    /* its time slice or step is over */
+    RETRY_DISK,      /* a read on an event loop would wait for the disk */
+    RETRY_SYNC,      /* the store has to write and sync a record first */
+    RETRY_LONG_WORK, /* something that cannot be divided takes too long for an event loop */
+    RETRY_SCAN,      /* it visits many keys */
+
+    /* It has returned VARVE_PAUSED, and has to wait or to begin again. */
     RETRY_CACHE_FULL,   /* it puts a key into a cache that is overfull */
-    RETRY_BUDGET,       /* its time slice or step is over */
     RETRY_BARRIER,      /* it reads on a node, and needs a barrier first */
     RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
     RETRY_IN_COMMIT,    /* it has lost a conflict on a single server */
@@ -70,9 +73,9 @@ struct work {
     struct transaction_turn *turn; /* borrowed during a rerun; otherwise NULL */
     size_t spent;                  /* in this time slice or step */
     size_t read_bytes;             /* counted against WORK_READ_BYTES */
-    bool shares_time_slice;   /* earlier requests of its connection have used part of the slice */
-    enum retry_reason reason; /* of the last VARVE_PAUSED */
-    struct caches *caches;    /* borrowed; NULL: no prefix has a size */
+    bool shares_time_slice; /* earlier requests of its connection have used part of the slice */
+    enum retry_reason pause_reason; /* only for work_pause and work_end_pause to change */
+    struct caches *caches;          /* borrowed; NULL: no prefix has a size */
     struct cache_waiter cache_waiter;
     /* In a cluster; see barrier_check. */
     bool reads_stale;                 /* the client has asked for this node's own state */
@@ -91,29 +94,41 @@ struct work {
     struct reservation held[RESOURCE_COUNT];
     struct quota_waiter waiter; /* what it has last been denied */
     bool has_given_up;          /* its wait in a queue has ended without success */
-    bool must_enqueue;          /* work_check pauses for `waiter` instead of for the budget */
     bool is_refused_by_stall;   /* its VARVE_BUSY is due to a write stall */
 };
+
+/* Returns the status with which a handler asks the scheduler to run it again. A reason never
+ * replaces one that is later in enum retry_reason. So a caller that takes any VARVE_PAUSED for the
+ * end of its step cannot turn a wait in a queue into a busy loop. */
+MUST_CHECK static inline enum varve_status work_pause(struct work *work, enum retry_reason reason)
+{
+    if (reason > work->pause_reason)
+        work->pause_reason = reason;
+    return VARVE_PAUSED;
+}
+
+/* Returns the reason for the request's pause, and clears it. For the scheduler. */
+static inline enum retry_reason work_end_pause(struct work *work)
+{
+    const enum retry_reason reason = work->pause_reason;
+    work->pause_reason = RETRY_NONE;
+    return reason;
+}
 
 /* Begins a time slice or a step, with a new budget. */
 static inline void work_begin(struct work *work, enum work_place place)
 {
     work->place = place;
     work->spent = 0;
-}
-
-/* Returns the status with which a handler asks the scheduler to run it again. */
-MUST_CHECK static inline enum varve_status work_pause(struct work *work, enum retry_reason reason)
-{
-    work->reason = reason;
-    return VARVE_PAUSED;
+    (void)work_end_pause(work);
 }
 
 /* Returns whether `status` only ends a step on a worker or scanner. The next call of the handler
  * then continues where this one has stopped. */
 static inline bool work_has_next_step(const struct work *work, enum varve_status status)
 {
-    return status == VARVE_PAUSED && work->reason == RETRY_BUDGET && work->place != WORK_ON_LOOP;
+    return status == VARVE_PAUSED && work->pause_reason == RETRY_BUDGET &&
+           work->place != WORK_ON_LOOP;
 }
 
 static inline void work_charge(struct work *work, size_t bytes)
@@ -157,7 +172,7 @@ MUST_CHECK static inline enum varve_status work_check(struct work *work)
         return VARVE_CANCELLED;
     if (!work_is_spent(work))
         return VARVE_OK;
-    return work_pause(work, work->must_enqueue ? RETRY_QUOTA : RETRY_BUDGET);
+    return work_pause(work, RETRY_BUDGET);
 }
 
 /* Replaces `text`, which describes the request's failure with `status`, if the request has a more
@@ -165,6 +180,12 @@ MUST_CHECK static inline enum varve_status work_check(struct work *work)
 void work_explain(const struct work *work, enum varve_status status, char *text, size_t size);
 
 /* Shared resources */
+
+/* Returns whether the request has been denied what `waiter` names, in this time slice or step. */
+static inline bool work_is_denied(const struct work *work)
+{
+    return work->pause_reason == RETRY_QUOTA;
+}
 
 /* Returns whether the request's VARVE_BUSY is due to the limit of the resource in `waiter`. */
 static inline bool work_lacks_resource(const struct work *work)

@@ -10,8 +10,9 @@ import pytest
 from constants import KIB, MIB, VALUE_BYTES_MAX
 from exit_status import VarvedExit
 from harness import run_varved
-from http_client import Connection, ProtocolError
+from http_client import Connection, ProtocolError, make_request
 from nemesis import ALWAYS, fault_switches
+from probes import limit_receive_buffer, server_stats
 from resp import CommandCase, ReplyError, pack
 from tokens import TOKENS, token_lines, write_private
 
@@ -172,6 +173,53 @@ class NoRoomForReplies(CommandCase):
             self.assertEqual(conn.call("ttl", "k"), -1)  # it has no expiry
             self.assertEqual(conn.call("exists", "other"), 0)
             self.assertEqual(conn.call("mget", "small", "small"), [small, small])
+
+
+class QueueCase(CommandCase):
+    """No time limit ends a wait, or the transfer that holds the memory."""
+
+    env = {
+        "VARVE_REQUEST_TIMEOUT": "1h",
+        "VARVE_IDLE_TIMEOUT": "1h",
+        "VARVE_RESPONSE_MIN_RATE": "0",
+        "VARVE_BODY_MIN_RATE": "0",
+        "VARVE_BODIES_IN_FLIGHT_BYTES": "96MiB",
+        "VARVE_RESPONSES_IN_FLIGHT_BYTES": "8MiB",
+    }
+
+    def wait_for_stat(self, name, value):
+        self.daemon.until(
+            lambda: server_stats(self.daemon)[name] == value, "%s is %d" % (name, value)
+        )
+
+    def hold_memory_for_responses(self):
+        """Returns the connection of a download that holds it until the response is read."""
+        self.resp().call("set", "large", bytes(VALUE_BYTES_MAX))
+        conn = self.enterContext(self.daemon.connect())
+        conn.send(make_request("GET", "/raw/large"))
+        self.daemon.until(conn.peek, "its response has begun")
+        return conn
+
+
+@pytest.mark.quick
+class ListingWithoutMemory(QueueCase):
+    def test_a_listing_waits_in_the_queue_and_then_has_each_key_once(self):
+        keys = [b"k/%01000d" % number for number in range(2000)]  # too much for a small response
+        conn = self.resp()
+        conn.call("mset", *(word for key in keys for word in (key, 1)))
+
+        for command, reply in (
+            (("keys", "k/*"), keys),
+            (("scan", 0, "match", "k/*", "count", 10000), [b"0", keys]),
+        ):
+            with self.subTest(command[0]):
+                download = self.hold_memory_for_responses()
+
+                conn.send(pack(*command))
+                self.wait_for_stat("requests_in_line", 1)
+                download.response()
+
+                self.assertTrue(conn.reply() == reply)
 
 
 class HugeReplies(CommandCase):
