@@ -372,6 +372,7 @@ static void on_alarm(struct connection *peer)
 static void on_tick(struct event_loop *loop, struct connection *peer)
 {
     struct exchange *exchange = http_connection_of(peer)->request;
+    mhd_time_out_if_shut(peer);
     if (exchange == NULL)
         return;
     stream_yield_memory(exchange);

@@ -1,5 +1,5 @@
 /*
- * libmicrohttpd's instance has no thread, no listener and no timeouts of its own. It runs in
+ * libmicrohttpd's instance has no thread and no listener, and the event loop keeps the time limits. It runs in
  * external epoll mode, because libmicrohttpd's own epoll threads block forever when epoll_wait
  * returns exactly as many events as their array holds.
  *
@@ -45,6 +45,10 @@
  * a run, so the runs in between are enough for 6 KiB of chunk extensions or trailers. */
 #define STALLED_RUNS_TO_SUSPEND 16u
 #define STALLED_RUNS_TO_REFUSE 64u
+/* libmicrohttpd takes a timeout in seconds. In one second a client could fill all connections with
+ * stuck ones. But the versions that get stuck, 0.9.75 to 0.9.77, convert it to milliseconds in 32
+ * bits, where this number wraps to 8. If a build does not, mhd_time_out_if_shut corrects it. */
+#define TIMEOUT_OF_8_MS 115964117u
 
 /* Up to version 1.0.1, skip_cookies in http.c keeps libmicrohttpd from parsing cookies. Later
  * versions may parse every Cookie field, as 1.0.10 does, and have no option against that. */
@@ -118,9 +122,10 @@ enum lifecycle_action request_wait_close(struct event_loop *loop, struct request
  * the event loop watches its socket, level-triggered. There are two kinds:
  *
  * - A TLS handshake. In epoll mode the library treats the socket as ready until that is complete.
- * - A body, before version 1.0. If the header or a chunk's size line fills the connection's memory,
- *   the library neither reads nor refuses the rest, and tries again in every run. It does not
- *   report this, so such a body looks like one that pauses, until more input waits in vain.
+ * - A body, before version 1.0. If the header, a chunk's size line or the trailers fill the
+ *   connection's memory, the library neither reads nor refuses the rest, and tries again in every
+ *   run. It does not report this, so such a body looks like one that pauses, until more input waits
+ *   in vain.
  *
  * libmicrohttpd documents suspending a connection only from a request handler, but it calls no
  * handler in either case. Suspending between two runs is also safe: the library has no thread of
@@ -207,7 +212,7 @@ static uint32_t missing_events(const struct http_connection *connection)
     return (has_input ? 0 : EPOLLIN) | (has_room ? 0 : EPOLLOUT);
 }
 
-/* Makes libmicrohttpd close a connection that it no longer reads. Only a hang-up in its epoll set
+/* Makes libmicrohttpd close a connection that it no longer reads. A hang-up in its epoll set usually
  * does that. After a suspension the library returns a socket to the set only when a read has
  * emptied it, so this adds it, with the pointer that all versions before 1.0 use. The call fails if
  * the socket is in the set already. */
@@ -216,6 +221,18 @@ static void close_unread(struct event_loop *loop, struct http_connection *connec
     struct epoll_event hang_up = {.events = EPOLLONESHOT, .data.ptr = connection->handle};
     connection_shut(&connection->peer);
     (void)epoll_ctl(loop->library_fd, EPOLL_CTL_ADD, connection->peer.fd, &hang_up);
+
+    /* If trailers have filled the memory exactly, the library ignores even a hang-up. Only its own
+     * timeout ends that, and it spins until then. */
+    (void)MHD_set_connection_option(connection->handle, MHD_CONNECTION_OPTION_TIMEOUT,
+                                    TIMEOUT_OF_8_MS);
+}
+
+void mhd_time_out_if_shut(struct connection *peer)
+{
+    if (peer->shut)
+        (void)MHD_set_connection_option(http_connection_of(peer)->handle,
+                                        MHD_CONNECTION_OPTION_TIMEOUT, /* seconds */ 1u);
 }
 
 /* Suspends or refuses a body that has made no progress for some runs. Returns whether it has to

@@ -86,6 +86,9 @@ void mhd_add(struct event_loop *loop, int fd, const struct sockaddr *address, so
 void mhd_expect_body(struct event_loop *loop, struct connection *peer, bool is_chunked);
 /* Resumes a connection whose TLS handshake or body has waited for its socket. */
 void mhd_resume_receiving(struct event_loop *loop, struct connection *peer);
+/* Makes sure that libmicrohttpd closes a connection that has been shut, even if it has missed the
+ * hang-up. Call it regularly. */
+void mhd_time_out_if_shut(struct connection *peer);
 /* Lets libmicrohttpd serve each ready connection once, and submits the writes of all of them.
  * Returns true if it should run again without waiting for an event. */
 bool mhd_run(struct event_loop *loop);

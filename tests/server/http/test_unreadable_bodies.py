@@ -1,8 +1,9 @@
-"""A body cannot make an event loop spin. libmicrohttpd before 1.0 would, once the header or a
-chunk's size line has filled the connection's memory; see service/http/mhd.c."""
+"""A body cannot make an event loop spin. libmicrohttpd before 1.0 would, once the header, a
+chunk's size line or trailers have filled the connection's memory; see service/http/mhd.c."""
 
 import contextlib
 import pathlib
+import random
 import signal
 import socket
 import subprocess
@@ -16,9 +17,11 @@ from constants import KIB, MIB
 from harness import (
     CHUNKED,
     RAW,
+    SEED,
     Daemon,
     ProcessCase,
     TlsCase,
+    budget_choose,
     clean_env,
     socket_path,
     until,
@@ -51,6 +54,27 @@ SETTINGS = {
     "VARVE_REQUEST_TIMEOUT": "10m",
     "VARVE_RESPONSE_MIN_RATE": "0",
 }
+
+
+def random_request_near_the_memory_limit(rng):
+    """Returns a request whose parts about fill the connection's memory. One of them is padded. The
+    library needs memory for each parameter, field and folded line too, and copies some of them."""
+    target = b"/health?" + b"&" * rng.choice([0, 0, rng.randrange(20)])
+    fields = rng.choice([b"", b"", b"Expect: 100-continue\r\n", b"Cookie: a=b\r\n", b" f\r\n"])
+    chunks = rng.choice([b"", b"1\r\n \r\n", b"01;e=f\r\n \r\n"])
+    lines = rng.choice([b" t\r\n", b" \r\n", b"\t\n", b"T: t\r\n", b"T:\n \n"]) * rng.randrange(500)
+
+    padding = CONNECTION_MEMORY_BYTES - rng.randrange(1500)
+    in_header = rng.choice([0, rng.randrange(17 * KIB)])  # a larger header is refused
+    in_size_line = rng.choice([0, 0, padding - in_header])
+    in_trailer = padding - in_header - in_size_line
+    return (
+        b"GET %s HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n" % target
+        + b"X: %s\r\n%s\r\n" % (b"p" * in_header, fields)
+        + b"%s%s0\r\n" % (chunks, b"0" * in_size_line)
+        + b"T: %s\r\n%s" % (b"p" * in_trailer, lines)
+        + rng.choice([b"", b"\r\n"])
+    )
 
 
 class OverTcp(ProcessCase):
@@ -170,6 +194,36 @@ class OverTcp(ProcessCase):
         for conn in conns:
             conn.close()
         self.wait_until_all_connections_are_closed()
+
+    def assert_nothing_remains_after(self, requests):
+        """Sends each request on a connection of its own, which it closes after the server has had
+        the time to get stuck."""
+        for at in range(0, len(requests), 100):
+            conns = [self.send_on_new_connection(request) for request in requests[at : at + 100]]
+            self.let_paused_uploads_be_suspended()
+            for conn in conns:
+                conn.close()
+
+        self.wait_until_all_connections_are_closed()
+        self.wait_until_the_server_is_idle()
+
+    @pytest.mark.lengthy
+    def test_folded_trailers_that_exactly_fill_the_memory_leave_no_connection_behind(self):
+        """The library then ignores that the client has gone. Its overhead is less than 600 bytes,
+        so some of these sizes are the exact ones."""
+        start, folded = PUT + b"0\r\nT: ", b"\r\n" + b" t\r\n" * 500
+        sizes = range(CONNECTION_MEMORY_BYTES - 600, CONNECTION_MEMORY_BYTES)
+
+        self.assert_nothing_remains_after([start.ljust(size, b"t") + folded for size in sizes])
+
+    @pytest.mark.lengthy
+    def test_random_requests_near_the_memory_limit_leave_no_connection_behind(self):
+        rng = random.Random(SEED)
+        print("VARVE_SEED=%d" % SEED)
+
+        for _ in range(budget_choose(1, 3, 100)):
+            requests = [random_request_near_the_memory_limit(rng) for _ in range(1000)]
+            self.assert_nothing_remains_after(requests)
 
 
 @pytest.mark.lengthy
