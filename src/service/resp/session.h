@@ -115,7 +115,7 @@ struct session {
     /* output; unsent replies begin at out_at */
     struct reply reply;
     size_t out_at;
-    bool lacks_reply_memory; /* the next command waits in a queue once the client has read enough */
+    bool lacks_reply_memory; /* the next command was denied what `work.waiter` names */
     bool is_writable;        /* session_send has stopped although the socket may take more */
     bool close_after_reply;  /* close the connection after its replies have been sent */
     bool close_when_idle;    /* the same, once all commands that have arrived are served */
@@ -149,9 +149,10 @@ struct session {
     struct transaction transaction; /* for a command that is not in the loop's transaction */
 
     struct scheduler scheduler;
-    bool awaits_input_memory; /* it was handed over to wait in a queue for that */
-    bool awaits_increment;    /* the scheduler's write is the increment of the current command */
-    bool is_offloaded; /* the scheduler has handed the session over, and it is not back yet */
+    bool awaits_input_memory;     /* it was handed over to wait in a queue for that */
+    bool awaits_memory_or_client; /* it is in a queue, but only while its client reads nothing */
+    bool awaits_increment; /* the scheduler's write is the increment of the current command */
+    bool is_offloaded;     /* the scheduler has handed the session over, and it is not back yet */
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */
     bool is_gone;
@@ -207,6 +208,11 @@ static inline struct varve_slice session_unread(const struct session *session)
     return varve_slice_of(session->in.data + session->in_at, session->in.size - session->in_at);
 }
 
+static inline size_t session_unsent_bytes(const struct session *session)
+{
+    return session->reply.out.size - session->out_at;
+}
+
 /* Reads once from the socket into the input. VARVE_OK also if there was nothing to read. VARVE_END:
  * the client has closed its sending side, or the connection is broken (is_gone). VARVE_PAUSED: the
  * session has to wait for memory. VARVE_NO_MEMORY. */
@@ -215,8 +221,8 @@ MUST_CHECK enum varve_status session_receive(struct session *session);
  * be open. */
 void session_compact_input(struct session *session);
 /* Buffers input while commands cannot be served, up to about max_body_bytes, because many clients
- * send a whole pipeline before they read a reply. Returns true if it should be called again. Must
- * not be called while a pipeline is open. */
+ * send a whole pipeline before they read a reply. Returns true if it should be called again. If
+ * memory is lacking, work_is_denied says so. Must not be called while a pipeline is open. */
 bool session_receive_ahead(struct session *session);
 
 /* Sends the replies that do not wait for a commit, as far as one time slice allows. Returns false
@@ -225,7 +231,7 @@ bool session_send(struct session *session);
 /* Reserves memory for `size` more bytes of replies, and fails like work_reserve. */
 MUST_CHECK enum varve_status session_reserve_reply(struct session *session, size_t size);
 /* Returns whether the unsent replies leave room to serve another command. May reserve memory for
- * them from the response budget. */
+ * them, or for the next command. If that is lacking, work_is_denied says so. */
 bool session_has_reply_room(struct session *session);
 
 /* Begins a pipeline at the current command, unless one is open. */

@@ -434,6 +434,13 @@ void scheduler_plan_enqueue(struct scheduler *scheduler, uint64_t until_ms)
     scheduler->work->waiter.until_ms = until_ms;
 }
 
+void scheduler_leave_queue(struct scheduler *scheduler)
+{
+    struct work *work = scheduler->work;
+    cancel_set(&work->cancel, CANCEL_CLIENT_GONE); /* any reason ends a wait */
+    quota_expire(work->quotas, work->waiter.resource, monotonic_ms());
+}
+
 void scheduler_deliver(struct scheduler *scheduler, enum varve_status status)
 {
     struct varve_write_request *write = &scheduler->write;

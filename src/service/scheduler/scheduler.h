@@ -170,6 +170,10 @@ void scheduler_plan_enqueue(struct scheduler *scheduler, uint64_t until_ms);
  * destination owns it until `write` arrives in the mailbox, which happens exactly once. */
 void scheduler_hand_over(struct scheduler *scheduler);
 
+/* Ends the wait that scheduler_plan_enqueue has planned now, unless it has just ended. The request
+ * comes back through the mailbox as always, and its work is cancelled. For its event loop. */
+void scheduler_leave_queue(struct scheduler *scheduler);
+
 /* Sends a suspended request back to its loop, with `status`. For its owner, on any thread. */
 void scheduler_deliver(struct scheduler *scheduler, enum varve_status status);
 

@@ -1,7 +1,9 @@
 """resp_listen: tokens, the limits for clients, and commands during a start, a pause or a stop."""
 
+import concurrent.futures
 import os
 import signal
+import socket
 import tempfile
 import time
 
@@ -12,7 +14,7 @@ from exit_status import VarvedExit
 from harness import run_varved
 from http_client import Connection, ProtocolError, make_request
 from nemesis import ALWAYS, fault_switches
-from probes import limit_receive_buffer, server_stats
+from probes import reset_on_close, server_stats
 from resp import CommandCase, ReplyError, pack
 from tokens import TOKENS, token_lines, write_private
 
@@ -175,6 +177,11 @@ class NoRoomForReplies(CommandCase):
             self.assertEqual(conn.call("mget", "small", "small"), [small, small])
 
 
+def close_all(conns):
+    for conn in conns:
+        conn.close()
+
+
 class QueueCase(CommandCase):
     """No time limit ends a wait, or the transfer that holds the memory."""
 
@@ -184,7 +191,7 @@ class QueueCase(CommandCase):
         "VARVE_RESPONSE_MIN_RATE": "0",
         "VARVE_BODY_MIN_RATE": "0",
         "VARVE_BODIES_IN_FLIGHT_BYTES": "96MiB",
-        "VARVE_RESPONSES_IN_FLIGHT_BYTES": "8MiB",
+        "VARVE_RESPONSES_IN_FLIGHT_BYTES": "128MiB",  # 112 MiB are for large responses
     }
 
     def wait_for_stat(self, name, value):
@@ -193,12 +200,13 @@ class QueueCase(CommandCase):
         )
 
     def hold_memory_for_responses(self):
-        """Returns the connection of a download that holds it until the response is read."""
-        self.resp().call("set", "large", bytes(VALUE_BYTES_MAX))
-        conn = self.enterContext(self.daemon.connect())
-        conn.send(make_request("GET", "/raw/large"))
-        self.daemon.until(conn.peek, "its response has begun")
-        return conn
+        """Returns the connections of the downloads that hold it until they are closed."""
+        self.resp().call("set", "large", bytes(16 * MIB))
+        downloads = [self.enterContext(self.daemon.connect()) for _ in range(7)]
+        for download in downloads:
+            download.send(make_request("GET", "/raw/large"))
+            self.daemon.until(download.peek, "its response has begun")
+        return downloads
 
 
 @pytest.mark.quick
@@ -213,13 +221,84 @@ class ListingWithoutMemory(QueueCase):
             (("scan", 0, "match", "k/*", "count", 10000), [b"0", keys]),
         ):
             with self.subTest(command[0]):
-                download = self.hold_memory_for_responses()
+                downloads = self.hold_memory_for_responses()
 
                 conn.send(pack(*command))
                 self.wait_for_stat("requests_in_line", 1)
-                download.response()
+                close_all(downloads)
 
                 self.assertTrue(conn.reply() == reply)
+
+
+@pytest.mark.quick
+class PipelineWithoutMemory(QueueCase):
+    """Most clients send a whole pipeline before they read a reply. The replies of these pipelines
+    fill the socket first, and their remaining commands do not fit into it either."""
+
+    GETS, SETS = [("get", "wide")] * 40, [("set", "ahead", bytes(MIB))] * 15
+    REPLIES = [bytes(MIB)] * 40 + ["OK"] * 15
+
+    def setUp(self):
+        self.resp().call("set", "wide", bytes(MIB))
+        self.wait_for_stat("body_bytes_in_flight", 0)
+
+    def hold_memory_for_bodies(self):
+        """Returns the connections of the uploads that hold it until they are closed."""
+        uploads = [self.enterContext(self.daemon.connect()) for _ in range(6)]
+        for upload in uploads:
+            upload.send(make_request("PUT", "/raw/x", bytes(16 * MIB))[:MIB])
+        self.wait_for_stat("body_bytes_in_flight", 96 * MIB)
+        return uploads
+
+    def send_until_queued(self, commands):
+        """Returns the connection, and a future that is done when all commands are sent."""
+        thread = self.enterContext(concurrent.futures.ThreadPoolExecutor())
+        conn = self.resp()
+        sent = thread.submit(conn.send, b"".join(pack(*command) for command in commands))
+        self.wait_for_stat("requests_in_line", 1)
+        return conn, sent
+
+    def assert_replies(self, conn, replies):
+        self.assertTrue([conn.reply() for _ in replies] == replies)  # too long to be printed
+
+    def test_it_queues_for_the_memory_of_its_commands(self):
+        uploads = self.hold_memory_for_bodies()
+        conn, sent = self.send_until_queued(self.GETS + self.SETS)
+
+        close_all(uploads)
+
+        sent.result()
+        self.assert_replies(conn, self.REPLIES)
+
+    def test_it_queues_for_the_memory_of_its_replies_once_it_can_receive_no_more(self):
+        """A session may have 32 MiB of unsent replies here, and as much of unserved commands."""
+        gets, sets = 20, 60
+        downloads = self.hold_memory_for_responses()
+        conn, sent = self.send_until_queued(self.GETS[:gets] + self.SETS[:1] * sets)
+
+        close_all(downloads)
+
+        sent.result()
+        self.assert_replies(conn, [bytes(MIB)] * gets + ["OK"] * sets)
+
+    def test_it_leaves_the_queue_when_its_client_reads_after_all(self):
+        self.hold_memory_for_bodies()
+        pings = [("ping",)] * 6000  # 84 KB, of which 64 KiB are not charged
+
+        conn, _ = self.send_until_queued(self.GETS + pings)
+
+        self.assert_replies(conn, [bytes(MIB)] * len(self.GETS) + ["PONG"] * len(pings))
+
+    def test_it_leaves_the_queue_when_its_client_has_gone(self):
+        self.hold_memory_for_bodies()
+        conn, sent = self.send_until_queued(self.GETS + self.SETS)
+
+        conn.socket.shutdown(socket.SHUT_RDWR)  # ends the send
+        sent.exception()
+        reset_on_close(conn)
+        conn.close()
+
+        self.wait_for_stat("requests_in_line", 0)
 
 
 class HugeReplies(CommandCase):
