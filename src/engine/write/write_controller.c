@@ -159,6 +159,11 @@ static enum varve_status room_try_locked(struct write_controller *controller,
                                          const struct write_size *size)
     REQUIRES(controller->wal->lock)
 {
+    /* The store may have turned read-only while this thread waited for space. It then flushes no
+     * more, so the caller must not wait again. */
+    if (core_state(controller->core) == VARVE_STATE_READ_ONLY)
+        return status_raise(VARVE_READ_ONLY);
+
     if (size->puts)
         RETURN_UNLESS_OK(disk_admission_admit_puts_locked(controller->space));
     RETURN_UNLESS_OK(memtable_make_room_locked(controller, size));
