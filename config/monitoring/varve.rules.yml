@@ -174,6 +174,14 @@ groups:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Renew it. The label "certificate" says which one it is.
           runbook: monitoring.md#varvecertificateexpires
+      - alert: VarveFileUnusable
+        expr: varve_config_file_unusable == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.file }} of {{ $labels.instance }} cannot be used
+          description: The old tokens or the old certificate stay in use. The server log says why.
+          runbook: monitoring.md#varvefileunusable
       # A token that never had more than a week left is meant to expire, and raises no alert.
       - alert: VarveTokenExpires
         expr: |

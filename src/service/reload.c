@@ -187,22 +187,17 @@ void reload_run(struct service *service, struct service_config *written,
 
 static uint64_t hash_of_file(const struct settings *settings, enum settings_file file)
 {
-    return file == SETTINGS_TOKEN_FILE ? token_list_file_info(settings->tokens).hash
+    return file == SETTINGS_TOKEN_FILE ? token_list_file_hash(settings->tokens)
                                        : tls_hash(settings->tls);
 }
 
 /* Puts `fresh` into use, in which `file` has been loaded again, unless that file is unchanged.
- * VARVE_INVALID: it may be incomplete. VARVE_NO_MEMORY. */
+ * VARVE_NO_MEMORY. */
 static enum varve_status use_if_changed(struct service *service, struct settings *fresh,
                                         enum settings_file file, struct varve_error *ret_error)
 {
     if (hash_of_file(fresh, file) == hash_of_file(service->loaded, file))
         return VARVE_OK;
-
-    /* A line that has lost its prefix or its expiry is still valid, and grants more. */
-    if (file == SETTINGS_TOKEN_FILE && token_list_file_info(fresh->tokens).may_be_cut_off)
-        return error_set_path(ret_error, VARVE_INVALID, fresh->config.token_file,
-                              "does not end with a line feed, so its last line may be cut off");
 
     RETURN_UNLESS_OK(publish(service, settings_ref(fresh), ret_error));
     if (file == SETTINGS_TOKEN_FILE)
@@ -213,7 +208,8 @@ static enum varve_status use_if_changed(struct service *service, struct settings
 }
 
 /* Reads `file`, and acts on the result if it is the same as that of the `last` reading. What comes
- * into use is this very reading, so a file that changes meanwhile does no harm. */
+ * into use is this very reading, so a file that changes meanwhile does no harm. Each reading also
+ * updates the file's gauge. */
 static void check_file(struct service *service, enum settings_file file, struct file_reading *last)
 {
     struct settings *fresh = NULL;
@@ -221,6 +217,7 @@ static void check_file(struct service *service, enum settings_file file, struct 
     enum varve_status status = settings_load_file(service->loaded, file, &fresh, &error);
     const uint64_t hash =
         status == VARVE_OK ? hash_of_file(fresh, file) : hash_slice(varve_slice_str(error.text));
+    atomic_store(&service->is_file_unusable[file], status != VARVE_OK);
 
     /* After one reading, the file may be half written, or a certificate may still lack its key. */
     if (hash != last->hash) {

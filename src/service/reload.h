@@ -37,8 +37,9 @@ struct watched_files {
 };
 
 /* Reads the token file and the certificate, and puts each into use if it has changed and the last
- * two readings agree. A file that cannot be used changes nothing, and is logged once. Reads neither
- * the configuration nor the secret. Call it every few seconds, on the thread of reload_run. */
+ * two readings agree. A file that cannot be used changes nothing, is logged once, and has
+ * service->is_file_unusable set for as long as that lasts. Reads neither the configuration nor the
+ * secret. Call it every few seconds, on the thread of reload_run. */
 void reload_changed_files(struct service *service, struct watched_files *watch);
 
 /* Logs the settings of the configuration file that a flag or an environment variable overrides. */

@@ -35,6 +35,8 @@ tests:
       - series: 'varve_token_requests_refused_total{instance="a", token="app", resource="streams"}'
         values: '1x25 9x4'
       - {series: 'varve_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: '8000000x30'}
+      # A renewal has just replaced the certificate, but not yet its key.
+      - {series: 'varve_config_file_unusable{instance="a", file="certificate"}', values: '0x29 1'}
       - {series: 'varve_recovery_truncated_frames{instance="a"}', values: '0x30'}
       - {series: 'varve_last_backup_timestamp_seconds{instance="a"}', values: '-86400x30'}
       - {series: 'varve_offsite_backup_timestamp_seconds{instance="a"}', values: '0+60x30'}
@@ -67,6 +69,7 @@ tests:
       - {eval_time: 30m, alertname: VarveTokensRefused}
       - {eval_time: 30m, alertname: VarveTokenAtLimit}
       - {eval_time: 30m, alertname: VarveCertificateExpires}
+      - {eval_time: 30m, alertname: VarveFileUnusable}
       - {eval_time: 30m, alertname: VarveWalTruncated}
       - {eval_time: 30m, alertname: VarveBackupOld}
       - {eval_time: 30m, alertname: VarveOffsiteBackupOld}
@@ -109,6 +112,7 @@ tests:
       - series: 'varve_token_requests_refused_total{instance="a", token="app", resource="streams"}'
         values: '1+1x30'
       - {series: 'varve_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: '88200x30'}
+      - {series: 'varve_config_file_unusable{instance="a", file="token_file"}', values: '1x30'}
       - {series: 'varve_recovery_truncated_frames{instance="a"}', values: '2x30'}
       - {series: 'varve_last_backup_timestamp_seconds{instance="a"}', values: '-200000x30'}
       - {series: 'varve_offsite_backup_timestamp_seconds{instance="a"}', values: '0+60x5 300x24'}
@@ -125,6 +129,7 @@ tests:
           - {labels: '{alertname="VarveDiskFillsUp"}', value: 1}
           - {labels: '{alertname="VarveDown"}', value: 1}
           - {labels: '{alertname="VarveCrashLoop"}', value: 1}
+          - {labels: '{alertname="VarveFileUnusable"}', value: 1}
           - {labels: '{alertname="VarveFilesNearLimit"}', value: 1}
           - {labels: '{alertname="VarveFollowersLost"}', value: 1}
           - {labels: '{alertname="VarveFollowersNearLimit"}', value: 1}

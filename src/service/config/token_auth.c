@@ -36,7 +36,7 @@
 #define YEAR_10000_MS UINT64_C(253402300800000)
 
 struct token_list {
-    struct token_file_info file;
+    uint64_t file_hash;
     size_t count;
     struct token tokens[LIMIT_TOKENS];
 };
@@ -278,11 +278,14 @@ enum varve_status token_list_load(const char *path, struct varve_slice secret_li
     if (path[0] != '\0')
         status =
             secret_file_read(path, SECRET_FILE_PRIVATE, LIMIT_TOKEN_FILE_BYTES, &text, ret_error);
-    const struct token_file_info file = {.hash = hash_slice(buf_slice(&text)),
-                                         .may_be_cut_off =
-                                             text.size > 0 && text.data[text.size - 1] != '\n'};
-    if (status == VARVE_OK && (buf_append_byte(&text, '\n') != VARVE_OK ||
-                               buf_append_slice(&text, secret_lines) != VARVE_OK))
+    const uint64_t file_hash = hash_slice(buf_slice(&text));
+
+    /* A line that has lost its prefix or its expiry would still parse, and grant more. */
+    if (status == VARVE_OK && text.size > 0 && text.data[text.size - 1] != '\n')
+        status = error_set_path(ret_error, VARVE_INVALID, path,
+                                "does not end with a line feed, so its last line may be cut off; "
+                                "if that line is complete, add one");
+    if (status == VARVE_OK && buf_append_slice(&text, secret_lines) != VARVE_OK)
         status = error_no_memory(ret_error);
 
     if (status == VARVE_OK) {
@@ -293,7 +296,7 @@ enum varve_status token_list_load(const char *path, struct varve_slice secret_li
     buf_deinit(&text);
     if (status != VARVE_OK)
         return status;
-    (*ret_list)->file = file;
+    (*ret_list)->file_hash = file_hash;
 
     /* Each of the secret's lines has become one token at the end of the list. Mark those. */
     struct token *token = &(*ret_list)->tokens[(*ret_list)->count];
@@ -306,9 +309,9 @@ enum varve_status token_list_load(const char *path, struct varve_slice secret_li
     return VARVE_OK;
 }
 
-struct token_file_info token_list_file_info(const struct token_list *list)
+uint64_t token_list_file_hash(const struct token_list *list)
 {
-    return list->file;
+    return list->file_hash;
 }
 
 void token_list_free(struct token_list *list)

@@ -78,17 +78,13 @@ MUST_CHECK enum varve_status token_list_parse(struct varve_slice text, struct to
 /* Reads the tokens from a file, unless `path` is "", and then from `secret_lines`, which has the
  * tokens that are derived from the server's secret. The file must belong to the process's user or
  * to root, and be accessible only to its owner. Returns the errors of secret_file_read and
- * token_list_parse. */
+ * token_list_parse, and VARVE_INVALID if the file's last line has no line feed. */
 MUST_CHECK enum varve_status token_list_load(const char *path, struct varve_slice secret_lines,
                                              struct token_list **ret_list,
                                              struct varve_error *ret_error);
 
-/* What token_list_load has read. */
-struct token_file_info {
-    uint64_t hash;       /* of the file's contents */
-    bool may_be_cut_off; /* its last line has no line feed */
-};
-struct token_file_info token_list_file_info(const struct token_list *list);
+/* Returns the hash of the file's contents that token_list_load has read. */
+uint64_t token_list_file_hash(const struct token_list *list);
 
 void token_list_free(struct token_list *list); /* accepts NULL */
 

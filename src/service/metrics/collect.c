@@ -17,6 +17,8 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.connections = atomic_load(&service->connections);
     metrics->server.reloads = atomic_load(&service->reloads);
     metrics->server.reloads_failed = atomic_load(&service->reloads_failed);
+    for (size_t file = 0; file < SETTINGS_FILES; file++)
+        metrics->server.file_unusable[file] = atomic_load(&service->is_file_unusable[file]);
     metrics->server.log_lines_dropped = logger_dropped(service->logger);
     metrics->server.disk_size_bytes = atomic_load(&service->disk_space.size_bytes);
     metrics->server.disk_free_bytes = atomic_load(&service->disk_space.free_bytes);

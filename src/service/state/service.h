@@ -17,6 +17,7 @@
 #include "os/mutex.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"
+#include "service/config/current_settings.h"
 #include "service/config/token_auth.h"
 #include "service/counters/system_stats.h"
 #include "service/log/logger.h"
@@ -94,6 +95,7 @@ struct service {
     _Atomic uint64_t reruns, rerun_us;
 
     _Atomic uint64_t reloads, reloads_failed;
+    atomic_bool is_file_unusable[SETTINGS_FILES]; /* at its last periodic reading */
     struct disk_space disk_space; /* the main thread refreshes it every few seconds */
 
     struct {

@@ -615,7 +615,7 @@ class EndOfAWait(QuotaCase):
         waiting = self.begin_request("greedy", "GET", "/raw/g/big")
         self.until_waiting_for("response_bytes", at_least=1)
 
-        only_root = "root " + TOKENS["root"] % digest("root")
+        only_root = "root " + TOKENS["root"] % digest("root") + "\n"
         write_private(self.daemon.dir + "/tokens", only_root)
         self.daemon.signal(signal.SIGHUP)
 

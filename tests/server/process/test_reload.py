@@ -26,6 +26,7 @@ from harness import (
     client_context,
     free_port,
     make_certificate,
+    run_varved,
     socket_path,
 )
 from http_client import ClosedError, Connection, make_request
@@ -368,11 +369,21 @@ class Tokens(ReloadCase):
         self.daemon.until(lambda: status_with(old) == refused)
         self.assertEqual(status_with(new), accepted)
 
+    def test_a_token_file_without_a_final_line_feed_is_refused_at_the_start_too(self):
+        """Otherwise it would seem to work, but no later removal of a line would take effect."""
+        write_private(self.token_path, token_lines(TOKENS).rstrip())
+
+        result = run_varved("--check-config", "--token-file", self.token_path)
+
+        self.assertNotEqual(result.returncode, VarvedExit.OK)
+        self.assertIn("does not end with a line feed", result.stderr)
+
     def test_a_bad_token_file_leaves_both_the_old_tokens_and_the_old_settings(self):
         self.configure(max_body_bytes="2MiB")  # the default is 32MiB
 
         for name, text, mode, in_error in (
-            ("malformed", "x", 0o600, "tokens: line 1"),
+            ("malformed", "x\n", 0o600, "tokens: line 1"),
+            ("cut off", token_lines(TOKENS).rstrip(), 0o600, "does not end with a line feed"),
             ("others can read it", token_lines(TOKENS), 0o644, "0600"),
         ):
             with self.subTest(name):
@@ -488,8 +499,8 @@ class WithoutSignal(CertificateCase):
         super().prepare()
         self.token_path = use_token_file(self.daemon, token_lines(TOKENS))
 
-    def replace_tokens(self, text):
-        write_private(self.path("next"), text)
+    def replace_tokens(self, text, mode=0o600):
+        write_private(self.path("next"), text, mode)
         os.replace(self.path("next"), self.token_path)
 
     def renew_certificate(self, name):
@@ -503,6 +514,11 @@ class WithoutSignal(CertificateCase):
     def status_with(self, name):
         headers = bearer(name) if name else []
         return self.daemon.request("GET", "/kv/range", headers=headers).status
+
+    def unusable_files(self):
+        """Returns the label `file` of each gauge that is 1."""
+        text = self.daemon.request("GET", "/metrics", headers=bearer("both")).body.decode()
+        return re.findall(r'^varve_config_file_unusable\{file="(\w+)"\} 1$', text, re.M)
 
     def test_a_renewed_certificate_comes_into_use_but_changed_settings_do_not(self):
         self.configure(max_body_bytes="2MiB")  # the default is 32MiB
@@ -550,6 +566,32 @@ class WithoutSignal(CertificateCase):
                 self.assertEqual(self.daemon.log().count(line), 1)
                 statuses = [self.status_with(token) for token in ("reader", "writer", None)]
                 self.assertEqual(statuses, [200, 403, 401])
+                self.assertEqual(self.unusable_files(), ["token_file"])
+
+    @pytest.mark.quick
+    @pytest.mark.lengthy
+    def test_a_gauge_shows_a_failed_revocation_until_the_mode_of_the_file_is_corrected(self):
+        self.replace_tokens(token_lines({"both": TOKENS["both"]}), mode=0o644)
+
+        self.daemon.wait_for_log_lines(self.REFUSAL)
+        self.assertEqual(self.unusable_files(), ["token_file"])
+        self.assertEqual(self.daemon.request("GET", "/health").status, 200)
+
+        os.chmod(self.token_path, 0o600)
+
+        self.daemon.until(lambda: self.status_with("reader") == 401)
+        self.assertEqual(self.unusable_files(), [])
+
+    def test_a_gauge_shows_a_missing_key_of_the_certificate_until_it_is_back(self):
+        os.rename(self.path("server.key"), self.path("away"))
+
+        self.daemon.wait_for_log_lines(self.REFUSAL)
+        self.assertEqual(self.unusable_files(), ["certificate"])
+        self.assertEqual(self.daemon.request("GET", "/health").status, 200)
+
+        os.rename(self.path("away"), self.path("server.key"))
+
+        self.daemon.until(lambda: self.unusable_files() == [])
 
     @pytest.mark.races_timer
     def test_a_token_file_that_keeps_changing_is_not_used(self):
