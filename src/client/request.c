@@ -101,6 +101,11 @@ bool url_may_carry_secret(const char *url, bool insecure)
     return insecure || strncmp(url, "https://", 8) == 0 || host_is_loopback(strstr(url, "//") + 2);
 }
 
+bool url_is_downgrade(const char *from, const char *to)
+{
+    return strncmp(from, "https://", 8) == 0 && strstr(to, "http://") != NULL;
+}
+
 /* Returns what is wrong with a server's address, or NULL. */
 static const char *url_check(const struct varve_client *client, const char *url)
 {

@@ -33,6 +33,10 @@ struct nodes {
  * that is encrypted, if it stays on this machine, or if the user has set `insecure`. */
 bool url_may_carry_secret(const char *url, bool insecure);
 
+/* Returns whether `from` is an https:// URL, while `to` is or lists an http:// one. Such an address
+ * in a slot map must get no token, even on loopback, where any local user may be listening. */
+bool url_is_downgrade(const char *from, const char *to);
+
 /* Makes `curl` trust the CAs in the PEM file `ca_file`, and no others. NULL stands for the system's
  * CAs. The file is read for each new connection. Returns false if libcurl refuses that; the handle
  * must not be used then. */

@@ -52,7 +52,7 @@ static enum varve_status make_nodes(struct varve_client *client, const struct sl
     size_t first = monotonic_ms() % listed->node_count;
     for (size_t i = 0; i < listed->node_count; i++) {
         const char *url = listed->nodes[i].url;
-        if (strncmp(named, "https://", 8) == 0 && strstr(url, "http://") != NULL)
+        if (url_is_downgrade(named, url))
             return request_fail(client, VARVE_INVALID,
                                 "group %s is at %s, and a client that began with https:// does not "
                                 "continue unencrypted",

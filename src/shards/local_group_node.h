@@ -23,7 +23,8 @@ struct group_node {
 };
 
 /* Opens a client for the node at `url`. It authenticates with this node's peer token, which is read
- * from its file now. Fails like varve_client_open. */
+ * from its file now. Fails like varve_client_open, and with VARVE_INVALID if this node uses
+ * https:// and `url` does not, unless `insecure` is set. */
 MUST_CHECK enum varve_status group_node_connect(const struct group_node *node, const char *url,
                                                 uint64_t timeout_ms,
                                                 struct varve_client **ret_client,

@@ -487,6 +487,7 @@ static enum varve_status open_peer_calls(struct event_loop *loop)
      * might just be closing it, and a write on it would have an unknown outcome. */
     const struct peer_calls_options options = {
         .ca_file = settings_of_cluster(service->config, loop->settings->credentials).peer_ca_file,
+        .own_url = service->config->peer_url,
         .insecure = service->config->insecure,
         .idle_max = loop->settings->config.max_connections / IDLE_CONNECTIONS_FRACTION /
                         service->loop_count +

@@ -18,7 +18,8 @@ struct peer_calls;
 
 struct peer_calls_options {
     const char *ca_file; /* borrowed; "": the system's certificates */
-    bool insecure;       /* plain HTTP is allowed to other machines */
+    const char *own_url; /* borrowed: this node's peer_url; https:// rules out plain HTTP */
+    bool insecure;       /* plain HTTP is allowed to any address, whatever `own_url` is */
     size_t idle_max;     /* connections that stay open without a call */
     uint64_t idle_ms;    /* a connection that was idle for longer is not used again */
 };
