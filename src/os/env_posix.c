@@ -400,7 +400,7 @@ static enum varve_status posix_sync_dir(struct env *env, const char *path)
 static enum varve_status posix_rename(struct env *env, const char *from, const char *to)
 {
     const struct posix_name a = posix_name_of(env, from), b = posix_name_of(env, to);
-    return status_of_result(renameat(a.dir_fd, a.name, b.dir_fd, b.name));
+    return status_of_result(posix_rename_at(&a, &b));
 }
 
 static enum varve_status posix_remove(struct env *env, const char *path)

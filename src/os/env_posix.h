@@ -31,5 +31,7 @@ typedef int (*posix_call_fn)(const struct posix_name *at, int flags);
 int posix_call_as_owner(const struct posix_name *at, posix_call_fn call, int flags);
 /* Returns an O_PATH descriptor, or -1 with errno. No other user's link misleads root. */
 int posix_open_dir(const struct posix_name *at, bool no_links);
+/* Like renameat, but no other user's link misleads root on the way to either name. */
+int posix_rename_at(const struct posix_name *from, const struct posix_name *to);
 
 #endif
