@@ -210,6 +210,10 @@ as that user, so you need no *chown* afterwards. For safety, it follows no symbo
 directory. If the path to the directory contains a link that another user owns, that link must lead
 to a directory that the same user owns. *varved* and *varve* do the same.
 
+This also holds for a store that *restore --replace*, *cluster init --from* or *cluster join* puts
+aside. They rename only the directory that they have found at their start, and fail if something
+else has taken its place.
+
 In some sandboxes root cannot act as another user: under gVisor, or in a container without
 *CAP_SETUID* and *CAP_SETGID*. The programs then refuse, and name the user as whom to run them.
 

@@ -1,5 +1,6 @@
 """Mistakes with the programs, and traps that others set for them, must do no harm in silence."""
 
+import concurrent.futures
 import glob
 import itertools
 import json
@@ -23,12 +24,14 @@ from cli_case import (
     json_lines,
     parse_json_lines,
     program_path,
+    read_tree,
     start_daemon,
     start_on_terminal,
     wait_for_exit_status,
 )
 from constants import KIB
 from exit_status import VarveExit
+from nemesis import ALWAYS, Switches
 from programs import TIMEOUT_S, varve_path
 from tokens import write_private
 
@@ -809,6 +812,89 @@ class Root(FolderCase):
 
         self.assertIn(b"symbolic link", done.stderr)
         self.assertEqual(os.listdir(self.dir + "/of-root"), [])
+
+    def make_protected_store(self, name):
+        """Makes a store of root in root's folder "protected", and returns that folder."""
+        os.mkdir(self.dir + "/protected")
+        self.make_store("protected/" + name, owner=ROOT, value="root's")
+        return pathlib.Path(self.dir, "protected")
+
+    def test_root_replaces_no_store_of_its_own_behind_a_users_link(self):
+        self.make_backup_of_root_and_volume_of_user()
+        protected = self.make_protected_store("store")
+        os.symlink("../protected/store", self.dir + "/volume/store")
+        os.symlink("../protected", self.dir + "/volume/parent")
+        os.symlink("volume/store", self.dir + "/link-of-root")
+        before = read_tree(protected)
+
+        for store in ("volume/store", "volume/store/", "volume/parent/store", "link-of-root"):
+            with self.subTest(store):
+                done = self.run_program("varve-tool", "restore", "backup", store, "--replace")
+
+                self.assertEqual(os.listdir(protected), ["store"])
+                self.assertTrue(read_tree(protected) == before)
+                self.assertIn(b"symbolic link", done.stderr)
+
+    def test_a_link_of_root_does_not_hide_a_users_link_in_its_target(self):
+        self.make_backup_of_root_and_volume_of_user()
+        self.make_protected_store("store")
+        os.symlink("../protected/store", self.dir + "/volume/store")
+        os.symlink("volume/store", self.dir + "/link-of-root")
+
+        done = self.run_varve("./link-of-root", "put", "k", "v")
+
+        self.assertIn(b"symbolic link", done.stderr)
+
+    def test_root_replaces_a_users_store_behind_links_of_root_and_of_that_user(self):
+        self.make_backup_of_root_and_volume_of_user()
+        self.make_store("volume/real", owner=USER, value="earlier")
+        os.symlink("real", self.dir + "/volume/store")
+        os.symlink(self.dir + "/volume/store", self.dir + "/link-of-root")
+
+        self.output_of("varve-tool", "restore", "backup", "link-of-root", "--replace")
+
+        self.assertEqual(self.varve("get", "k", url="volume/real"), b"v")
+        self.assertEqual(self.varve("get", "k", url="volume/real.old-1"), b"earlier")
+
+    def restore_while_folder_becomes_link(self, *args, folder, target):
+        """Holds a restore at its first sync, which is after its checks, and meanwhile puts a link
+        to `target` in the place of `folder`. Returns the CompletedProcess."""
+        switches, path = Switches(self.dir), pathlib.Path(self.dir, folder)
+        switches.set("sync_hangs", ALWAYS)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            restore = pool.submit(
+                self.run_program, "varve-tool", "restore", "backup", *args, env=switches.env()
+            )
+            harness.until(lambda: switches.injected_count() > 0)
+            path.rename(path.with_name("moved"))
+            path.symlink_to(target)
+            switches.clear()
+            return restore.result()
+
+    def test_root_follows_no_link_that_takes_the_place_of_the_store_during_a_restore(self):
+        self.make_backup_of_root_and_volume_of_user()
+        self.make_store("volume/store", owner=USER)
+        protected = self.make_protected_store("store")
+
+        done = self.restore_while_folder_becomes_link(
+            "volume/store", "--replace", folder="volume/store", target=protected / "store"
+        )
+
+        self.assertEqual(os.listdir(protected), ["store"])
+        self.assertIn(b"it was moved meanwhile", done.stderr)
+
+    def test_root_renames_nothing_behind_a_link_that_appears_on_the_path_during_a_restore(self):
+        """Without --replace, a restore ends by renaming STORE.partial to STORE."""
+        self.make_backup_of_root_and_volume_of_user()
+        os.mkdir(self.dir + "/volume/parent")
+        protected = self.make_protected_store("store.partial")
+
+        done = self.restore_while_folder_becomes_link(
+            "volume/parent/store", folder="volume/parent", target=protected
+        )
+
+        self.assertEqual(os.listdir(protected), ["store.partial"])
+        self.assertRegex(done.stderr, b"cannot be renamed: .*symbolic link")
 
 
 class Package(FolderCase):

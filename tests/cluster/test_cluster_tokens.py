@@ -21,7 +21,7 @@ import pytest
 
 from cluster import LONG_TIMEOUTS, node_tool, open_site, start_groups, varve
 from constants import MIB
-from exit_status import VarveExit
+from exit_status import ToolExit, VarveExit
 from harness import b64, budget_choose, require
 from http_client import ProtocolError, make_request
 from probes import metric, metrics_text
@@ -437,6 +437,24 @@ class One(unittest.TestCase):
             obstacle.rmdir()
         node.until(mirror(node).exists)
         node.stop()
+
+    def test_init_from_a_backup_as_root_follows_no_link_of_another_user_to_the_store(self):
+        require(os.geteuid() == 0, "root")
+        self.node.start().stop()
+        backup, roots_folder = self.site.dir + "/monday", pathlib.Path(self.site.dir, "roots")
+        run_varve_tool("backup", self.node.data_dir, backup)
+        roots_folder.mkdir()
+        link = pathlib.Path(self.node.data_dir)
+        link.symlink_to(link.rename(roots_folder / "store"))
+        other_user = 61234
+        os.lchown(link, other_user, other_user)
+
+        said = node_tool(
+            self.node, "init", "--again", "--from", backup, code=ToolExit.OTHER_FAILURE
+        )
+
+        self.assertIn("symbolic link", said)
+        self.assertEqual(os.listdir(roots_folder), ["store"])
 
     def test_the_tool_as_root_follows_no_link_of_another_user_to_the_folder_of_etcd(self):
         """Otherwise that user could make root change the files of any folder."""

@@ -6,6 +6,7 @@
 
 #include <assert.h>
 #include <ctype.h>
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <libgen.h>
@@ -18,7 +19,8 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "os/env.h"
+#include "format/filename.h"
+#include "os/process/fork_safety.h"
 #include "os/process/subprocess.h"
 #include "os/secret_file.h"
 #include "os/system_info.h"
@@ -242,6 +244,43 @@ static enum varve_status prepare_tokens(const struct local_service *service,
     return RUN(ret_error, "chgrp", TOKENS_GROUP, (char *)path);
 }
 
+/* Returns the last component of a path that does not end with a slash. */
+static const char *name_of(const char *path)
+{
+    const char *slash = strrchr(path, '/');
+    return slash != NULL ? slash + 1 : path;
+}
+
+/* Opens the folder that contains `path`, like env_posix_open_dir. */
+static int open_parent_folder(const char *path)
+{
+    char parent[FILENAME_BYTES_MAX];
+    filename_parent(parent, path);
+    return env_posix_open_dir(parent);
+}
+
+/* Creates the private folder `name` in `parent_fd`, with the owner and group of `store`. Returns
+ * false with errno if that fails. */
+static bool make_folder_for_owner(int parent_fd, const char *name, const struct stat *store)
+{
+    if (mkdirat(parent_fd, name, 0700) != 0)
+        return false;
+    const int fd = openat(parent_fd, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    DIR *folder = fd >= 0 ? fdopendir(fd) : NULL;
+    if (folder == NULL)
+        return false;
+
+    /* The parent's owner may just have given this name to a folder with root's files. So give the
+     * folder away only if it has nothing but "." and "..". */
+    size_t entries = 0;
+    while (readdir(folder) != NULL)
+        entries++;
+    errno = ENOTEMPTY;
+    const bool is_given = entries <= 2 && fchown(fd, store->st_uid, store->st_gid) == 0;
+    closedir(folder);
+    return is_given;
+}
+
 /* Creates the folder `path` beside a store that is not in the usual place, with the store's owner.
  * Appends a line to `drop_in` that lets the unit write there. In its sandbox, varved may be unable
  * to create the folder itself. */
@@ -256,10 +295,12 @@ static enum varve_status grant_folder(const char *data_dir, const char *path, st
     if (stat(data_dir, &store) != 0)
         return VARVE_OK;
 
-    const bool is_new = mkdir(path, 0700) == 0;
-    if (!is_new && errno != EEXIST)
+    const int parent_fd = open_parent_folder(path);
+    if (parent_fd < 0)
         return fail_errno(path, "create it", ret_error);
-    if (is_new && lchown(path, store.st_uid, store.st_gid) != 0)
+    const bool exists = make_folder_for_owner(parent_fd, name_of(path), &store) || errno == EEXIST;
+    close_keeping_errno(parent_fd);
+    if (!exists)
         return fail_errno(path, "create it", ret_error);
 
     /* With the minus, the unit still starts if somebody removes the folder. */
@@ -570,59 +611,94 @@ enum varve_status local_service_ensure_folder(const char *path, struct varve_err
     return VARVE_OK;
 }
 
-/* Finds the real path of the store, because systemd makes `data_dir` a symbolic link. The path
- * leaves room for a suffix. */
-static enum varve_status find_store(const char *data_dir, char ret_path[PATH_MAX],
-                                    struct varve_error *ret_error)
+/* Replacing the store */
+
+enum varve_status held_store_open(struct held_store *ret_store, const char *data_dir,
+                                  struct varve_error *ret_error)
 {
-    if (realpath(data_dir, ret_path) == NULL)
+    /* systemd makes `data_dir` a symbolic link, so find the name that has to be renamed. realpath
+     * follows anybody's links, but check_in_place compares its result with the held folder. */
+    *ret_store = (struct held_store){.parent_fd = -1};
+    if (realpath(data_dir, ret_store->path) == NULL)
         return fail_errno(data_dir, "find the store; start varved once", ret_error);
-    if (strlen(ret_path) + SUFFIX_BYTES >= PATH_MAX)
-        return error_set_path(ret_error, VARVE_INVALID, ret_path, "the path is too long");
+    if (strlen(ret_store->path) + SUFFIX_BYTES >= PATH_MAX)
+        return error_set_path(ret_error, VARVE_INVALID, ret_store->path, "the path is too long");
+
+    enum varve_status status = env_hold_dir(env_posix(), data_dir, /* flags */ 0, &ret_store->env);
+    if (status == VARVE_OK)
+        status = env_info(ret_store->env, data_dir, &ret_store->info);
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, data_dir, "%s", status_reason(status));
+
+    ret_store->parent_fd = open_parent_folder(ret_store->path);
+    if (ret_store->parent_fd < 0)
+        return fail_errno(ret_store->path, "open its parent folder", ret_error);
     return VARVE_OK;
 }
 
-enum varve_status local_service_make_store(const char *data_dir, const char *advice,
-                                           char ret_path[PATH_MAX], struct varve_error *ret_error)
+/* Checks that the store's name in the open parent folder is the held store, and reads its owner. */
+static enum varve_status check_in_place(const struct held_store *store, struct stat *ret_entry,
+                                        struct varve_error *ret_error)
 {
-    struct stat store;
-    RETURN_UNLESS_OK(find_store(data_dir, ret_path, ret_error));
-    if (stat(ret_path, &store) != 0)
-        return fail_errno(ret_path, "read it", ret_error);
-    if (system_is_mount_point(ret_path))
-        return error_set_path(ret_error, VARVE_INVALID, ret_path,
+    if (fstatat(store->parent_fd, name_of(store->path), ret_entry, AT_SYMLINK_NOFOLLOW) != 0 ||
+        ret_entry->st_dev != store->info.device || ret_entry->st_ino != store->info.inode)
+        return error_set_path(ret_error, VARVE_INVALID, store->path, "it was moved meanwhile");
+    return VARVE_OK;
+}
+
+enum varve_status held_store_make_new(struct held_store *store, const char *advice,
+                                      struct varve_error *ret_error)
+{
+    struct stat entry;
+    RETURN_UNLESS_OK(check_in_place(store, &entry, ret_error));
+    if (system_is_mount_point(store->path))
+        return error_set_path(ret_error, VARVE_INVALID, store->path,
                               "the store is a mount point, so it cannot be put aside; %s", advice);
 
-    snprintf(ret_path + strlen(ret_path), SUFFIX_BYTES, ".new-%ld", (long)getpid());
-    if (mkdir(ret_path, 0700) != 0 || lchown(ret_path, store.st_uid, store.st_gid) != 0)
-        return fail_errno(ret_path, "create it", ret_error);
+    const size_t size = strlen(store->path);
+    memcpy(store->new_path, store->path, size);
+    snprintf(store->new_path + size, SUFFIX_BYTES, ".new-%ld", (long)getpid());
+    if (!make_folder_for_owner(store->parent_fd, name_of(store->new_path), &entry))
+        return fail_errno(store->new_path, "create it", ret_error);
     return VARVE_OK;
 }
 
-enum varve_status local_service_replace_store(const char *data_dir, const char *path,
-                                              struct varve_error *ret_error)
+enum varve_status held_store_replace(const struct held_store *store, struct varve_error *ret_error)
 {
-    char store[PATH_MAX], old[PATH_MAX];
-    RETURN_UNLESS_OK(find_store(data_dir, store, ret_error));
-
     /* Find the first name STORE.old-N that is free. */
-    const size_t size = strlen(store);
-    memcpy(old, store, size);
+    char old[PATH_MAX];
+    const int parent_fd = store->parent_fd;
+    const size_t size = strlen(store->path);
+    memcpy(old, store->path, size);
     unsigned number = 1;
     do
         snprintf(old + size, SUFFIX_BYTES, ".old-%u", number++);
-    while (access(old, F_OK) == 0);
+    while (faccessat(parent_fd, name_of(old), F_OK, 0) == 0);
 
-    if (rename(store, old) != 0)
-        return fail_errno(store, "put it aside", ret_error);
-    if (rename(path, store) != 0)
-        return error_set_path(ret_error, status_of_errno(errno), path,
+    /* A restore may have taken hours, so check again. A user who exchanges the store after this
+     * check gains nothing: the renames follow no link, and stay in a folder that the user can
+     * change anyway. */
+    struct stat entry;
+    RETURN_UNLESS_OK(check_in_place(store, &entry, ret_error));
+    if (renameat(parent_fd, name_of(store->path), parent_fd, name_of(old)) != 0)
+        return fail_errno(store->path, "put it aside", ret_error);
+    if (renameat(parent_fd, name_of(store->new_path), parent_fd, name_of(store->path)) != 0)
+        return error_set_path(ret_error, status_of_errno(errno), store->new_path,
                               "cannot make it the store: %s; the earlier store is now %s",
                               strerror(errno), old);
-    const enum varve_status status = env_sync_dir(env_posix(), dirname(store));
-    if (status != VARVE_OK)
-        return error_set_path(ret_error, status, store, "cannot sync it: %s",
-                              status_reason(status));
+    if (fsync(parent_fd) != 0 && errno != EINVAL) /* EINVAL: the file system syncs no folders */
+        return fail_errno(store->path, "sync its parent folder", ret_error);
     print_line(stdout, "The earlier store is now %s. Delete it when you no longer need it.", old);
     return VARVE_OK;
+}
+
+void held_store_close(struct held_store *store)
+{
+    if (store->env == NULL)
+        return;
+    if (store->new_path[0] != '\0') /* a restore that fails leaves it empty */
+        (void)unlinkat(store->parent_fd, name_of(store->new_path), AT_REMOVEDIR);
+    if (store->parent_fd >= 0)
+        close(store->parent_fd);
+    env_release_dir(store->env);
 }

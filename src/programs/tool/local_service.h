@@ -10,6 +10,7 @@
 
 #include "cluster/supervision/etcd_dir.h"
 #include "cluster/supervision/hosts.h"
+#include "os/env.h"
 #include "secret/root_secret.h"
 #include "service/config/config.h"
 
@@ -100,14 +101,29 @@ MUST_CHECK enum varve_status local_service_request_cluster(const struct local_se
 MUST_CHECK enum varve_status local_service_ensure_folder(const char *path,
                                                          struct varve_error *ret_error);
 
-/* Creates an empty folder beside the store, with the same owner. VARVE_INVALID: the store is a
- * mount point, so local_service_replace_store would fail. The message then ends with `advice`. */
-MUST_CHECK enum varve_status local_service_make_store(const char *data_dir, const char *advice,
-                                                      char ret_path[PATH_MAX],
-                                                      struct varve_error *ret_error);
-/* Renames the store to STORE.old-N, and the folder `path` to the store's name. Tells the user where
- * the earlier store is. */
-MUST_CHECK enum varve_status local_service_replace_store(const char *data_dir, const char *path,
-                                                         struct varve_error *ret_error);
+/* A store that is being replaced. Its path is resolved only once, because the server's user may
+ * change the links and folders on that path at any time. */
+struct held_store {
+    struct env *env; /* in it, `data_dir` keeps naming the store; NULL: nothing is held */
+    int parent_fd;   /* the folder in which the store is renamed */
+    struct env_file_info info;
+    char path[PATH_MAX];     /* absolute, and without links */
+    char new_path[PATH_MAX]; /* of the folder that is to replace it; "": there is none yet */
+};
+
+/* Opens the store at `data_dir`, which is borrowed, and the folder that contains it. VARVE_IO: the
+ * path has a link that root must not follow. Call held_store_close in any case. */
+MUST_CHECK enum varve_status held_store_open(struct held_store *ret_store, const char *data_dir,
+                                             struct varve_error *ret_error);
+/* Creates the empty folder store->new_path beside the store, with the same owner. VARVE_INVALID:
+ * the store is a mount point, so it cannot be replaced. The message then ends with `advice`. */
+MUST_CHECK enum varve_status held_store_make_new(struct held_store *store, const char *advice,
+                                                 struct varve_error *ret_error);
+/* Renames the store to STORE.old-N, and the new folder to the store's name. Tells the user where
+ * the earlier store is. VARVE_INVALID: something else has taken the store's place. */
+MUST_CHECK enum varve_status held_store_replace(const struct held_store *store,
+                                                struct varve_error *ret_error);
+/* Releases the store, and removes a new folder that is unused and empty. Accepts a zeroed one. */
+void held_store_close(struct held_store *store);
 
 #endif

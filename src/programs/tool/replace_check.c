@@ -16,6 +16,7 @@
 #define ADVICE "; name the server's data_dir"
 
 struct survey {
+    struct env *env;
     const char *path;
     bool has_store_file, has_other_file;
     char other_folder[FILENAME_BYTES_MAX]; /* the name of one that no store has; or empty */
@@ -41,15 +42,16 @@ static enum varve_status survey_entry(void *context, const char *name)
     struct env_file_info info = {0};
     snprintf(path, sizeof path, "%s/%s", survey->path, name);
     survey->has_other_file = true;
-    if (env_info(env_posix(), path, &info) == VARVE_OK && info.is_directory)
+    if (env_info(survey->env, path, &info) == VARVE_OK && info.is_directory)
         snprintf(survey->other_folder, sizeof survey->other_folder, "%s", name);
     return VARVE_OK;
 }
 
-enum varve_status replace_check_folder(const char *path, struct varve_error *ret_error)
+enum varve_status replace_check_folder(struct env *env, const char *path,
+                                       struct varve_error *ret_error)
 {
-    struct survey survey = {.path = path};
-    const enum varve_status status = env_list(env_posix(), path, survey_entry, &survey);
+    struct survey survey = {.env = env, .path = path};
+    const enum varve_status status = env_list(env, path, survey_entry, &survey);
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, path, "%s", status_reason(status));
     if (survey.has_other_file && !survey.has_store_file)
@@ -58,17 +60,17 @@ enum varve_status replace_check_folder(const char *path, struct varve_error *ret
         return error_set_path(ret_error, VARVE_INVALID, path,
                               "its folder %.200s is no part of a store; move that out first",
                               survey.other_folder);
-    if (store_dir_is_foreign(env_posix(), path))
+    if (store_dir_is_foreign(env, path))
         return error_set_path(ret_error, VARVE_INVALID, path,
                               "this is a backup, or the database of another program" ADVICE);
     return VARVE_OK;
 }
 
-uint64_t replace_choose_above(const char *path, uint64_t above)
+uint64_t replace_choose_above(struct env *env, const char *path, uint64_t above)
 {
     uint64_t revision = 0;
     struct varve_error error = {0};
-    enum varve_status status = store_read_revision(env_posix(), path, &revision, &error);
+    enum varve_status status = store_read_revision(env, path, &revision, &error);
     if (status == VARVE_OK && revision > REPLACE_ABOVE_MAX)
         status = error_set(&error, VARVE_TOO_LARGE, "it is too high");
 

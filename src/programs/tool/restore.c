@@ -304,34 +304,32 @@ static int restore(struct restoration *job)
 /* Restores into a new folder beside the store, puts the store aside, and gives the new folder its
  * name. So the list of tokens, which is found by that name, still applies. The caller has locked
  * the store. Returns the exit code. */
-static int restore_and_swap(struct restoration *job)
+static int restore_and_swap(struct restoration *job, struct held_store *held)
 {
-    char path[PATH_MAX], mount_advice[200];
+    char mount_advice[200];
     struct varve_error error = {0};
     const char *store = job->store;
     snprintf(mount_advice, sizeof mount_advice,
              "move its files elsewhere, and restore without --replace. Add --above %" PRIu64
              ", so that revisions keep growing",
              job->above);
-    if (local_service_make_store(store, mount_advice, path, &error) != VARVE_OK)
+    if (held_store_make_new(held, mount_advice, &error) != VARVE_OK)
         return tool_fail("the restore failed", error.status, &error);
 
-    job->store = path;
+    job->store = held->new_path;
     const int result = restore(job);
     job->store = store;
-    if (result != TOOL_OK) {
-        (void)rmdir(path); /* a restore that fails leaves it empty */
+    if (result != TOOL_OK)
         return result;
-    }
 
-    if (local_service_replace_store(store, path, &error) != VARVE_OK)
+    if (held_store_replace(held, &error) != VARVE_OK)
         return tool_fail("the restore failed", error.status, &error);
     return TOOL_OK;
 }
 
 /* For --replace: restores in place of the existing store, and holds that store's lock meanwhile, so
- * that no varved opens it. Returns the exit code. */
-static int replace_store(struct restoration *job)
+ * that no varved opens it. Opens `held`, which the caller closes. Returns the exit code. */
+static int replace_store(struct restoration *job, struct held_store *held)
 {
     /* Beside a node's store lies the data of its etcd, which would not fit the restored store. */
     struct etcd_dir etcd;
@@ -341,20 +339,21 @@ static int replace_store(struct restoration *job)
                                          "`varve-tool cluster init --again --from`");
 
     struct varve_error error = {0};
-    if (replace_check_folder(job->store, &error) != VARVE_OK)
+    if (held_store_open(held, job->store, &error) != VARVE_OK ||
+        replace_check_folder(held->env, job->store, &error) != VARVE_OK)
         return tool_fail("cannot replace the store", error.status, &error);
 
     struct env_lock *lock = NULL;
-    const enum varve_status status = env_lock_file(env_posix(), job->store, &lock);
+    const enum varve_status status = env_lock_file(held->env, job->store, &lock);
     if (status != VARVE_OK) {
         const char *reason =
             status == VARVE_LOCKED ? "it is open; stop varved first" : status_reason(status);
         (void)error_set_path(&error, status, job->store, "%s", reason);
         return tool_fail("cannot replace the store", status, &error);
     }
-    job->above = replace_choose_above(job->store, job->above);
-    const int result = restore_and_swap(job);
-    env_unlock_file(env_posix(), lock);
+    job->above = replace_choose_above(held->env, job->store, job->above);
+    const int result = restore_and_swap(job, held);
+    env_unlock_file(held->env, lock);
     return result;
 }
 
@@ -412,13 +411,15 @@ int tool_restore_for_cluster(char **operands, const struct flag_value *values, c
     defer_signals(job.source);
 
     /* If there is no store, there is nothing to put aside. */
+    struct held_store held = {0};
     int result;
     if (values[REPLACE].given && access(job.store, F_OK) == 0)
-        result = replace_store(&job);
+        result = replace_store(&job, &held);
     else if (values[REPLACE].given && geteuid() == 0)
         result = restore_as_parent_owner(&job);
     else
         result = restore(&job);
+    held_store_close(&held);
     if (result == TOOL_OK)
         print_line(stdout, "restored %s to %s%s: %s", job.source, job.store,
                    job.has_loss ? ", WITH LOSS" : "", job.summary);

@@ -57,10 +57,10 @@ static enum varve_status stop_and_leave(struct setup_job *job)
 
 #define MOUNT_ADVICE "see \"If the store is a mount point\" in cluster.md"
 
-/* Puts the store of the stopped varved aside, and moves the folder `path` into its place. */
-static enum varve_status replace_store(struct setup_job *job, const char *path)
+/* Puts the store of the stopped varved aside, and moves the new folder into its place. */
+static enum varve_status replace_store(struct setup_job *job)
 {
-    RETURN_UNLESS_OK(local_service_replace_store(job->service.config.data_dir, path, &job->error));
+    RETURN_UNLESS_OK(held_store_replace(&job->store, &job->error));
     job->has_changed_store = true;
     return VARVE_OK;
 }
@@ -123,28 +123,26 @@ static enum varve_status restore_store(struct setup_job *job)
     if (!job->service.has_unit)
         RETURN_UNLESS_OK(local_service_ensure_folder(job->service.config.data_dir, &job->error));
 
-    char path[PATH_MAX];
-    RETURN_UNLESS_OK(
-        local_service_make_store(job->service.config.data_dir, MOUNT_ADVICE, path, &job->error));
+    RETURN_UNLESS_OK(held_store_open(&job->store, job->service.config.data_dir, &job->error));
+    RETURN_UNLESS_OK(held_store_make_new(&job->store, MOUNT_ADVICE, &job->error));
     print_line(stdout, "The new cluster has only what is restored, so later writes are lost. Nodes "
                        "that do not respond must stay off until they have joined it.");
 
     /* Run `varve-tool restore`. Our last four flags, from --until on, are its first four. Its other
      * three fall on the unused values behind ours, and so are unset. */
     _Static_assert(CLUSTER_FLAG_COUNT + 3 <= TOOL_FLAGS_MAX, "restore reads three more values");
-    char *operands[] = {(char *)TEXT_OF(job, FROM), path, NULL};
+    char *operands[] = {(char *)TEXT_OF(job, FROM), job->store.new_path, NULL};
     struct flag_value values[TOOL_FLAGS_MAX];
     memcpy(values, job->values, sizeof values);
     struct flag_value *above = &values[CLUSTER_FLAG_ABOVE];
-    above->number = replace_choose_above(job->service.config.data_dir, above->number);
+    above->number =
+        replace_choose_above(job->store.env, job->service.config.data_dir, above->number);
     if (tool_restore_for_cluster(operands, &values[CLUSTER_FLAG_UNTIL], job->settings.cluster) !=
-        TOOL_OK) {
-        (void)rmdir(path); /* a restore that fails leaves it empty */
+        TOOL_OK)
         return REFUSE(job, "nothing was changed");
-    }
 
     RETURN_UNLESS_OK(local_service_stop(&job->service, &job->error));
-    RETURN_UNLESS_OK(replace_store(job, path));
+    RETURN_UNLESS_OK(replace_store(job));
     return local_service_clear_etcd(job->service.config.data_dir, &job->error);
 }
 
@@ -442,9 +440,8 @@ static bool host_has_quorum(struct setup_job *job, const struct host *host)
 static enum varve_status put_data_aside(struct setup_job *job, const struct host *host,
                                         bool is_member)
 {
-    char path[PATH_MAX];
-    RETURN_UNLESS_OK(
-        local_service_make_store(job->service.config.data_dir, MOUNT_ADVICE, path, &job->error));
+    RETURN_UNLESS_OK(held_store_open(&job->store, job->service.config.data_dir, &job->error));
+    RETURN_UNLESS_OK(held_store_make_new(&job->store, MOUNT_ADVICE, &job->error));
 
     /* Ask the host only after varved has stopped here. Otherwise two machines could each see the
      * other's store, and both give up their own. */
@@ -452,13 +449,12 @@ static enum varve_status put_data_aside(struct setup_job *job, const struct host
     if (status == VARVE_OK && !host_has_store(job, host))
         status = REFUSE(job, "%s has no store now, so this machine keeps its own", host->name);
     if (status != VARVE_OK) {
-        (void)rmdir(path); /* it is only an empty folder */
         setup_revert(job);
         return status;
     }
 
     const bool is_vote_needed = is_member && !host_has_quorum(job, host);
-    RETURN_UNLESS_OK(replace_store(job, path));
+    RETURN_UNLESS_OK(replace_store(job));
     if (!is_vote_needed)
         return local_service_clear_etcd(job->service.config.data_dir, &job->error);
     print_line(stdout, "etcd's data stays, because the others have no quorum without it.");

@@ -428,6 +428,7 @@ int setup_finish(struct setup_job *job, const char *what, enum varve_status stat
     }
     json_decref(job->response);
     credentials_free(job->credentials);
+    held_store_close(&job->store);
     local_service_deinit(&job->service);
     return tool_exit_of(status);
 }

@@ -37,6 +37,7 @@ enum cluster_flag {
 struct setup_job {
     const struct flag_value *values;
     struct local_service service;
+    struct held_store store;       /* zeroed unless the command replaces the store */
     struct node_settings settings; /* what the machine is to become */
     struct membership membership;  /* zeroed if the machine has none of etcd's data */
     struct member_list last_list;  /* the saved members, even if etcd's data is gone */
