@@ -24,10 +24,10 @@
  * is told to compact that range.
  *
  * The merged iterator may be replaced between two moves, or freed during a pause. The new one has
- * each entry that the iterator shows. All others may differ: hidden ones may be gone, newer ones may
- * have come, and point tombstones may have replaced a range tombstone. So the position is saved as
- * an internal key: a forward scan resumes at the first entry at or after it, a backward scan at the
- * last entry before it. */
+ * each entry that the iterator shows. All others may differ: hidden ones may be gone, newer ones
+ * may have come, and point tombstones may have replaced a range tombstone. So the position is saved
+ * as an internal key: a forward scan resumes at the first entry at or after it, a backward scan at
+ * the last entry before it. */
 #include "engine/read/db_iterator.h"
 
 #include <assert.h>
@@ -842,8 +842,9 @@ static enum varve_status position_save(struct varve_iterator *it)
     if (!it->backward)
         return target_set(it, merged_user_key(it), entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
 
-    /* A backward scan resumes before `target`. Tags descend, so tag - 1 sorts just after this entry.
-     * The user key alone would not do: this may be a new entry of a key that was shown already. */
+    /* A backward scan resumes before `target`. Tags descend, so tag - 1 sorts just after this
+     * entry. The user key alone would not do: this may be a new entry of a key that was shown
+     * already. */
     return target_set(it, merged_user_key(it), entry_key_tag(it->merged->key) - 1);
 }
 

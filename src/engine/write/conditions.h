@@ -18,8 +18,8 @@
 #include "engine/read/lookup.h"
 #include "engine/write/batch.h"
 
-/* The maximum number of attempts to read a batch's condition keys without the WAL's lock. If a flush
- * makes every attempt stale, the keys are read under the lock. */
+/* The maximum number of attempts to read a batch's condition keys without the WAL's lock. If a
+ * flush makes every attempt stale, the keys are read under the lock. */
 #define CONDITION_READS_MAX 4u
 
 /* An index of keys with their revisions. A commit group uses one to track the keys that its earlier

@@ -1,7 +1,7 @@
 /*
- * libmicrohttpd's instance has no thread and no listener, and the event loop keeps the time limits. It runs in
- * external epoll mode, because libmicrohttpd's own epoll threads block forever when epoll_wait
- * returns exactly as many events as their array holds.
+ * libmicrohttpd's instance has no thread and no listener, and the event loop keeps the time limits.
+ * It runs in external epoll mode, because libmicrohttpd's own epoll threads block forever when
+ * epoll_wait returns exactly as many events as their array holds.
  *
  * Lingering: suspending and resuming a connection costs three system calls, but a request and its
  * response need only two. To resume one, libmicrohttpd also walks all that are suspended. Most
@@ -212,10 +212,10 @@ static uint32_t missing_events(const struct http_connection *connection)
     return (has_input ? 0 : EPOLLIN) | (has_room ? 0 : EPOLLOUT);
 }
 
-/* Makes libmicrohttpd close a connection that it no longer reads. A hang-up in its epoll set usually
- * does that. After a suspension the library returns a socket to the set only when a read has
- * emptied it, so this adds it, with the pointer that all versions before 1.0 use. The call fails if
- * the socket is in the set already. */
+/* Makes libmicrohttpd close a connection that it no longer reads. A hang-up in its epoll set
+ * usually does that. After a suspension the library returns a socket to the set only when a read
+ * has emptied it, so this adds it, with the pointer that all versions before 1.0 use. The call
+ * fails if the socket is in the set already. */
 static void close_unread(struct event_loop *loop, struct http_connection *connection)
 {
     struct epoll_event hang_up = {.events = EPOLLONESHOT, .data.ptr = connection->handle};

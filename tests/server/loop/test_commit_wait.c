@@ -59,8 +59,8 @@ static const struct kind_of_write {
      "{\"ops\":[{\"op\":\"add\",\"key\":\"k\"}]}"},
 };
 
-/* On a crowded server a write needs a permit, and asks for it only when it is ready to commit. After
- * the wait it starts again, so it must still have its input. */
+/* On a crowded server a write needs a permit, and asks for it only when it is ready to commit.
+ * After the wait it starts again, so it must still have its input. */
 TEST_EACH(write_that_has_waited_for_a_permit_commits, write, writes_of_1)
 {
     struct quotas *quotas = &service.quotas;

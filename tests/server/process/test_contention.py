@@ -477,7 +477,9 @@ class UncachedKeys(ContentionCase):
             with self.subTest(name):
                 answer = self.lose_conflict(batch(op("add"), *reads))
 
-                self.assertEqual((answer.status, answer.json().get("code")), (413, "reads_too_large"))
+                self.assertEqual(
+                    (answer.status, answer.json().get("code")), (413, "reads_too_large")
+                )
                 self.assertEqual(self.request("GET", "/raw/k").body, b"10")
 
     def test_a_transaction_whose_rerun_unpacks_too_much_fails_alone(self):
@@ -492,7 +494,9 @@ class UncachedKeys(ContentionCase):
         self.assert_exec_fails_alone(conn, transaction(("incr", "k")))
 
     def test_each_rerun_has_the_whole_limit_for_itself(self):
-        request = batch(op("add"), *(op("get", key) for key in self.KEYS[: len(self.KEYS) * 3 // 4]))
+        request = batch(
+            op("add"), *(op("get", key) for key in self.KEYS[: len(self.KEYS) * 3 // 4])
+        )
 
         with self.losing_to_put("k", b"10"):
             conns = [self.send(request), self.send(request)]
