@@ -398,6 +398,14 @@ enum varve_status string_append(struct call *call)
     struct varve_value old = {0};
     RETURN_UNLESS_OK(read_or_empty(call, &old));
     size_t size = old.data.size;
+
+    /* Refuse before the copy is made. An EXEC continues after this error and frees the copy, so no
+     * limit would keep it from copying the largest value again and again. */
+    if (size + more.size > call->transaction->max_value_bytes) {
+        varve_value_release(&old);
+        return VARVE_TOO_LARGE;
+    }
+
     struct command_expiry expiry = {.at = old.same_expiry};
     uint8_t *text = transaction_allocate(call->transaction, size + more.size);
     if (text != NULL) {

@@ -7,7 +7,7 @@ import unittest
 
 import pytest
 
-from constants import KIB, MIB
+from constants import KIB, MIB, VALUE_BYTES_MAX
 from contention import lock_info
 from harness import Daemon, free_port
 from http_client import make_request
@@ -361,6 +361,17 @@ class Reruns(ContentionCase):
         conn = self.check_rerun_that_lacks_memory(lambda: self.send_commands([("getset", "k", 1)]))
 
         self.assertEqual(len(conn.reply()), 2 * MIB)
+
+    def test_a_transaction_cannot_fill_its_rerun_with_appends_that_are_too_large(self):
+        """If each of them copied the value first, that would be 800 GB, and the reply would not
+        come in time."""
+        self.start()
+        largest = ("setrange", "large", VALUE_BYTES_MAX - 1, "x")
+
+        *_, result = self.resp().pipeline(transaction(largest, *[("append", "large", "x")] * 50000))
+
+        self.assertEqual(result[0], VALUE_BYTES_MAX)
+        self.assertIsInstance(result[-1], ReplyError)
 
     def test_a_transaction_that_writes_cannot_fill_its_rerun_with_reports(self):
         self.start()
