@@ -1,8 +1,11 @@
 /*
- * Tombstones may overlap, and are not split into fragments. A search finds the last one that starts
+ * Tombstones may overlap, and are stored whole. A search finds the last one that starts
  * at or before the key, and walks back from there. If a tombstone ends before the key, so do all
  * between it and the nearest one that is wider. So the walk is as long as ranges are nested, not as
  * long as the list.
+ *
+ * A client can nest a thousand ranges, and then have millions of keys looked up while all writes
+ * wait. So a list with many overlaps remembers the result of a walk for each of its fragments.
  */
 #include "engine/range_del/tombstone_list.h"
 
@@ -10,6 +13,17 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+
+/* A walk takes at most about two steps for each tombstone that overlaps the next one. */
+#define OVERLAPS_WITHOUT_FRAGMENTS_MAX 8u
+
+/* The keys from one bound of a list's tombstones up to the next bound. The same tombstones cover
+ * all of them. */
+struct tombstone_fragment {
+    struct varve_slice start;
+    _Atomic bool is_searched;
+    _Atomic(const struct range_tombstone *) newest; /* valid once `is_searched`; NULL: none */
+};
 
 /* The keys of a tombstone. Lists share them, so that a commit copies no keys but its own. */
 struct range_bounds {
@@ -36,6 +50,7 @@ void tombstone_list_unref(struct tombstone_list *list)
         return;
     for (size_t i = 0; i < list->count; i++)
         bounds_unref(list->items[i].bounds);
+    free(list->fragments);
     free(list);
 }
 
@@ -118,6 +133,35 @@ static void list_index(struct tombstone_list *list)
     }
 }
 
+static int fragment_compare(const void *a, const void *b)
+{
+    const struct tombstone_fragment *first = a, *second = b;
+    return varve_slice_compare(first->start, second->start);
+}
+
+/* Gives the list its fragments, unless all its walks are short. VARVE_NO_MEMORY. */
+static enum varve_status fragments_make(struct tombstone_list *list)
+{
+    size_t overlaps = 0;
+    for (size_t i = 1; i < list->count; i++)
+        if (range_ends_after(list->items[i - 1].tombstone.end, list->items[i].tombstone.start))
+            overlaps++;
+    if (overlaps <= OVERLAPS_WITHOUT_FRAGMENTS_MAX)
+        return VARVE_OK;
+
+    list->fragments = calloc(2 * list->count, sizeof *list->fragments);
+    if (list->fragments == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    /* An open end is empty, and so sorts first. An extra bound there does no harm. */
+    for (size_t i = 0; i < list->count; i++) {
+        list->fragments[2 * i].start = list->items[i].tombstone.start;
+        list->fragments[2 * i + 1].start = list->items[i].tombstone.end;
+    }
+    qsort(list->fragments, 2 * list->count, sizeof *list->fragments, fragment_compare);
+    return VARVE_OK;
+}
+
 enum varve_status tombstone_list_apply(struct tombstone_list *base, struct varve_slice added,
                                        struct varve_slice retired, struct tombstone_list **ret_list)
 {
@@ -150,6 +194,8 @@ enum varve_status tombstone_list_apply(struct tombstone_list *base, struct varve
     while (status == VARVE_OK && range_tombstone_take(&retired, &tombstone))
         status = item_remove(list, &tombstone);
     list_index(list);
+    if (status == VARVE_OK)
+        status = fragments_make(list);
 
     /* An empty list is NULL. */
     if (status != VARVE_OK || list->count == 0) {
@@ -232,6 +278,55 @@ enum varve_status tombstone_list_encode(const struct tombstone_list *list, struc
     return status;
 }
 
+/* Like tombstone_view_search, for one list and a reader at the sequence `visible`. */
+static const struct range_tombstone *list_walk(const struct tombstone_list *list, uint64_t visible,
+                                               struct varve_slice user_key, uint64_t sequence,
+                                               bool any)
+{
+    const struct range_tombstone *newest = NULL;
+
+    /* Walk back through the tombstones that start at or before the key. */
+    for (size_t at = starts_count(list, user_key); at > 0;) {
+        const struct tombstone_item *item = &list->items[--at];
+        if (!range_ends_after(item->tombstone.end, user_key)) {
+            /* It ends too early, so jump to the nearest earlier one that ends later. */
+            at = item->wider;
+        } else if (item->tombstone.sequence > sequence && item->tombstone.sequence <= visible) {
+            /* It is newer than the entry, and the reader can see it. */
+            if (any)
+                return &item->tombstone;
+            newest = &item->tombstone;
+            sequence = newest->sequence; /* from here on, look only for newer ones */
+        }
+    }
+    return newest;
+}
+
+/* Returns the newest tombstone over the key, or NULL, from a list that has fragments. Only the
+ * first search in a fragment walks. Threads that do so at once store the same result. */
+static const struct range_tombstone *fragments_search(const struct tombstone_list *list,
+                                                      struct varve_slice user_key)
+{
+    size_t low = 0, high = 2 * list->count;
+    while (low < high) {
+        const size_t middle = low + (high - low) / 2;
+        if (user_key_compare(list->fragments[middle].start, user_key) <= 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    if (low == 0) /* the key is before all tombstones */
+        return NULL;
+
+    struct tombstone_fragment *fragment = &list->fragments[low - 1];
+    if (!atomic_load(&fragment->is_searched)) {
+        atomic_store(&fragment->newest, list_walk(list, list->sequence_max, user_key,
+                                                  /* sequence */ 0, /* any */ false));
+        atomic_store(&fragment->is_searched, true);
+    }
+    return atomic_load(&fragment->newest);
+}
+
 const struct range_tombstone *tombstone_view_search(struct tombstone_view view,
                                                     struct varve_slice user_key, uint64_t sequence,
                                                     bool any)
@@ -242,21 +337,19 @@ const struct range_tombstone *tombstone_view_search(struct tombstone_view view,
         if (list->sequence_max <= sequence) /* a tombstone hides only older entries */
             continue;
 
-        /* Walk back through the tombstones that start at or before the key. */
-        for (size_t at = starts_count(list, user_key); at > 0;) {
-            const struct tombstone_item *item = &list->items[--at];
-            if (!range_ends_after(item->tombstone.end, user_key)) {
-                /* It ends too early, so jump to the nearest earlier one that ends later. */
-                at = item->wider;
-            } else if (item->tombstone.sequence > sequence &&
-                       item->tombstone.sequence <= view.sequence) {
-                /* It is newer than the entry, and the reader can see it. */
-                if (any)
-                    return &item->tombstone;
-                newest = &item->tombstone;
-                sequence = newest->sequence; /* from here on, look only for newer ones */
-            }
-        }
+        /* Fragments serve only a reader that sees the whole list, as the commit thread does. */
+        const struct range_tombstone *found = NULL;
+        if (list->fragments != NULL && list->sequence_max <= view.sequence)
+            found = fragments_search(list, user_key);
+        else
+            found = list_walk(list, view.sequence, user_key, sequence, any);
+        if (found == NULL || found->sequence <= sequence)
+            continue;
+
+        if (any)
+            return found;
+        newest = found;
+        sequence = found->sequence; /* in the other lists, look only for newer ones */
     }
     return newest;
 }

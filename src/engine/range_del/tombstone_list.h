@@ -30,6 +30,8 @@ struct tombstone_list {
     _Atomic uint32_t references;
     uint64_t sequence_max;
     size_t count;
+    struct tombstone_fragment
+        *fragments;                /* owned: 2 * `count`, sorted; NULL if few items overlap */
     struct tombstone_item items[]; /* sorted by start */
 };
 

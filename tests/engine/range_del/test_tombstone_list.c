@@ -13,7 +13,7 @@
 #include "suite.h"
 
 #define KEYS 60u
-#define TOMBSTONES 24u
+#define TOMBSTONES 36u
 #define SEEDS 300u
 #define NONE varve_slice_of(NULL, 0)
 
@@ -74,9 +74,10 @@ static void random_ranges_init(struct random_ranges *ranges, uint64_t seed)
 {
     *ranges = (struct random_ranges){.prng = prng_make(seed)};
     struct prng *prng = &ranges->prng;
+    const unsigned wide_percent = seed % 2 == 0 ? 10 : 90; /* many overlaps give a list fragments */
     for (size_t i = 0; i < TOMBSTONES; i++) {
         const size_t start = prng_below(prng, KEYS);
-        const size_t width_max = prng_chance(prng, 10) ? KEYS : 3;
+        const size_t width_max = prng_chance(prng, wide_percent) ? KEYS : 3;
         const size_t end = start + 1 + prng_below(prng, width_max);
         ranges->all[i].start = start;
         ranges->all[i].end = end < KEYS ? end : KEYS;
@@ -93,7 +94,7 @@ static void random_ranges_init(struct random_ranges *ranges, uint64_t seed)
 
     /* Some views are newer than all tombstones. */
     ranges->view = (struct tombstone_view){ranges->lists, COUNT_OF(ranges->lists),
-                                           .sequence = prng_below(prng, TOMBSTONES + 5)};
+                                           .sequence = prng_below(prng, TOMBSTONES * 3 / 2)};
 }
 
 static void random_ranges_deinit(struct random_ranges *ranges)
@@ -151,6 +152,29 @@ TEST(searches_of_random_lists_agree_with_a_linear_search)
         }
         random_ranges_deinit(&ranges);
     }
+}
+
+/* The commit thread may search for millions of keys, so it must not walk through all nested ranges
+ * for each. A second walk would notice the change that this test makes to the outermost range. */
+TEST(only_the_first_search_between_two_bounds_walks_through_nested_ranges)
+{
+    const size_t depth = 20, middle = KEYS / 2;
+    struct buf encoded = {0};
+    struct tombstone_list *list = NULL;
+    for (size_t i = 1; i <= depth; i++) {
+        const struct range_tombstone inner = {
+            .start = key_of(i), .end = key_of(KEYS - i), .sequence = i};
+        ck_ok(range_tombstone_encode(&inner, &encoded));
+    }
+    ck_ok(tombstone_list_apply(NULL, /* added */ buf_slice(&encoded), /* retired */ NONE, &list));
+    const struct tombstone_view view = tombstone_view_of(&list, UINT64_MAX);
+    ck_assert_uint_eq(tombstone_view_hiding(view, key_of(middle), 0)->sequence, depth);
+
+    list->sequence_max = list->items[0].tombstone.sequence = depth + 1;
+
+    ck_assert_uint_eq(tombstone_view_hiding(view, key_of(middle + 1), 0)->sequence, depth);
+    tombstone_list_unref(list);
+    buf_deinit(&encoded);
 }
 
 /* Checks that a backward scan, a forward scan and seeks to all `targets` find exactly `expected`.
