@@ -39,18 +39,26 @@ static bool is_small_response(size_t bytes)
     return bytes <= LIMIT_SMALL_RESPONSE_BYTES / 3 * 4 + 2 * LIMIT_UNCHARGED_BYTES;
 }
 
+/* Like work_reserve, but a denial changes nothing: the request may be pausing for something else,
+ * which `work->waiter` names. */
+static bool try_reserve(struct work *work, enum resource resource, size_t amount)
+{
+    struct quota_waiter unused;
+    return quota_take(work->quotas, resource, work->access->name, &work->held[resource], amount,
+                      &unused);
+}
+
 enum varve_status work_reserve_response(struct work *work, size_t bytes)
 {
     if (work->quotas == NULL || bytes <= work_response_bytes(work))
         return VARVE_OK;
 
-    /* The request may be pausing for something else. So a denial that the second resource makes up
-     * for must not change `work->waiter`. */
-    struct quota_waiter denied;
     enum resource resource = RESOURCE_RESPONSES;
-    if (is_small_response(bytes)) {
-        if (!quota_take(work->quotas, resource, work->access->name, &work->held[resource], bytes,
-                        &denied))
+    if (is_small_response(bytes) && !try_reserve(work, RESOURCE_RESPONSES, bytes)) {
+        /* A response that holds some of the later resource must not wait for the earlier one. Those
+         * that outgrow the earlier one wait for the later, so they could deadlock. */
+        if (work->held[RESOURCE_RESPONSES].amount == 0 ||
+            try_reserve(work, RESOURCE_SMALL_RESPONSES, bytes))
             resource = RESOURCE_SMALL_RESPONSES;
     }
     RETURN_UNLESS_OK(work_reserve(work, resource, bytes));

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "service/counters/request_meter.h"
+#include "service/transaction/work_context.h"
 #include "support.h"
 
 #define LIMIT 100u
@@ -233,4 +234,23 @@ TEST(account_in_use_is_kept_while_many_other_token_names_come_and_go)
 
     /* The old token is still charged with its half, which is its whole share. */
     ck_assert(take_or_wait("old", 1)->is_waiting && !old->is_waiting);
+}
+
+/* Long polls keep what they have while they wait. If one waited for the memory of small responses,
+ * whose holders wait for the other memory once they outgrow it, none would ever continue. */
+TEST(growing_response_waits_for_the_memory_that_it_holds_already)
+{
+    const struct access access = token_access(NULL);
+    struct work poll = {.access = &access, .quotas = &quotas};
+    struct reservation others = {0}, small_others = {0};
+    init_quota(ONE_TOKEN, LIMIT);
+    quotas_set_limit(&quotas, RESOURCE_RESPONSES, LIMIT);
+    quotas_set_limit(&quotas, RESOURCE_SMALL_RESPONSES, LIMIT);
+    ck_ok(work_reserve_response(&poll, 1));
+    quota_set(&quotas, RESOURCE_RESPONSES, "", &others, LIMIT - 1);
+    quota_set(&quotas, RESOURCE_SMALL_RESPONSES, "", &small_others, LIMIT);
+
+    ck_status(work_reserve_response(&poll, 2), VARVE_PAUSED);
+
+    ck_assert_int_eq(poll.waiter.resource, RESOURCE_RESPONSES);
 }
