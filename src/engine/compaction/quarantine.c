@@ -355,11 +355,14 @@ enum varve_status quarantine_damaged_inputs(struct running_compactions *compacti
 
 bool table_may_be_damaged(const struct table *table)
 {
+    if (table_is_quarantined(table))
+        return true;
+
     /* The read may have failed before the table was moved to its level. */
     for (const struct table *same = table; same != NULL; same = same->before)
         if (atomic_load(&same->has_failed_read))
             return true;
-    return table_is_quarantined(table);
+    return false;
 }
 
 enum varve_status quarantine_check_no_damage(struct running_compactions *compactions)
