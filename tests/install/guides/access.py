@@ -55,14 +55,21 @@ on b varve-tool cluster leave
 shop --url https://b.example:7070 2>&1 | grep -q certificate
 on b varve get shop/greeting
 """
-# The guide expects that the operator has a certificate.
-CERTIFICATE = r"""
-on a 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:*.db.test \
-    -keyout server.key -out server.pem 2>/dev/null
+# The guide expects that the operator has prepared a new token file.
+TOKEN_FILE = r"""
+on a 'cp /etc/varve/tokens tokens
     # Without systemd, groupadd is only a stand-in.
     grep -q ^varve-tokens: /etc/group || echo varve-tokens:x:0: >>/etc/group'
 """
-BEFORE = {"Manage tokens": (GROW_AND_SHRINK, ""), "Use your own certificate": (CERTIFICATE, "")}
+# The guide expects that the operator has a certificate.
+CERTIFICATE = r"""
+on a 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:*.db.test \
+    -keyout server.key -out server.pem 2>/dev/null'
+"""
+BEFORE = {
+    "Manage tokens": (GROW_AND_SHRINK + TOKEN_FILE, ""),
+    "Use your own certificate": (CERTIFICATE, ""),
+}
 
 if __name__ == "__main__":
     run_apart(Guide("access-guide", "config/guides/access.md", BEFORE))
