@@ -18,7 +18,7 @@ import unittest
 import pytest
 
 from batch_clients import KEYS, READ_ALL, Client, now_ms
-from cluster import Disk, call
+from cluster import Disk, call, isolate_mounts
 from constants import MIB
 from harness import RAW, SEED, Daemon, budget_choose, require
 from nemesis import ALWAYS, Switches
@@ -249,6 +249,7 @@ class WithPowerCuts(RoundsCase):
     def test_batches_are_serializable_under_all_faults(self):
         """slow/long/serializable.sh runs this test, and reads what it prints."""
         try:
+            isolate_mounts()
             disk = Disk(self.daemon.dir + "/disk", DISK_BYTES)
         except OSError as error:
             require(False, "a disk on a loop device, which needs root: %s" % error)

@@ -21,7 +21,7 @@ A Site has Groups, a Group has Machines, and a Machine has a Node (varved) and a
 from .balancer import Balancer, KeepAliveWriters
 from .commands import COMMAND_TIMEOUT_S, cluster_tool, export, node_tool, start_varve, varve
 from .etcd import DAMAGES, QUIET_DAMAGES, EtcdProcess
-from .isolation import Disk, call
+from .isolation import Disk, call, isolate_mounts
 from .node import LONG_TIMEOUTS, Node
 from .site import Site, cut_power, new_secret, open_site, start_groups, write_secret
 from .slots import (

@@ -90,11 +90,17 @@ def become_router(undo):
     Host(0).close()
 
 
-def prepare_disks(folder, undo):
-    """Lets Disks be mounted in `folder`. Their images are in memory, where a sync costs nothing."""
+def isolate_mounts():
+    """Moves this thread into a mount namespace of its own. Otherwise the namespace of another test
+    could inherit a Disk, which would then stay shut down after `lose_power`."""
     if LIBC.unshare(CLONE_NEWNS) != 0:
         raise OSError("no mount namespace")
     call("mount", "--make-rslave", "/")
+
+
+def prepare_disks(folder, undo):
+    """Lets Disks be mounted in `folder`. Their images are in memory, where a sync costs nothing."""
+    isolate_mounts()
     call("mount", "-t", "tmpfs", "varve", folder)
     undo.callback(call, "umount", "--lazy", folder)
     call("mount", "--make-shared", folder)
