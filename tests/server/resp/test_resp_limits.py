@@ -3,7 +3,6 @@
 import concurrent.futures
 import os
 import signal
-import socket
 import tempfile
 import time
 
@@ -233,10 +232,11 @@ class ListingWithoutMemory(QueueCase):
 @pytest.mark.quick
 class PipelineWithoutMemory(QueueCase):
     """Most clients send a whole pipeline before they read a reply. The replies of these pipelines
-    fill the socket first, and their remaining commands do not fit into it either."""
+    fill the socket first, and SETS do not fit into it either."""
 
     GETS, SETS = [("get", "wide")] * 40, [("set", "ahead", bytes(MIB))] * 15
     REPLIES = [bytes(MIB)] * 40 + ["OK"] * 15
+    PINGS = [("ping",)] * 6000  # 84 KB: they fit into the socket, but only 64 KiB are not charged
 
     def setUp(self):
         self.resp().call("set", "wide", bytes(MIB))
@@ -283,18 +283,16 @@ class PipelineWithoutMemory(QueueCase):
 
     def test_it_leaves_the_queue_when_its_client_reads_after_all(self):
         self.hold_memory_for_bodies()
-        pings = [("ping",)] * 6000  # 84 KB, of which 64 KiB are not charged
 
-        conn, _ = self.send_until_queued(self.GETS + pings)
+        conn, _ = self.send_until_queued(self.GETS + self.PINGS)
 
-        self.assert_replies(conn, [bytes(MIB)] * len(self.GETS) + ["PONG"] * len(pings))
+        self.assert_replies(conn, [bytes(MIB)] * len(self.GETS) + ["PONG"] * len(self.PINGS))
 
     def test_it_leaves_the_queue_when_its_client_has_gone(self):
         self.hold_memory_for_bodies()
-        conn, sent = self.send_until_queued(self.GETS + self.SETS)
+        conn, sent = self.send_until_queued(self.GETS + self.PINGS)
+        sent.result()
 
-        conn.socket.shutdown(socket.SHUT_RDWR)  # ends the send
-        sent.exception()
         reset_on_close(conn)
         conn.close()
 
