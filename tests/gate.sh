@@ -267,7 +267,7 @@ part_gcc() {
     # The default suite has run the other tests with their small budgets, except the longest ones.
     make_small
     select_python lengthy "lengthy and not full_only"
-    run_tests gcc-lengthy build-gcc --suite simulation --suite fuzz --suite python
+    run_tests gcc-lengthy build-gcc --suite lengthy --suite fuzz --suite python
 }
 
 # clang's warnings, its check of the locks, and its static analyser; the part gcc has already built

@@ -1,9 +1,9 @@
 # Plain `meson test` runs the default suite: the tests in C with small budgets, and the tests in
-# Python that are marked as quick. It leaves the longest ones to the gate: the suites simulation and
+# Python that are marked as quick. It leaves the longest ones to the gate: the suites lengthy and
 # fuzz, and the marker lengthy. `meson test --setup full` runs all. Time limits only end a hang.
 # Those of the default suite also allow for a sandbox, where a test may take twenty times as long.
 add_test_setup('quick', is_default: true,
-  exclude_suites: ['python', 'mutants', 'smoke', 'simulation', 'fuzz'],
+  exclude_suites: ['python', 'mutants', 'smoke', 'lengthy', 'fuzz'],
   env: {'VARVE_BUDGET': 'small'}, timeout_multiplier: 30)
 add_test_setup('full', exclude_suites: ['python-quick'], timeout_multiplier: 4)
 
@@ -54,11 +54,11 @@ foreach name, paths : quick_runs
 endforeach
 
 # The tests in which many clients write at once run a second time, with eight event loops instead of
-# two. The suite simulation leaves that to the gate. This -m overrides the one that gate.sh sets.
+# two. The suite lengthy leaves that to the gate. This -m overrides the one that gate.sh sets.
 test('python-eight-loops', pytest, args: ['-m', 'many_writers', 'server'],
   workdir: meson.current_source_dir(), depends: all_python_needs,
   env: python_env + {'VARVED_LOOPS': '8'},
-  suite: ['simulation', 'concurrent'], priority: 3, timeout: 300)
+  suite: ['lengthy', 'concurrent'], priority: 3, timeout: 300)
 
 # These tests wait more than they compute, so even two cores have several at a time. But no
 # other test runs beside them. Meson calls setsid for each test, and Linux then gives each the same

@@ -26,7 +26,7 @@ foreach name : ['loop', 'commit_wait', 'leave', 'prefetch', 'slowdown', 'work']
     executable('test_server_' + name, sources, link_with: one_loop_lib,
       dependencies: [service_dep, engine_dep, testlib_dep, check_dep, threads_dep],
       link_args: wrap_args),
-    suite: name == 'work' ? ['server', 'simulation'] : ['server', 'concurrent'],
+    suite: name == 'work' ? ['server', 'lengthy'] : ['server', 'concurrent'],
     # `leave` waits for most of a minute, so it starts before all others.
     env: test_env, timeout: 300, priority: name == 'leave' ? 4 : 1)
 endforeach
