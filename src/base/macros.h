@@ -7,6 +7,8 @@
 
 #include <varve/status.h>
 
+#include "base/threshold.h"
+
 #define PRINTF_LIKE(format_at, args_at) __attribute__((format(printf, format_at, args_at)))
 #define MUST_CHECK VARVE_MUST_CHECK
 

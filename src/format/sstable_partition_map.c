@@ -16,8 +16,8 @@
 #include "format/block.h"
 #include "format/bloom.h"
 
-#define INDEX_BYTES_MIN 4096u
-#define INDEX_ENTRIES_MIN 16u /* keeps the map small if keys are long */
+#define INDEX_BYTES_MIN THRESHOLD(4096u, 128)
+#define INDEX_ENTRIES_MIN THRESHOLD(16u, 2) /* keeps the map small if keys are long */
 
 enum end_unit { END_OFFSET, END_BLOCK, END_KEY, END_COUNT };
 #define RECORD_BYTES (END_COUNT * sizeof(uint32_t))

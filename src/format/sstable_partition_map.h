@@ -11,7 +11,7 @@
 
 #include "format/sstable.h"
 
-#define PARTITION_FILTER_BYTES 2048u
+#define PARTITION_FILTER_BYTES THRESHOLD(2048u, 64)
 
 /* True if index and filter together are large enough to be partitioned. If not, they are always
  * read as a whole, and the table has no map. */

@@ -15,7 +15,7 @@
 #include "os/mutex.h"
 #include "os/thread_pool.h"
 
-#define FEED_RECENT_MAX 512u
+#define FEED_RECENT_MAX THRESHOLD(512u, 8)
 
 /* A range of keys, and the function that wakes whoever waits for a commit to it. A watch (which is
  * only woken) and a subscriber (which also reads the changes) each have one. Whatever changes is

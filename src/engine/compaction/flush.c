@@ -15,7 +15,7 @@
 #include "engine/wal/disk_reserve.h"
 
 /* Flushes remember at most this many of their range tombstones, and then begin again. */
-#define FLUSHED_RANGES_MAX (4 * RANGE_TOMBSTONES_MAX)
+#define FLUSHED_RANGES_MAX THRESHOLD(4 * RANGE_TOMBSTONES_MAX, 6)
 
 static struct merge_job job_make(struct version_set *versions, const struct flush_input *input)
 {

@@ -11,7 +11,7 @@
 
 /* A seek reads a block of every run, so it costs as much as many steps, or as reading a few blocks
  * in sequence. */
-#define STEPS_BEFORE_SEEK 32u
+#define STEPS_BEFORE_SEEK THRESHOLD(32u, 2)
 #define BYTES_BEFORE_SEEK (8u << 10)
 
 enum varve_status key_probe_find(struct key_probe *probe, struct varve_slice user_key,

@@ -15,7 +15,7 @@
 #include "format/sstable_writer.h"
 
 /* `cancelled` is polled after this many entries or bytes, whichever comes first. */
-#define MERGE_CANCEL_EVERY 4096u
+#define MERGE_CANCEL_EVERY THRESHOLD(4096u, 4)
 #define MERGE_CANCEL_BYTES ((size_t)4 << 20)
 /* Additional bits per key for filters above the last level: 10 bits give one false positive in 100,
  * and 14 bits one in 550. The upper tiers hold about a third as many keys as the last level, so the

@@ -15,15 +15,15 @@
 /* A range is small if it deletes at most this many entries, and reading it takes at most this many
  * bytes. Nor may it delete more than a tenth of `memtable_entries`. */
 #define SMALL_ENTRIES_MAX 10000u
-#define SMALL_FRACTION 10u
-#define SMALL_BYTES_MAX ((size_t)16 << 20)
+#define SMALL_FRACTION THRESHOLD(10u, 1)
+#define SMALL_BYTES_MAX THRESHOLD((size_t)16 << 20, 64 << 10)
 /* A range that overlaps more others than this stays a range. So a flush reads no entry more than a
  * few times, however its ranges lie. */
-#define SMALL_OVERLAPS_MAX 8u
+#define SMALL_OVERLAPS_MAX THRESHOLD(8u, 3)
 /* A flush reads at most this much for all its ranges. */
-#define FLUSH_BYTES_MAX ((size_t)256 << 20)
+#define FLUSH_BYTES_MAX THRESHOLD((size_t)256 << 20, 128 << 10)
 /* A part of a flush ends when its point tombstones take this fraction of `memtable_bytes`. */
-#define PART_FRACTION 4u
+#define PART_FRACTION THRESHOLD(4u, 1024)
 
 struct point {
     union {

@@ -11,11 +11,11 @@
 #define PLENTY_BYTES ((uint64_t)1 << 60)      /* assumed if the free space is unknown */
 
 /* A store is at rest once it has been quiet for this long. */
-#define REST_US ((uint64_t)15000000)
+#define REST_US THRESHOLD((uint64_t)15000000, 150000)
 
 /* A table ends at 1/64 of the usable space, which is a quarter of the reserve. */
 #define TABLE_DISK_FRACTION 64u
-#define TABLE_BYTES_MIN ((uint64_t)64 << 10)
+#define TABLE_BYTES_MIN THRESHOLD((uint64_t)64 << 10, 2 << 10)
 
 /* Outputs can be a little larger than their inputs, because each file takes whole blocks. */
 #define OUTPUT_GROWTH_FRACTION 16u

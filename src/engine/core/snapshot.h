@@ -50,7 +50,7 @@ void snapshots_remove(struct snapshots *snapshots, const struct varve_snapshot *
 /* The sequence of the oldest snapshot, or UINT64_MAX. Takes no lock, so it is only advice. */
 uint64_t snapshots_horizon(const struct snapshots *snapshots);
 
-#define SNAPSHOTS_KEPT_MAX 64u
+#define SNAPSHOTS_KEPT_MAX THRESHOLD(64u, 3)
 
 /* What a flush or compaction must keep for readers; snapshots_keep() fills it in under all locks.
  * `sequence` is the GC horizon: min(oldest snapshot, visible). `time_ms` is the time for expiry

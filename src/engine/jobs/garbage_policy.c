@@ -39,7 +39,7 @@
 /* A sample is due at once when clients have written this fraction of the tables' size. */
 #define CHANGE_FRACTION 8u
 /* Smaller changes wait for a pause: this time, plus a multiple of the last sample's duration. */
-#define PAUSE_US ((uint64_t)10000000)
+#define PAUSE_US THRESHOLD((uint64_t)10000000, 100000)
 #define PAUSE_FACTOR 50u
 /* The pause doubles, at most this often, while the work that samples ask for fails. */
 #define PAUSE_DOUBLINGS_MAX 8u

@@ -20,7 +20,7 @@
 /* A new file is begun when the current one exceeds both this size (or its share of a small disk)
  * and twice its initial size. The second bound keeps a large state from being rewritten for every
  * edit. */
-#define MANIFEST_FILE_BYTES_MIN ((uint64_t)8 << 20)
+#define MANIFEST_FILE_BYTES_MIN THRESHOLD((uint64_t)8 << 20, 2 << 10)
 
 enum varve_status manifest_state_init(struct manifest_state *state)
 {

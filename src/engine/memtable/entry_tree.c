@@ -45,7 +45,7 @@
 #include "base/slice.h"
 #include "engine/core/abbreviated_key.h"
 
-#define FANOUT 32u
+#define FANOUT THRESHOLD(32u, 8)
 
 struct tree_slot {
     _Atomic uint64_t prefix; /* the 8 key bytes that follow the expected common prefix */

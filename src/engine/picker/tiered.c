@@ -32,10 +32,10 @@
 
 /* A table of a tier is split before it goes into the last level if it overlaps more tables there.
  */
-#define OVERLAPPED_TABLES_MAX 8u
+#define OVERLAPPED_TABLES_MAX THRESHOLD(8u, 2)
 
 /* A unit of a tier is large from this many tables' worth of bytes on. */
-#define LARGE_UNIT_TABLES 16u
+#define LARGE_UNIT_TABLES THRESHOLD(16u, 3)
 
 /* Each byte that a period of load has flushed pays for merging this many when it ends. */
 #define IDLE_BYTES_PER_LOAD_BYTE 2u

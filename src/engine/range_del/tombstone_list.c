@@ -15,7 +15,7 @@
 #include "base/slice.h"
 
 /* A walk takes at most about two steps for each tombstone that overlaps the next one. */
-#define OVERLAPS_WITHOUT_FRAGMENTS_MAX 8u
+#define OVERLAPS_WITHOUT_FRAGMENTS_MAX THRESHOLD(8u, 2)
 
 /* The keys from one bound of a list's tombstones up to the next bound. The same tombstones cover
  * all of them. */

@@ -13,7 +13,7 @@
 #include "format/range_tombstone.h"
 
 /* Range deletions are refused if a store would have more tombstones than this. */
-#define RANGE_TOMBSTONES_MAX VARVE_RANGE_TOMBSTONES_MAX
+#define RANGE_TOMBSTONES_MAX THRESHOLD(VARVE_RANGE_TOMBSTONES_MAX, 32)
 /* With this many tombstones, the store begins to shorten its lists. The number is well below half
  * of the maximum, because a server may give a client only half of the room, and such a client then
  * waits for that work. */

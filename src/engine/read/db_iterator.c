@@ -38,13 +38,13 @@
 #include "os/memory/heap.h"
 #include "os/process/fork_safety.h"
 
-#define HIDDEN_STEPS_MAX 8u
+#define HIDDEN_STEPS_MAX THRESHOLD(8u, 2)
 
 /* The most that a backward move with `keys_only` copies of a put. That includes its attributes. */
-#define KEYS_ONLY_COPY_BYTES (16u << 10)
+#define KEYS_ONLY_COPY_BYTES THRESHOLD(16u << 10, 64)
 
 /* Skipping this many entries takes about 0.1 ms. */
-#define GARBAGE_MIN 1000u
+#define GARBAGE_MIN THRESHOLD(1000u, 4)
 #define HORIZON_UNKNOWN UINT64_MAX
 
 /* Tags for seek targets that sort before, or after, all entries with the same user key. */

@@ -13,7 +13,7 @@
 #include "format/range_tombstone.h"
 
 /* With a large `block_bytes`, even a small or absent key costs a large read. */
-#define LARGE_BLOCK_BYTES (256u << 10)
+#define LARGE_BLOCK_BYTES THRESHOLD(256u << 10, 16 << 10)
 
 static enum varve_status lookup_memtable(struct lookup *lookup, struct memtable *memtable)
 {

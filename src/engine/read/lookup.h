@@ -18,7 +18,7 @@ struct table_cache;
 struct table_handle;
 
 /* The filters of this many tables are prefetched at the same time. */
-#define LOOKUP_TABLES_AHEAD 8u
+#define LOOKUP_TABLES_AHEAD THRESHOLD(8u, 2)
 
 /* The state of a key, against which conditions are validated. */
 struct key_state {

@@ -19,7 +19,7 @@
 #include "base/minmax.h"
 
 #define CHUNK_BYTES ((size_t)2 << 20)
-#define ITEMS_MIN 1024u
+#define ITEMS_MIN THRESHOLD(1024u, 4)
 #define PIECE_BYTES 7u /* key bytes packed into replay_item.number */
 #define VALUE_BYTES_COPIED_MAX 512u
 

@@ -53,7 +53,7 @@ struct cache_fetcher {
 };
 
 /* At most this much of a block is requested when its read is started. */
-#define PREFETCH_BYTES_MAX ((uint64_t)4 << 20)
+#define PREFETCH_BYTES_MAX THRESHOLD((uint64_t)4 << 20, 8 << 10)
 
 /* Returns such a fetcher, which waits for all blocks until a pass begins. It needs no cleanup, and
  * its blocks may be released through any other fetcher of the cache. */

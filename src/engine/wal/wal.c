@@ -212,10 +212,10 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
 
 /* A segment counts as long when it exceeds all three limits below: an age, a quarter of the tables'
  * size, and a minimum size. See "Size of the WAL" in README.md. */
-#define LONG_US ((uint64_t)4000000)
+#define LONG_US THRESHOLD((uint64_t)4000000, 40000)
 #define LONG_TABLES_FRACTION 4u
-#define LONG_BYTES_MIN ((uint64_t)4 << 20)
-#define LONG_AT_REST_BYTES_MIN ((uint64_t)64 << 10)
+#define LONG_BYTES_MIN THRESHOLD((uint64_t)4 << 20, 64 << 10)
+#define LONG_AT_REST_BYTES_MIN THRESHOLD((uint64_t)64 << 10, 4 << 10)
 
 /* If a segment was active for LONG_US or longer, spare segments are kept for recycling only if it
  * was written at least at this rate. */

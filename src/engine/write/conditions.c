@@ -112,7 +112,7 @@ bool key_index_get(const struct key_index *index, struct varve_slice key,
 
 /* A thread that must not block reads no further condition keys once their values exceed this size,
  * because decompressing more takes too long. */
-#define NON_BLOCKING_BYTES_MAX (1u << 20)
+#define NON_BLOCKING_BYTES_MAX THRESHOLD(1u << 20, 8 << 10)
 
 /* The first byte of an encoded condition. The last two kinds occur only in a replica's batches. */
 #define KIND_IS 0u        /* the key has one of the revisions */

@@ -20,7 +20,7 @@
 
 /* The maximum number of attempts to read a batch's condition keys without the WAL's lock. If a
  * flush makes every attempt stale, the keys are read under the lock. */
-#define CONDITION_READS_MAX 4u
+#define CONDITION_READS_MAX THRESHOLD(4u, 2)
 
 /* An index of keys with their revisions. A commit group uses one to track the keys that its earlier
  * members will write (the pending-write index). A zeroed struct is empty. Keys are borrowed. */

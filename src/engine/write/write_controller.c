@@ -31,7 +31,7 @@
 
 /* A memtable is rotated after this many range deletions. Its list drops covered tombstones, but the
  * WAL keeps them all, and a repair has to handle them. */
-#define MEMTABLE_RANGE_DELETES_MAX 2048u
+#define MEMTABLE_RANGE_DELETES_MAX THRESHOLD(2048u, 24)
 
 /* True if the active memtable's range tombstones take half of the room that the flushed ones leave
  * below RANGE_TOMBSTONES_MAX. Their flush makes room. It is due only while no other memtable waits,
