@@ -137,6 +137,11 @@ static void range_compaction_request(struct housekeeping *self, struct varve_sli
     if (segment_id != 0)
         wal_flush_early(self->wal, segment_id);
 
+    /* If that flush has not begun, it may never, and a wait for it would hold up all requests that
+     * are queued later. A later scan reports what this compaction leaves. */
+    if (atomic_load(&self->core->gauges.active_segment) == segment_id)
+        segment_id = 0;
+
     /* The end bound is exclusive, so use the first key after `last`. */
     enum varve_status status = buf_append_byte(last, 0);
     if (status == VARVE_OK)

@@ -501,6 +501,27 @@ TEST_EACH(scan_past_unflushed_deletes_has_them_flushed_and_compacted_at_once, st
     fixture_close_and_deinit(&f);
 }
 
+/* The active memtable is not flushed early while another one waits. If the scan's compaction waited
+ * for that flush all the same, it would hold up each manual request that is queued after it. */
+TEST(compaction_for_a_scan_waits_for_no_flush_that_has_not_begun)
+{
+    struct fixture f;
+    open_store(&f, VARVE_COMPACTION_TIERED);
+    reopen_with_large_memtables(&f);
+    put_all_keys(&f);
+    ck_ok(varve_flush(f.db, /* wait */ false));
+    for (unsigned i = 0; i < KEYS; i++) /* no job runs meanwhile */
+        ck_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
+
+    ck_status(scan_to_first_key(&f), VARVE_END);
+    db_idle(f.db);
+    ck_assert(background_has_manual(&f.db->background));
+    rig_run_jobs(f.db);
+
+    ck_assert(!background_has_manual(&f.db->background));
+    fixture_close_and_deinit(&f);
+}
+
 /* Each byte that a client writes allows compactions for scans to rewrite this many. */
 #define CREDIT_PER_CLIENT_BYTE 20u
 
