@@ -80,6 +80,29 @@ TEST(unsealed_segment_and_the_next_one_are_both_replayed)
     fixture_deinit(&f);
 }
 
+/* A failed open removes the segment after the last one with data, which it may have created. If the
+ * one after that was prepared in advance, the ids then have a gap, as with an outdated manifest. */
+TEST(store_with_two_empty_segments_opens_after_an_open_has_failed)
+{
+    struct fixture f;
+    struct wal_writer prepared = {0};
+    fixture_open_new_store(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    rotate_wal_without_sealing(&f);
+    must_ok(wal_create_segment(&f.db->wal, active_wal_segment(&f) + 1, &prepared));
+    wal_writer_close(&prepared);
+    fixture_cut_power(&f, CRASH_KEEP_UNSYNCED);
+
+    fixture_add_faults(&f);
+    fault_env_set_rule(f.fault, &(struct fault_rule){FAULT_OPEN, "*.sst", .nth_call = 1,
+                                                     .status = VARVE_NO_FILES});
+    ck_status(rig_try_open(f.env, &f.options, &f.db, NULL), VARVE_NO_FILES);
+
+    fixture_open(&f);
+    rig_expect_value(f.db, "a", "1");
+    fixture_deinit(&f);
+}
+
 static const struct lost_end {
     const char *name;
     bool keeps_a;
