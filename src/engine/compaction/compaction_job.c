@@ -631,6 +631,7 @@ enum varve_status compaction_finish(struct compaction *compaction, enum varve_st
 {
     struct running_compactions *all = compaction->all;
     const struct compaction_plan *plan = &compaction->plan;
+    status = core_cause_of(all->core, status);
     if (compaction->must_verify_inputs)
         status = quarantine_damaged_inputs(all, plan, status);
     if (status != VARVE_OK) /* level 0 must not wait for work that fails, as on a full disk */

@@ -341,7 +341,7 @@ enum varve_status flush_oldest(struct flush *flush, bool *ret_flushed)
 
     if (oldest != NULL && core_state(core) != VARVE_STATE_READ_ONLY) {
         reserve_job_begin(flush->reserve); /* keeps puts from taking the space that it needs */
-        status = flush_finding_space(flush, oldest);
+        status = core_cause_of(core, flush_finding_space(flush, oldest));
         flushed = status == VARVE_OK;
         if (flushed)
             core_space_back(core, CORE_NO_SPACE_TABLES);

@@ -312,8 +312,7 @@ enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
 static enum varve_status failure_for_writers(struct wal_set *wal, enum varve_status status,
                                              const char *what)
 {
-    if (status == VARVE_OUTCOME_UNKNOWN)
-        status = core_state(wal->core) == VARVE_STATE_READ_ONLY ? VARVE_READ_ONLY : VARVE_NO_SPACE;
+    status = core_cause_of(wal->core, status);
     if (status == VARVE_IO) {
         core_read_only(wal->core, status, what);
         status = VARVE_READ_ONLY;

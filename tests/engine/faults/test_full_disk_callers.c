@@ -140,3 +140,52 @@ TEST_EACH(threads_get_true_results_while_the_disk_repeatedly_fills_up, style, co
         expect_callers_keys(f.db, &callers[i]);
     fixture_deinit(&f);
 }
+
+/* A read-only store flushes no more, so a writer that waited for the flush again would hang. Without
+ * threads, a wait runs the next job, and fails if there is none. */
+TEST(writer_that_waits_for_space_is_told_that_the_store_has_turned_read_only)
+{
+    struct fixture f;
+    fixture_prepare(&f);
+    fixture_add_faults(&f);
+    crash_env_set_capacity(f.crash, DISK_BYTES);
+    fixture_open(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
+    ck_ok(varve_flush(f.db, /* wait */ false));
+    while (reserve_free_space(&f.db->reserve)) /* puts wait until the reserve is back */
+        continue;
+    static const uint8_t zeros[DISK_BYTES];
+    must_ok(env_write_file(f.env, "/other", varve_slice_of(zeros, crash_env_free_bytes(f.crash))));
+
+    fault_env_set_rule(f.fault, &(struct fault_rule){FAULT_SYNC, .nth_call = 1, .status = VARVE_IO,
+                                                     .is_permanent = true});
+    const enum varve_status status =
+        varve_put(f.db, varve_slice_str("b"), varve_slice_str("2"), VARVE_SYNC_OFF, NULL);
+
+    ck_status(status, VARVE_READ_ONLY);
+    fixture_deinit(&f);
+}
+
+static const struct manual_job {
+    const char *name;
+    enum varve_status manifest_failure, result;
+} manual_jobs[] = {{"full disk", VARVE_NO_SPACE, VARVE_NO_SPACE},
+                   {"I/O error", VARVE_IO, VARVE_READ_ONLY}};
+
+/* Whether the manifest has got its record is unknown, but the keys are the same either way. */
+TEST_EACH(compaction_that_cannot_write_the_manifest_reports_the_cause, job, manual_jobs)
+{
+    struct fixture f;
+    fixture_prepare(&f);
+    fixture_add_faults(&f);
+    fixture_open(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
+    rig_flush(f.db);
+
+    fault_env_set_rule(f.fault,
+                       &(struct fault_rule){FAULT_WRITE, "manifest-*", .nth_call = 1,
+                                            .is_permanent = true, .status = job->manifest_failure});
+
+    ck_status(varve_compact(f.db, /* wait */ true), job->result);
+    fixture_deinit(&f);
+}
