@@ -25,6 +25,8 @@ PROGRAMS = {
     "VARVED_NEXT": "tests/cluster/varved-next",
     "COUNTERS": "tests/server/counters",
     "LOCKSTEP": "tests/server/lockstep",
+    "CONTRACT_OF_ETCD": "tests/simulation/cluster/contract_of_etcd",
+    "CONTRACT_OF_MODEL": "tests/simulation/cluster/contract_of_model",
     "FAULTS": "tests/support/c/faults.so",
 }
 EXIT_SKIPPED = 77

@@ -16,11 +16,12 @@
 # They consist of the parts in the list below, which run one after the other. If PARTS are named,
 # only those run, and only their packages are installed; without a suite, they run the tests of the
 # default one. The complete output of a part is in build-log/. tests/README.md says how long each
-# suite takes. Three parts run only if named:
+# suite takes. Four parts run only if named:
 #
-#   cluster   Runs the tests in Python that start a cluster. `all cluster` selects all of them.
-#   coverage  Prints which share of the lines in src a suite executes.
-#   format    Formats the sources in C, Python, JavaScript and CSS in place.
+#   cluster     Runs the tests in Python that start a cluster. `all cluster` selects all of them.
+#   simulation  Runs only the deterministic simulation, as in `long simulation`.
+#   coverage    Prints which share of the lines in src a suite executes.
+#   format      Formats the sources in C, Python, JavaScript and CSS in place.
 #
 # The last line has the number of test cases. Exits 1 if any failed. --list only prints what would
 # run.
@@ -36,7 +37,7 @@ unset CC # each part selects its compiler
 
 gate_parts="lint gcc clang asan tsan integration install readme"
 all_parts="$gate_parts systemd"
-known_parts="$all_parts cluster coverage format"
+known_parts="$all_parts cluster simulation coverage format"
 
 # The packages that a part needs in addition to those of the build.
 packages_of() {
@@ -45,7 +46,7 @@ packages_of() {
         echo clang-format python3 shellcheck
         has_node || echo nodejs npm
         ;;
-    gcc | asan | tsan) echo check python3 curl openssl ;;
+    gcc | asan | tsan | simulation) echo check python3 curl openssl ;;
     clang) echo check clang-19 clang-tidy-19 python3 ;;
     integration)
         echo check python3 curl openssl
@@ -262,7 +263,8 @@ part_gcc() {
         run_tests gcc build-gcc --no-suite mutants-python
         return
     fi
-    run_tests gcc build-gcc --suite crash --suite smoke --suite mutants --suite python
+    run_tests gcc build-gcc --suite crash --suite simulation --suite smoke --suite mutants \
+        --suite python
 
     # The default suite has run the other tests with their small budgets, except the longest ones.
     make_small
@@ -358,6 +360,11 @@ part_cluster() {
     # shellcheck disable=SC2090 # pytest splits it
     export PYTEST_ADDOPTS="cluster $files"
     step cluster-build build_release && run_tests cluster build-gcc --suite python
+}
+
+part_simulation() {
+    step simulation-build build_release &&
+        run_tests simulation build-gcc --setup full --suite simulation
 }
 
 part_install() {
@@ -483,7 +490,7 @@ install_tools() {
     install_packages $build_packages \
         $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || return 1
     for part in $chosen; do
-        if ! is_in "$part" "lint format install readme"; then
+        if ! is_in "$part" "lint format install readme simulation"; then
             # In Debian 12, promtool comes with prometheus.
             install_etcd && fetch_server prometheus && fetch_server promtool || return 1
         fi

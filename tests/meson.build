@@ -1,9 +1,9 @@
 # Plain `meson test` runs the default suite: the tests in C with small budgets, and the tests in
-# Python that are marked as quick. It leaves the longest ones to the gate: the suites lengthy and
-# fuzz, and the marker lengthy. `meson test --setup full` runs all. Time limits only end a hang.
-# Those of the default suite also allow for a sandbox, where a test may take twenty times as long.
+# Python that are marked as quick. It leaves the longest ones to the gate: the suites lengthy, fuzz
+# and simulation, and the marker lengthy. `meson test --setup full` runs all. Time limits only end a
+# hang. Those of the default suite also allow for a sandbox, which may be twenty times as slow.
 add_test_setup('quick', is_default: true,
-  exclude_suites: ['python', 'mutants', 'smoke', 'lengthy', 'fuzz'],
+  exclude_suites: ['python', 'mutants', 'smoke', 'lengthy', 'fuzz', 'simulation'],
   env: {'VARVE_BUDGET': 'small'}, timeout_multiplier: 30)
 add_test_setup('full', exclude_suites: ['python-quick'], timeout_multiplier: 4)
 
@@ -13,6 +13,7 @@ subdir('support/c')
 subdir('unit')
 subdir('bench')
 subdir('engine')
+subdir('simulation')
 subdir('server')
 subdir('cluster')
 subdir('cli')
@@ -27,7 +28,7 @@ python_needs = [varved_exe, varve_exe, varve_tool_exe, varve_bench_exe, faults_m
 if get_option('b_sanitize') == 'none'
   python_needs += [varve_lib, varve_client_lib] # they cannot have a sanitizer's static runtime
 endif
-all_python_needs = python_needs + [varved_next_exe, counters_exe, lockstep_exe]
+all_python_needs = python_needs + [varved_next_exe, counters_exe, lockstep_exe] + contract_exes
 python_env = {
   'VARVED': varved_exe.full_path(),
   'PYTHONDONTWRITEBYTECODE': '1',

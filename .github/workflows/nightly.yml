@@ -14,7 +14,7 @@ jobs:
   test:
     name: Debian ${{ matrix.debian }}
     runs-on: ubuntu-latest
-    timeout-minutes: 240
+    timeout-minutes: 300
     strategy:
       fail-fast: false
       matrix:
@@ -33,6 +33,7 @@ jobs:
         env:
           # Each night tries other random cases. The suite prints its seed.
           VARVE_SEED: ${{ github.run_number }}000
+      - run: sh tests/run.sh long simulation
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

@@ -31,9 +31,10 @@ import tempfile
 import time
 
 import mutants
+import simulated_mutants
 
 Mutant = collections.namedtuple("Mutant", "name file original replacement test")
-MUTANTS = [Mutant(*row) for row in mutants.MUTANTS]
+MUTANTS = [Mutant(*row) for row in mutants.MUTANTS + simulated_mutants.MUTANTS]
 TOP = pathlib.Path(__file__).resolve().parents[2]
 CLIENTS = "../api/clients"  # from src, like the file of a mutant
 # With its mutant, a test in C counts as hung after this multiple of its time without the mutant.
@@ -55,11 +56,13 @@ def run(command, cwd, check=False, **extra):
     )
 
 
-def compile_entry(build, source):
-    """The build's own command for a source of a static library, of varve or of varve-tool."""
+def compile_entry(build, source, link):
+    """The build's own command for a source. If the build compiles it several times, this is the one
+    for the object or the library that the command `link` uses."""
     for entry in json.loads((build / "compile_commands.json").read_text()):
         file = (pathlib.Path(entry["directory"]) / entry["file"]).resolve()
-        if file == source.resolve() and re.search(r"libvarve-|/varve(-tool)?\.p/", entry["output"]):
+        target = entry["output"].partition(".p/")[0]  # Meson keeps its objects in TARGET.p
+        if file == source.resolve() and target in link:
             return entry
     raise SystemExit(f"{source}: the build does not compile it")
 
@@ -71,13 +74,13 @@ def link_command(build, program):
     return shlex.split(text[-1])
 
 
-def mutant_object(build, mutant, folder):
+def mutant_object(build, mutant, link, folder):
     """Compiles the mutant's file with its edit. Returns the path of the object in `folder`."""
     source = TOP / "src" / mutant.file
     edited = folder / source.name
     edited.write_text(source.read_text().replace(mutant.original, mutant.replacement))
 
-    entry = compile_entry(build, source)
+    entry = compile_entry(build, source, link)
     command = shlex.split(entry["command"])
     output = folder / (edited.stem + ".o")
     for index, word in enumerate(command):
@@ -105,8 +108,8 @@ def check_up_to_date():
 
 def mutant_program(build, mutant, program, folder):
     """Links a program of the build with the mutant, and returns its path in `folder`."""
-    object_file = mutant_object(build, mutant, folder)
     command = link_command(build, program)
+    object_file = mutant_object(build, mutant, command, folder)
     executable = folder / "test"
 
     # A program's own objects are in no library, so the original one has to be left out.
@@ -152,6 +155,10 @@ def run_test(build, test, programs, timeout=None):
         # A test must catch its mutant with its standard budget and seed, whichever suite runs.
         for name in ("VARVE_BUDGET", "VARVE_SEED", "PYTEST_ADDOPTS"):
             environment.pop(name, None)
+        if test.startswith("simulation/") and programs:
+            # Any change of the code shifts the seeds, so the simulation gets as many as it needs.
+            # It stops at the first that fails, and reports a hang by itself.
+            environment["VARVE_BUDGET"], timeout = "long", None
         if not is_in_python(test):
             return run([program("tests/" + test)], folder, env=environment, timeout=timeout)
 

@@ -29,7 +29,7 @@ def mutants_chosen_at(commit, top, *args):
     for path in (SCRIPT, COMMIT_SCRIPT):
         (top / path).parent.mkdir(parents=True)
     (top / "src").symlink_to(mutation_testing.TOP / "src")
-    for path in (SCRIPT, "tests/tools/mutants.py"):
+    for path in (SCRIPT, "tests/tools/mutants.py", "tests/tools/simulated_mutants.py"):
         (top / path).write_bytes((mutation_testing.TOP / path).read_bytes())
     (top / COMMIT_SCRIPT).write_text(f"echo {commit}\n")
 

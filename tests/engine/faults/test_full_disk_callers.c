@@ -141,8 +141,8 @@ TEST_EACH(threads_get_true_results_while_the_disk_repeatedly_fills_up, style, co
     fixture_deinit(&f);
 }
 
-/* A read-only store flushes no more, so a writer that waited for the flush again would hang. Without
- * threads, a wait runs the next job, and fails if there is none. */
+/* A read-only store flushes no more, so a writer that waited for the flush again would hang.
+ * Without threads, a wait runs the next job, and fails if there is none. */
 TEST(writer_that_waits_for_space_is_told_that_the_store_has_turned_read_only)
 {
     struct fixture f;

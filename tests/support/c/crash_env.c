@@ -592,6 +592,11 @@ struct crash_env *crash_env_clone(struct crash_env *crash)
     return clone;
 }
 
+bool crash_env_is_in_call(struct crash_env *crash)
+{
+    return mutex_is_held(&crash->mu.lock);
+}
+
 void crash_env_hide_links(struct crash_env *crash)
 {
     crash->hides_links = true;

@@ -103,6 +103,9 @@ void crash_env_each_file(struct crash_env *crash, crash_env_file_fn each, void *
 /* Copies all current files to an existing real directory, for debugging. */
 void crash_env_dump(struct crash_env *crash, const char *directory);
 
+/* Whether the calling thread is inside the file system, where an allocation must not fail. */
+bool crash_env_is_in_call(struct crash_env *crash);
+
 /* The number of open files and locks: 0 unless something leaks. */
 size_t crash_env_open_handles(struct crash_env *crash);
 

@@ -18,6 +18,8 @@ struct fault_env {
     struct env *base;
     uint64_t disk_bytes;       /* 0: as the base environment says */
     _Atomic uint64_t clock_us; /* likewise */
+    fault_decide_fn decide;    /* NULL: the rule decides */
+    void *decide_context;
     struct {
         struct mutex lock;
         struct fault_rule rule; /* no rule if `operations` is 0 */
@@ -94,7 +96,9 @@ static enum varve_status fault_check_two(struct fault_env *fault, enum fault_ope
                                          struct fault_rule *ret_rule)
 {
     struct fault_rule rule = {0};
-    if (!rule_selects(fault, operation, path, other_path, &rule))
+    if (fault->decide != NULL)
+        rule = fault->decide(fault->decide_context, operation, path);
+    else if (!rule_selects(fault, operation, path, other_path, &rule))
         return VARVE_OK;
     if (rule.hook != NULL)
         rule.hook(rule.context);
@@ -494,6 +498,12 @@ void fault_env_set_rule(struct fault_env *fault, const struct fault_rule *rule)
     fault->mu.matched = 0;
     fault->mu.selected = 0;
     mutex_unlock(&fault->mu.lock);
+}
+
+void fault_env_set_decider(struct fault_env *fault, fault_decide_fn decide, void *context)
+{
+    fault->decide = decide;
+    fault->decide_context = context;
 }
 
 uint64_t fault_env_matched_calls(struct fault_env *fault)

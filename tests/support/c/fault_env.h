@@ -74,6 +74,12 @@ struct env *fault_env_env(struct fault_env *fault);
 /* Replaces the rule and resets its counters. NULL: no rule. */
 void fault_env_set_rule(struct fault_env *fault, const struct fault_rule *rule);
 
+/* Lets a function decide about each call, instead of a rule. It gets one bit of enum
+ * fault_operation or FAULT_READ_CACHED, and the path or NULL. It may block. Of the rule that it
+ * returns, only the effects count, such as `status`. Call this before any other use. */
+typedef struct fault_rule (*fault_decide_fn)(void *context, unsigned operation, const char *path);
+void fault_env_set_decider(struct fault_env *fault, fault_decide_fn decide, void *context);
+
 /* The number of calls that matched the rule's operations and pattern, and how many of them the rule
  * selected. */
 uint64_t fault_env_matched_calls(struct fault_env *fault);

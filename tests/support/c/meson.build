@@ -5,9 +5,9 @@ check_dep = declare_dependency(dependencies: dependency('check'),
 # other thread runs.
 unchecked_locks_args = cc.get_supported_arguments('-Wno-thread-safety')
 
-testlib_lib = static_library('varve-testlib',
-  files('crash_cut.c', 'crash_env.c', 'crash_fs.c', 'fake_clock.c', 'fault_env.c', 'kernel.c',
-    'model.c', 'must.c', 'suite.c', 'suite_main.c', 'tmpdir.c'),
+simulated_disk_sources = files('crash_cut.c', 'crash_env.c', 'crash_fs.c', 'fault_env.c', 'must.c')
+testlib_lib = static_library('varve-testlib', simulated_disk_sources,
+  files('fake_clock.c', 'kernel.c', 'model.c', 'suite.c', 'suite_main.c', 'tmpdir.c'),
   c_args: unchecked_locks_args, include_directories: lib_inc, dependencies: [os_dep, check_dep])
 testlib_dep = declare_dependency(link_with: testlib_lib, dependencies: [os_dep, check_dep],
   include_directories: include_directories('.'),

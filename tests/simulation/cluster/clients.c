@@ -1,0 +1,270 @@
+/* The clients of a node. They call it as its request handlers would, and record each request. */
+#include "base/minmax.h"
+#include "engine/replica/api.h"
+#include "history.h"
+#include "prng.h"
+
+#define CLIENTS_MAX 4          /* of one node */
+#define VALUE_BYTES_MAX 400000 /* more than an entry holds */
+#define TRIES_MAX 8
+#define REQUEST_TIME_MAX (120 * SECOND) /* far above cluster_timeout, as the node may be paused */
+/* The clocks of the nodes lag by the time that an entry takes in a cluster without faults. */
+#define USUAL_CLOCK_LAG (250 * MILLISECOND)
+
+static struct {
+    unsigned key_count;
+    uint64_t think_time, large_value_one_in;
+} workload;
+
+static uint8_t value_pool[OPERATIONS_MAX + VALUE_BYTES_MAX];
+/* When each node's last acknowledged write began. The log has its clock as of then. */
+static uint64_t heard_at[HOSTS];
+
+void prepare_values(void)
+{
+    struct prng prng = prng_make(0);
+    prng_bytes(&prng, value_pool, sizeof value_pool);
+}
+
+void choose_workload(void)
+{
+    workload.key_count = (unsigned)random_between(1, KEYS_MAX);
+    workload.think_time = random_magnitude(100 * MILLISECOND, 4 * SECOND);
+    workload.large_value_one_in = one_in(3) ? random_magnitude(8, 128) : 0;
+}
+
+static unsigned random_key(void)
+{
+    return (unsigned)random_below(workload.key_count);
+}
+
+static struct varve_slice value_of(const struct operation *put)
+{
+    return varve_slice_of(&value_pool[put->id], put->value_bytes);
+}
+
+static enum varve_status submit(struct node *node, struct varve_write_request *request)
+{
+    sim_set_deadline(REQUEST_TIME_MAX, "a request");
+    const enum varve_status status = cluster_submit_and_wait(node->cluster, request);
+    CHECK(status == VARVE_OK || status == VARVE_CONFLICT || status == VARVE_NO_QUORUM ||
+              status == VARVE_OUTCOME_UNKNOWN || status == VARVE_CANCELLED ||
+              status == VARVE_NO_SPACE || status == VARVE_BUSY,
+          "a request ends with %s", varve_status_name(status));
+    sim_count(status == VARVE_OK ? "requests that succeeded" : "requests that failed", 1);
+    return status;
+}
+
+/*
+ * Reads.
+ */
+
+/* Checks that the key with a time to live of an earlier put expires in time, and only once. */
+static void check_expiry(const struct node *node, const struct operation *read, bool knows_time)
+{
+    struct operation *put = history_find(read->id + 1 - (unsigned)random_magnitude(1, read->id));
+    if (put->kind != PUT || put->status != VARVE_OK || put->ended_at >= read->began_at)
+        return;
+
+    if (revision_of_key(node, KEY_OF("expiring", put->id)) == 0) {
+        const uint64_t early = left_of(put->began_at + put->time_to_live, sim_now());
+        CHECK(early <= put->clock_lag_max, "the key of operation %u expires %" PRIu64 " ms early",
+              put->id, early / MILLISECOND);
+        sim_count("reads of expired keys", 1);
+        sim_count("keys that expired over a second early", early > SECOND);
+        if (put->seen_expired_at == 0)
+            put->seen_expired_at = sim_now();
+        return;
+    }
+    CHECK(put->seen_expired_at == 0 || put->seen_expired_at >= read->began_at,
+          "the key of operation %u has expired, and is back", put->id);
+
+    /* An outage of all nodes may cost the cluster some time. */
+    CHECK(!knows_time || has_any_node_restarted() ||
+              read->began_at <= put->ended_at + put->time_to_live + USUAL_CLOCK_LAG,
+          "the key of operation %u outlives its time to live", put->id);
+}
+
+/* Gets a key, and leaves `ret_value` empty if it is absent. */
+static void get(const struct node *node, const struct varve_snapshot *snapshot,
+                struct varve_slice key, struct varve_value *ret_value)
+{
+    const enum varve_status status = varve_get(node->db, key, snapshot, ret_value);
+    if (status == VARVE_NOT_FOUND)
+        *ret_value = (struct varve_value){0};
+    else
+        CHECK_OK(status);
+}
+
+static void read_store(const struct node *node, struct operation *read)
+{
+    const struct varve_snapshot *snapshot = NULL;
+    struct varve_value value, counter;
+    CHECK_OK(varve_snapshot_acquire(node->db, &snapshot));
+    get(node, snapshot, KEY_OF("key", read->key), &value);
+    get(node, snapshot, COUNTER_KEY, &counter);
+
+    read->revision = varve_snapshot_revision(snapshot);
+    read->key_revision = value.revision;
+    for (size_t i = 0; i < counter.data.size; i++)
+        read->counter = 10 * read->counter + (counter.data.data[i] - '0');
+    if (value.revision != 0) { /* a put stores its id as the time of change */
+        const struct operation *put = history_find((unsigned)value.attributes.modified_at_ms);
+        CHECK(put->key == read->key && varve_slice_compare(value.data, value_of(put)) == 0,
+              "operation %u reads a value that nobody has written", read->id);
+    }
+
+    varve_value_release(&counter);
+    varve_value_release(&value);
+    varve_snapshot_release(node->db, snapshot);
+}
+
+static const struct operation *read_key(struct node *node, unsigned key)
+{
+    /* A barrier without sync may go through a follower, and then does not bring the time. */
+    struct varve_write_request barrier = {.sync = one_in(4) ? VARVE_SYNC_ON : VARVE_SYNC_OFF};
+    struct operation *read = history_begin(node, READ, key);
+    const enum varve_status status = submit(node, &barrier);
+    if (status == VARVE_OK) {
+        read_store(node, read);
+        for (int i = 0; i < 4; i++)
+            check_expiry(node, read, /* knows_time */ barrier.sync == VARVE_SYNC_ON);
+    }
+    history_end(read, status);
+    return read;
+}
+
+/*
+ * Writes.
+ */
+
+/* A node that has started learns the time from the entries of the others. So its clock may lag by
+ * as long as one of them has not been heard; see "Time" in src/cluster/replication/README.md. */
+static uint64_t clock_lag_max(const struct node *node)
+{
+    uint64_t silence = 0;
+    for (int other = 0; other < HOSTS && has_any_node_restarted(); other++)
+        if (other != node->number)
+            silence = max_u64(silence, sim_now() - heard_at[other]);
+    return USUAL_CLOCK_LAG + silence;
+}
+
+static void add_put(const struct node *node, struct operation *put, struct varve_batch *batch)
+{
+    put->value_bytes = one_in(workload.large_value_one_in) ? random_magnitude(4000, VALUE_BYTES_MAX)
+                                                           : random_magnitude(4, 4000);
+    CHECK_OK(varve_batch_put_with(batch, KEY_OF("key", put->key), value_of(put),
+                                  &(struct varve_attributes){.modified_at_ms = put->id}));
+
+    const uint64_t time_to_live_ms = random_magnitude(1000, 30000);
+    put->time_to_live = time_to_live_ms * MILLISECOND;
+    put->clock_lag_max = clock_lag_max(node);
+    const struct varve_attributes expiring = {varve_expiry_after_ms(node->db, time_to_live_ms)};
+    CHECK_OK(
+        varve_batch_put_with(batch, KEY_OF("expiring", put->id), varve_slice_str(""), &expiring));
+}
+
+static void fill_batch(const struct node *node, struct operation *write, struct varve_batch *batch)
+{
+    if (write->kind == INCREMENT) {
+        CHECK_OK(varve_batch_put(batch, COUNTER_KEY, varve_slice_str("0")));
+        varve_batch_make_increment(batch, 1);
+        return;
+    }
+
+    const struct operation *read = write->condition;
+    if (read != NULL)
+        CHECK_OK(
+            varve_batch_check(batch, &(struct varve_check){KEY_OF("key", read->key), VARVE_CHECK_IS,
+                                                           &read->key_revision, 1}));
+    CHECK_OK(varve_batch_put(batch, KEY_OF("marker", write->id), varve_slice_str("")));
+    if (write->kind == PUT)
+        add_put(node, write, batch);
+    else if (one_in(2))
+        CHECK_OK(varve_batch_delete(batch, KEY_OF("key", write->key)));
+    else
+        CHECK_OK(varve_batch_delete_range(batch, KEY_OF("key", write->key),
+                                          KEY_OF("key", write->key + 1)));
+}
+
+static enum varve_status run_write(struct node *node, struct operation *write, uint32_t tries)
+{
+    struct varve_write_request request = {.tries = tries};
+    CHECK_OK(varve_batch_new(&request.batch));
+    fill_batch(node, write, request.batch);
+
+    const enum varve_status status = submit(node, &request);
+    if (status == VARVE_OK) {
+        write->revision = request.revision;
+        heard_at[node->number] = max_u64(heard_at[node->number], write->began_at);
+        if (write->kind == INCREMENT)
+            write->counter = (uint64_t)varve_batch_increment_result(request.batch).number;
+    }
+    history_end(write, status);
+    varve_batch_free(request.batch);
+    return status;
+}
+
+/*
+ * What a client does.
+ */
+
+enum varve_status read_any_key(struct node *node)
+{
+    return read_key(node, random_key())->status;
+}
+
+static enum varve_status write_any_key(struct node *node)
+{
+    const enum operation_kind kind = one_in(8) ? DELETE : PUT;
+    return run_write(node, history_begin(node, kind, random_key()), /* tries */ 0);
+}
+
+enum varve_status increment_counter(struct node *node)
+{
+    return run_write(node, history_begin(node, INCREMENT, /* key */ 0), /* tries */ 0);
+}
+
+/* Reads a key, and puts one if the first is unchanged. Begins again after a conflict. */
+static enum varve_status run_transaction(struct node *node)
+{
+    const unsigned checked_key = random_key(), put_key = one_in(4) ? random_key() : checked_key;
+    enum varve_status status = VARVE_CONFLICT;
+    for (uint32_t tries = 1; status == VARVE_CONFLICT && tries <= TRIES_MAX; tries++) {
+        const struct operation *read = read_key(node, checked_key);
+        RETURN_UNLESS_OK(read->status);
+        struct operation *put = history_begin(node, PUT, put_key);
+        put->condition = read;
+        status = run_write(node, put, tries);
+        sim_count("conflicts", status == VARVE_CONFLICT);
+    }
+    return status;
+}
+
+static void *run_client(void *context)
+{
+    static enum varve_status (*const actions[])(struct node * node) = {
+        read_any_key, write_any_key, increment_counter, run_transaction};
+
+    struct node *node = context;
+
+    /* A client that only reads is not held up by writes while its node is cut off. */
+    const size_t action_count = one_in(3) ? 1 : ARRAY_COUNT(actions);
+    while (node->is_serving && phase != ENDING) {
+        const enum varve_status status = actions[random_below(action_count)](node);
+
+        /* Requests come in bursts. A refusal takes no time, so it needs a pause. */
+        if (status == VARVE_NO_QUORUM || one_in(2))
+            sim_sleep(random_below(workload.think_time));
+    }
+    node->users--;
+    return NULL;
+}
+
+void start_clients(struct node *node)
+{
+    for (uint64_t left = random_between(1, CLIENTS_MAX); left > 0; left--) {
+        node->users++;
+        sim_spawn(&node->machine, "client", run_client, node);
+    }
+}

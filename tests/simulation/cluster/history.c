@@ -1,0 +1,187 @@
+/*
+ * Revisions give the order of all operations. The history is linearizable if that order agrees with
+ * real time, which history_end checks, and explains each result, which history_check does.
+ */
+#include "history.h"
+
+#include <stdio.h>
+
+#include "base/minmax.h"
+
+static struct operation operations[OPERATIONS_MAX], *end = operations;
+static uint64_t visible_revision;
+
+/* The state after each revision. */
+static struct state {
+    const struct operation *write; /* NULL: an increment whose outcome was unknown */
+    uint64_t key_revisions[KEYS_MAX];
+    uint64_t counter;
+} states[OPERATIONS_MAX];
+
+struct varve_slice format_key(char text[32], const char *kind, unsigned number)
+{
+    snprintf(text, 32, "%s/%u", kind, number);
+    return varve_slice_str(text);
+}
+
+uint64_t revision_of_key(const struct node *node, struct varve_slice key)
+{
+    struct varve_value value = {0};
+    const enum varve_status status =
+        varve_get_with(node->db, key, NULL, VARVE_GET_NO_VALUE, &value);
+    if (status == VARVE_NOT_FOUND)
+        return 0;
+    CHECK_OK(status);
+    return value.revision;
+}
+
+struct operation *history_begin(const struct node *node, enum operation_kind kind, unsigned key)
+{
+    static const char *const names[] = {"read", "put", "delete", "increment"};
+    CHECK(end + 1 < operations + OPERATIONS_MAX, "the history is full");
+    struct operation *operation = end++;
+    *operation = (struct operation){.id = (unsigned)(end - operations),
+                                    .kind = kind,
+                                    .node = node->number,
+                                    .key = key,
+                                    .began_at = sim_now(),
+                                    .ended_at = NEVER,
+                                    .visible_revision = visible_revision,
+                                    .status = VARVE_OUTCOME_UNKNOWN};
+    sim_trace("operation %u begins: %s, key %u", operation->id, names[kind], key);
+    return operation;
+}
+
+static void check_real_time_order(const struct operation *operation)
+{
+    const uint64_t least = operation->visible_revision + (operation->kind != READ);
+    CHECK(operation->revision >= least,
+          "operation %u has revision %" PRIu64 ", but %" PRIu64 " was seen before it began",
+          operation->id, operation->revision, operation->visible_revision);
+}
+
+void history_end(struct operation *operation, enum varve_status status)
+{
+    sim_trace("operation %u ends with %s, revision %" PRIu64, operation->id,
+              varve_status_name(status), operation->revision);
+    operation->status = status;
+    operation->ended_at = sim_now();
+    if (status != VARVE_OK)
+        return;
+    check_real_time_order(operation);
+    visible_revision = max_u64(visible_revision, operation->revision);
+}
+
+struct operation *history_find(unsigned id)
+{
+    CHECK(id >= 1 && id <= end - operations, "there has been no operation %u", id);
+    return &operations[id - 1];
+}
+
+/* Finds the write of each revision. The first node tells the outcomes that were unknown, and the
+ * others must agree. */
+static void order_writes(const struct node *node)
+{
+    for (struct operation *operation = operations; operation < end; operation++) {
+        if (operation->kind == PUT || operation->kind == DELETE) {
+            const uint64_t revision = revision_of_key(node, KEY_OF("marker", operation->id));
+            if (operation->status == VARVE_OUTCOME_UNKNOWN && node->number == 0) {
+                operation->revision = revision;
+                sim_count("writes in doubt that were applied", revision != 0);
+            }
+            CHECK(revision == operation->revision,
+                  "operation %u has ended with %s and revision %" PRIu64
+                  ", but is stored with %" PRIu64,
+                  operation->id, varve_status_name(operation->status), operation->revision,
+                  revision);
+        }
+        if (operation->kind == READ || operation->revision == 0)
+            continue;
+
+        struct state *state = &states[operation->revision];
+        CHECK(state->write == NULL || state->write == operation,
+              "operation %u has the revision of another one", operation->id);
+        check_real_time_order(operation);
+        state->write = operation;
+    }
+}
+
+/* Computes the state after each revision. One that no write claims must be an increment in doubt.
+ * If it is a write that was applied twice instead, reads find a lower counter than this. */
+static void replay_writes(void)
+{
+    uint64_t increments_in_doubt = 0;
+    for (struct operation *operation = operations; operation < end; operation++)
+        increments_in_doubt +=
+            operation->kind == INCREMENT && operation->status == VARVE_OUTCOME_UNKNOWN;
+
+    for (uint64_t revision = 1; revision <= visible_revision; revision++) {
+        struct state *state = &states[revision];
+        const struct operation *write = state->write;
+        CHECK(write != NULL || increments_in_doubt-- > 0,
+              "revision %" PRIu64 " has a write that was refused, or is applied twice", revision);
+        *state = states[revision - 1];
+        state->write = write;
+        if (write == NULL || write->kind == INCREMENT)
+            state->counter++;
+        else
+            state->key_revisions[write->key] = write->kind == PUT ? revision : 0;
+    }
+}
+
+static bool is_unchanged_at(uint64_t revision, const struct operation *read)
+{
+    return states[revision].key_revisions[read->key] == read->key_revision;
+}
+
+static void check_result(const struct operation *operation)
+{
+    const struct operation *read = operation->condition;
+    if (operation->status == VARVE_CONFLICT) {
+        uint64_t revision = operation->visible_revision;
+        while (read != NULL && revision <= visible_revision && is_unchanged_at(revision, read))
+            revision++;
+        CHECK(read != NULL && revision <= visible_revision &&
+                  (states[revision].write == NULL ||
+                   states[revision].write->began_at <= operation->ended_at),
+              "operation %u has a conflict with no write", operation->id);
+    }
+    if (operation->revision == 0)
+        return;
+
+    CHECK(read == NULL || is_unchanged_at(operation->revision - 1, read),
+          "operation %u is applied, although its condition is false", operation->id);
+    CHECK(operation->kind != READ || is_unchanged_at(operation->revision, operation),
+          "operation %u has read a wrong value", operation->id);
+    if (operation->kind == READ || operation->kind == INCREMENT)
+        CHECK(operation->counter == states[operation->revision].counter,
+              "operation %u has the counter at %" PRIu64 ", instead of %" PRIu64, operation->id,
+              operation->counter, states[operation->revision].counter);
+}
+
+/* A write of unknown outcome never takes effect after a later request of the same node. */
+static void check_not_overtaken(const struct operation *write)
+{
+    for (struct operation *later = operations; later < end; later++) {
+        if (later->node == write->node && later->began_at > write->ended_at &&
+            later->status == VARVE_OK)
+            CHECK(later->revision >= write->revision,
+                  "operation %u has overtaken %u, which was in doubt", later->id, write->id);
+    }
+}
+
+void history_check(const struct node *node)
+{
+    order_writes(node);
+    replay_writes();
+    for (struct operation *operation = operations; operation < end; operation++) {
+        check_result(operation);
+        if (operation->status == VARVE_OUTCOME_UNKNOWN && operation->revision != 0)
+            check_not_overtaken(operation);
+    }
+
+    for (unsigned key = 0; key < KEYS_MAX; key++)
+        CHECK(revision_of_key(node, KEY_OF("key", key)) ==
+                  states[visible_revision].key_revisions[key],
+              "this node ends with another value of key %u", key);
+}

@@ -1,0 +1,51 @@
+/*
+ * tests/simulation/cluster/history.h: all requests of a run, and the check that they are
+ * linearizable. Each write but an increment also puts a key of its own, its marker. So the final
+ * stores tell the revision even of a write whose outcome was unknown, and no search is needed.
+ */
+#ifndef TESTS_SIMULATION_CLUSTER_HISTORY_H
+#define TESTS_SIMULATION_CLUSTER_HISTORY_H
+
+#include "nodes.h"
+
+#define OPERATIONS_MAX (1 << 17)
+#define KEYS_MAX 8
+#define COUNTER_KEY varve_slice_str("counter")
+
+/* The key "KIND/NUMBER", valid within the caller's block. */
+#define KEY_OF(kind, number) format_key((char[32]){0}, kind, number)
+struct varve_slice format_key(char text[32], const char *kind, unsigned number);
+
+struct operation {
+    unsigned id; /* from 1 */
+    enum operation_kind { READ, PUT, DELETE, INCREMENT } kind;
+    int node;
+    unsigned key;
+    size_t value_bytes;
+    const struct operation *condition; /* the read whose key must be unchanged, or NULL */
+
+    uint64_t began_at, ended_at;
+    uint64_t visible_revision; /* somebody had seen it before this operation began */
+    enum varve_status status;  /* VARVE_OUTCOME_UNKNOWN until it has ended */
+    uint64_t revision;         /* that it has written or read; 0: none */
+    uint64_t key_revision;     /* that a read has found; 0: the key is absent */
+    uint64_t counter;          /* that a read has found, or an increment has left */
+
+    /* A put also writes a key with a time to live. */
+    uint64_t time_to_live;
+    uint64_t clock_lag_max;   /* by which that may be shorter */
+    uint64_t seen_expired_at; /* 0: not yet */
+};
+
+struct operation *history_begin(const struct node *node, enum operation_kind kind, unsigned key);
+/* Call it with the results set. Checks them against the operations that had ended before. */
+void history_end(struct operation *operation, enum varve_status status);
+struct operation *history_find(unsigned id);
+
+/* Checks the whole history against a node's store, on that node, when no write is under way. */
+void history_check(const struct node *node);
+
+/* Gets a key. Returns its revision, or 0 if it is absent. */
+uint64_t revision_of_key(const struct node *node, struct varve_slice key);
+
+#endif

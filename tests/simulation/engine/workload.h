@@ -1,0 +1,111 @@
+/*
+ * tests/simulation/engine/workload.h: what the clients of the simulated store share, and their
+ * operations. scenario.c has the table that starts them.
+ */
+#ifndef TESTS_SIMULATION_ENGINE_WORKLOAD_H
+#define TESTS_SIMULATION_ENGINE_WORKLOAD_H
+
+#include "machine.h"
+#include "model.h"
+
+#define STORE_PATH "/store"
+#define VALUE_BYTES_MAX 100000
+/* No call may take longer. A busy machine with stalled writes stays far below that. */
+#define CALL_TIME_MAX (600 * SECOND)
+
+extern struct machine host;
+extern struct varve_db *db;
+extern struct varve_options options;
+extern size_t running_writers; /* the last one calls sim_wake with this address */
+
+/* Each seed has its own mix, and leaves some features out, so that others can dominate. That is
+ * swarm testing (Groce et al., 2012). */
+extern struct workload {
+    int key_count;
+    size_t value_bytes_max; /* of one that is not large */
+    uint64_t think_time;
+    uint64_t large_value_one_in, delete_one_in, range_delete_one_in, sync_one_in, expiry_one_in;
+    uint64_t time_to_live_ms_max;
+} workload;
+
+/*
+ * workload.c: keys, values and pauses.
+ */
+
+void prepare_values(void);  /* once, for all runs */
+void choose_workload(void); /* also sets `options` */
+
+int random_key(void);
+struct key_span random_range(void); /* never empty */
+struct varve_slice key_bytes(int key);
+/* Like key_bytes, but at either end of all keys it is sometimes empty, which means no bound. */
+struct varve_slice bound_bytes(int key);
+int key_number(struct varve_slice bytes);
+
+struct varve_slice value_bytes(const struct write *write);
+/* Returns the write that an entry comes from, and checks that the entry is intact. A read without
+ * values passes a `value` that has its size, but no data. */
+struct write *identify(struct varve_slice value, uint64_t revision,
+                       struct varve_attributes attributes);
+
+/* May sleep, so that other threads get ahead. Then gives the caller CALL_TIME_MAX again. */
+void think(void);
+/* Sleeps for about as long as a writer needs for `writes` writes. */
+void sleep_for_writes(uint64_t writes);
+
+/*
+ * faults.c
+ */
+
+/* Chooses the kinds of faults until the next restart. Returns false if there are none. */
+bool choose_faults(bool may_damage);
+void inject_fault(void);  /* of one of those kinds */
+void inject_damage(void); /* changes a byte of a table, if there is one */
+bool is_store_damaged(void);
+
+/* These return false for VARVE_OK, and true for a failure that a fault since the last restart
+ * explains. Any other status fails the run. `call` is for the trace. */
+bool read_has_failed(enum varve_status status, const char *call);
+bool write_has_failed(enum varve_status status, const char *call);
+
+/*
+ * writers.c
+ */
+
+void write_and_wait(void);
+void write_asynchronously(void);
+void write_in_turns(void);
+enum varve_status put_one_key(void);
+
+/*
+ * readers.c
+ */
+
+void get_keys(void);
+void scan_keys(void);
+void hold_snapshots(void);
+/* Gets a key and checks the result. `snapshot` may be NULL. Returns false if a fault prevents
+ * it. */
+bool get_key(int key, const struct varve_snapshot *snapshot, struct write **ret_value);
+/* Gets a key from any store, without a check against the model. An absent key is VARVE_OK. */
+enum varve_status get_unchecked(struct varve_db *store, int key,
+                                const struct varve_snapshot *snapshot, struct write **ret_value);
+void scan_snapshot(const struct varve_snapshot *snapshot);
+
+/*
+ * subscribers.c
+ */
+
+void follow_changes(void);
+void watch_keys(void);
+
+/*
+ * maintenance.c
+ */
+
+void flush_or_compact(void);
+void copy_store(void);
+/* Discards the damage that reads meet, and checks what is left. The model ends there. */
+void discard_damage(void);
+
+#endif

@@ -1,0 +1,27 @@
+"""The mutants that the simulation must catch. mutants.py explains the rows."""
+
+ENGINE = "simulation/engine/simulate_engine"
+TINY_ENGINE = "simulation/engine/simulate_engine_tiny"
+CLUSTER = "simulation/cluster/simulate_cluster"
+
+# fmt: off
+MUTANTS = [
+    ("scan-resumes-behind-a-new-tombstone", "engine/read/db_iterator.c",
+     "merged_user_key(it), entry_tag(it->view.sequence, ENTRY_KIND_SEEK));\n\n    /* A backward",
+     "merged_user_key(it), entry_key_tag(it->merged->key));\n\n    /* A backward", TINY_ENGINE),
+    ("writers-wait-for-a-read-only-store", "engine/write/write_controller.c",
+     "must not wait again. */\n    if (", "*/ if (false &&",
+     "engine/test_faults_full_disk_callers"),
+    ("commit-thread-sleeps-through-its-lead", "engine/write/commit.c",
+     "thread_must_lead = true;\n        cond_broadcast(&commit->queue.wake);",
+     "thread_must_lead = true;", ENGINE),
+    ("feed-looks-before-it-clears", "engine/changes/feed.c",
+     "    (void)atomic_exchange(&feed->is_queued, false);\n"
+     "    if (feed->mu.armed != NULL && log_end(feed).revision > feed->mu.read.revision)",
+     "bool more = feed->mu.armed != NULL && log_end(feed).revision > feed->mu.read.revision;"
+     "feed->is_queued = false; if (more)", TINY_ENGINE),
+    ("hazard-not-checked-again", "engine/table/hazard_pointers.c",
+     "if (atomic_load(&object->hint) != hint) {", "if (false) {", TINY_ENGINE),
+    ("node-reads-through-the-leader", "cluster/replication/read_barrier.c",
+     "return !member->is_leader && list->count", "return list->count", CLUSTER),
+]
