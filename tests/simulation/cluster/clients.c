@@ -6,6 +6,7 @@
 
 #define CLIENTS_MAX 4          /* of one node */
 #define VALUE_BYTES_MAX 400000 /* more than an entry holds */
+#define LARGE_VALUE_BYTES_MIN 25000
 #define TRIES_MAX 8
 #define REQUEST_TIME_MAX (120 * SECOND) /* far above cluster_timeout, as the node may be paused */
 /* The clocks of the nodes lag by the time that an entry takes in a cluster without faults. */
@@ -151,8 +152,9 @@ static uint64_t clock_lag_max(const struct node *node)
 
 static void add_put(const struct node *node, struct operation *put, struct varve_batch *batch)
 {
-    put->value_bytes = one_in(workload.large_value_one_in) ? random_magnitude(4000, VALUE_BYTES_MAX)
-                                                           : random_magnitude(4, 4000);
+    put->value_bytes = one_in(workload.large_value_one_in)
+                           ? random_magnitude(LARGE_VALUE_BYTES_MIN, VALUE_BYTES_MAX)
+                           : random_magnitude(4, 4000);
     CHECK_OK(varve_batch_put_with(batch, KEY_OF("key", put->key), value_of(put),
                                   &(struct varve_attributes){.modified_at_ms = put->id}));
 

@@ -56,6 +56,16 @@ static void *check_node(void *context)
     return NULL;
 }
 
+static bool etcd_has_parts_of_batches(void)
+{
+    static uint8_t start[] = "varve/parts/", end[] = "varve/parts0";
+    const Etcd__RangeRequest request = {.key = {sizeof start - 1, start},
+                                        .range_end = {sizeof end - 1, end}};
+    struct etcd_range range;
+    etcd_read(&request, etcd_newest_revision(), &range);
+    return range.response.n_kvs > 0;
+}
+
 static void run(void)
 {
     choose_workload();
@@ -80,6 +90,10 @@ static void run(void)
         CHECK(node->is_serving, "%s has stopped again", node->machine.name);
         run_on(node, check_node);
     }
+
+    sim_set_deadline(RECOVERY_TIME_MAX, "the wait for the deletion of abandoned large batches");
+    while (etcd_has_parts_of_batches())
+        sim_sleep(POLL_TIME);
 
     sim_set_deadline(RECOVERY_TIME_MAX, "stopping the nodes");
     for (struct node *node = nodes; node < nodes + HOSTS; node++)
