@@ -20,6 +20,10 @@ info:
     (`invalid_body`), so that a condition or a filter is never ignored. An empty body and `{}` are
     accepted. The only exceptions are the operations that say that they ignore the body.
 
+    An operation that takes JSON also reads a body as JSON that has no `Content-Type`, or curl's
+    default `application/x-www-form-urlencoded`. Under `/kv`, the same holds for `text/plain`, which
+    is the default of `fetch` and Postman.
+
     In a JSON body, `null` for an optional member means that the member is absent. This does not
     apply where an unset variable could change what the request does. So `null` is a 400 for
     `revision`, for the `value` of a put or a check, for the `by` of an `add`, for the bounds of a
@@ -288,10 +292,9 @@ paths:
         checked atomically with the write (compare-and-set). The server responds once the write is
         on stable storage, unless `sync` is false.
 
-        A body without `Content-Type`, or with curl's default `application/x-www-form-urlencoded`,
-        is read as JSON. The media type is not stored: a GET returns the value as JSON or as
-        `application/octet-stream`. To store a JSON document, send `{"value": {"name": "Ada"},
-        "encoding": "json"}`.
+        To send the value itself as the body, use `application/octet-stream`, or `/raw/{key}`. The
+        media type is not stored: a GET returns the value as JSON or as `application/octet-stream`.
+        To store a JSON document, send `{"value": {"name": "Ada"}, "encoding": "json"}`.
 
         To make the key expire, give `ttl` in seconds or `ttl_ms` in milliseconds. They are members
         of a JSON body, and query parameters for a raw body. The time counts from when the server
@@ -324,8 +327,8 @@ paths:
           text/plain:
             schema:
               type: string
-              description: The value itself. `fetch` sends a string with this media type.
-            example: Ada
+              description: The same JSON as for `application/json`, and not the value itself.
+            example: '{"value":"Ada","encoding":"utf8"}'
       responses: &putResponses
         '200':
           description: The key was created or replaced.
@@ -4268,7 +4271,7 @@ components:
                 type: /errors/unsupported-media-type
                 title: 'The body''s media type is not supported'
                 status: 415
-                detail: '"text/plain" is not supported; send application/json'
+                detail: '"text/html" is not supported; send application/json'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: unsupported_media_type
             unsupported_encoding: &unsupportedEncoding

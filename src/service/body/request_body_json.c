@@ -18,15 +18,17 @@ static enum varve_status validation_result(struct validator *validator, struct p
     return problem_set_refusal(ret_problem, &validator->refusal, PROBLEM_BODY_TOO_LARGE);
 }
 
-/* Refuses a PUT body that is not a JSON object. Often it is a raw value that was sent without a
- * media type and therefore taken for JSON, so the error says how to send raw values. */
-static enum varve_status refuse_non_object(struct validator *validator)
+/* Like validation_result, for the body of a PUT. An invalid one is often a raw value that was taken
+ * for JSON because nobody chose its media type, so the problem says how to send raw values. */
+static enum varve_status put_result(struct validator *validator, struct problem *ret_problem)
 {
-    return validator_stop(
-        validator, BODY_FAULT_SYNTAX,
-        "the body is not an object like {\"value\":\"text\",\"encoding\":\"utf8\"}; "
-        "to send a raw value, PUT it to /raw/KEY, or use Content-Type: "
-        "application/octet-stream");
+    static const char hint[] = "; " PROBLEM_RAW_HINT;
+    const enum varve_status status = validation_result(validator, ret_problem);
+    if (status == VARVE_INVALID) {
+        const size_t kept = strnlen(ret_problem->detail, sizeof ret_problem->detail - sizeof hint);
+        memcpy(ret_problem->detail + kept, hint, sizeof hint);
+    }
+    return status;
 }
 
 /* Refuses a body that is blank or spoiled, is nested too deeply or has too many values. */
@@ -94,12 +96,14 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     struct scanner cursor = scanner_of(body);
     enum varve_status status = check_body(&validator);
     if (status == VARVE_OK && !scanner_is_next(&cursor, '{'))
-        status = refuse_non_object(&validator);
+        status = validator_stop(
+            &validator, BODY_FAULT_SYNTAX,
+            "the body is not an object like {\"value\":\"text\",\"encoding\":\"utf8\"}");
     if (status == VARVE_OK)
         status = validator_parse_envelope(&validator, "", body, is_put_member, &envelope);
     if (status != VARVE_OK) {
         envelope_deinit(&envelope);
-        return validation_result(&validator, ret_problem);
+        return put_result(&validator, ret_problem);
     }
 
     /* Checking continues after an error, to report them all, until the list of errors is full. */
@@ -119,7 +123,7 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     }
     buf_deinit(&bytes);
     envelope_deinit(&envelope);
-    return validation_result(&validator, ret_problem);
+    return put_result(&validator, ret_problem);
 }
 
 /* Parses the whole body with jansson. On VARVE_OK the caller owns the object. */

@@ -229,16 +229,18 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
     const struct header *field = fields_find(fields, FIELD_CONTENT_TYPE);
     struct varve_slice rest = field != NULL ? field->value : (struct varve_slice){0}, type = {0};
 
-    /* curl -d labels every body as a form, so that type counts as JSON. */
+    /* If nobody chooses a type, curl -d labels the body as a form, and fetch and Postman label it
+     * as text. So these count as JSON, but text only under /kv, which has a second format. */
+    const bool is_under_kv = other != REPRESENTATION_JSON;
     if (!slice_take_part(&rest, ';', &type) || type.size == 0 ||
         slice_is_any_case(type, "application/json") ||
-        slice_is_any_case(type, "application/x-www-form-urlencoded")) {
+        slice_is_any_case(type, "application/x-www-form-urlencoded") ||
+        (is_under_kv && slice_is_any_case(type, "text/plain"))) {
         *ret_representation = REPRESENTATION_JSON;
         return check_charset(rest, ret_problem);
     }
 
-    bool is_text = other == REPRESENTATION_RAW && slice_is_any_case(type, "text/plain");
-    if (is_text || slice_is_any_case(type, representation_types[other])) {
+    if (slice_is_any_case(type, representation_types[other])) {
         *ret_representation = other;
         if (other == REPRESENTATION_RAW) /* the bytes are stored as they are, in any charset */
             return VARVE_OK;
@@ -247,7 +249,7 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
 
     static const char *const hints[REPRESENTATION_COUNT] = {
         [REPRESENTATION_JSON] = "",
-        [REPRESENTATION_RAW] = ", or application/octet-stream or text/plain for the value's bytes",
+        [REPRESENTATION_RAW] = ", or application/octet-stream for the value's bytes",
         [REPRESENTATION_NDJSON] = ", or application/x-ndjson with one operation per line",
     };
     int shown = (int)min_u64(type.size, VALUE_SHOWN_BYTES);

@@ -49,10 +49,10 @@ enum representation {
 extern const char *const representation_types[REPRESENTATION_COUNT];
 
 /* Chooses the format of the request body by Content-Type. The body is JSON if the type is missing,
- * application/json, or curl's default application/x-www-form-urlencoded. `other` is a second
- * accepted format; pass REPRESENTATION_JSON for none. Raw bytes may also be sent as text/plain,
- * which browsers use for strings. Other types, and JSON in a charset other than UTF-8, are refused
- * with 415 and a hint. Other parameters are ignored. */
+ * application/json, or curl's default application/x-www-form-urlencoded. `other` is the second
+ * format of a route under /kv, where text/plain is JSON too. Other routes pass REPRESENTATION_JSON.
+ * Other types, and JSON in a charset other than UTF-8, are refused with 415 and a hint. Other
+ * parameters are ignored. */
 MUST_CHECK enum varve_status content_type_choose(const struct fields *fields,
                                                  enum representation other,
                                                  enum representation *ret_representation,

@@ -146,6 +146,9 @@ const char *problem_code_text(enum problem_code code);         /* for example "v
 /* Part of the detail wherever the request may have been an attempt to list keys. */
 #define PROBLEM_LIST_HINT "GET /kv/range?prefix=PREFIX lists keys"
 
+/* Advice for a PUT under /kv whose body may be meant as the value itself. */
+#define PROBLEM_RAW_HINT "send a raw value to /raw/KEY, or as application/octet-stream"
+
 #define PROBLEM_CHALLENGE "Bearer realm=\"varve\"" /* how each challenge begins */
 #define PROBLEM_CONTENT_TYPE "application/problem+json"
 

@@ -70,6 +70,22 @@ class ForeignPages(BrowserCase):
             with self.subTest(origin):
                 self.assert_all_routes_refuse(403, "foreign_origin", ("Origin", origin))
 
+    def test_a_batch_in_plain_text_is_refused_only_because_of_its_foreign_origin(self):
+        """Any page can send such a POST, because the browser needs no preflight for it."""
+        batch = '{"ops":[{"op":"put","key":"role","value":"admin","encoding":"utf8"}]}'
+
+        for origin, status, role in (
+            (EVIL, 403, b"user"),
+            ("null", 403, b"user"),
+            (self.daemon.url, 200, b"admin"),
+        ):
+            with self.subTest(origin):
+                headers = [("Content-Type", "text/plain"), ("Origin", origin)]
+                headers.append(("Host", "127.0.0.1:%d" % self.daemon.port))
+                response = self.daemon.request("POST", "/kv/batch", batch, headers)
+
+                self.assertEqual((response.status, self.get("role")), (status, role))
+
     def test_images_links_and_scripts_of_other_sites_are_refused(self):
         """For these, browsers send no Origin, but they do send Sec-Fetch-Site."""
         for site in ("cross-site", "same-site"):

@@ -442,12 +442,13 @@ class Batch(BatchCase):
 
     # Media types and parameters.
 
-    def test_a_body_without_a_type_or_with_that_of_curl_is_read_as_json(self):
+    def test_a_body_without_a_type_or_with_that_of_curl_or_fetch_is_read_as_json(self):
         body = json.dumps({"ops": [self.put_op("a", b"")]})
 
         for headers in (
             [],
             [("Content-Type", "application/x-www-form-urlencoded")],
+            [("Content-Type", "text/plain;charset=UTF-8")],
             [("Content-Type", "application/json; charset=utf-8")],
         ):
             self.assertEqual(self.request("POST", "/kv/batch", body, headers).status, 200, headers)
@@ -455,7 +456,7 @@ class Batch(BatchCase):
     def test_another_content_type_gets_415(self):
         body = json.dumps({"ops": [self.put_op("a", b"")]})
 
-        for kind in ("text/plain", "application/octet-stream", "application/xml"):
+        for kind in ("text/html", "application/octet-stream", "application/xml"):
             self.assert_rejected("POST", "/kv/batch", 415, body, [("Content-Type", kind)])
 
     def test_a_client_that_does_not_accept_json_gets_406(self):

@@ -11,6 +11,7 @@ from route_case import RouteCase
 pytestmark = pytest.mark.quick
 
 JSON_DEPTH_MAX = 64  # LIMIT_JSON_DEPTH
+TYPE_OF_FETCH = [("Content-Type", "text/plain;charset=UTF-8")]  # its default for a string
 
 TEXTS = (
     "",
@@ -238,19 +239,35 @@ class PutJson(RouteCase):
 
             self.assertEqual(self.get(self.key()), b"hi", kind)
 
-    def test_plain_text_is_stored_as_it_is_even_if_it_looks_like_json(self):
-        """fetch sends a string with this type."""
-        for value in ("Ada", '{"value":"aGk="}'):
-            self.put_body(value, [("Content-Type", "text/plain;charset=UTF-8")])
+    def test_an_envelope_in_plain_text_gives_its_value_and_its_time_to_live(self):
+        self.put_body('{"value":"Ada","encoding":"utf8","ttl":3600}', TYPE_OF_FETCH)
 
-            self.assertEqual(self.get(self.key()), value.encode())
+        self.assertEqual(self.get(self.key()), b"Ada")
+        self.assertIn("expires_at", self.get_item())
 
-    def test_a_batch_in_plain_text_is_refused_with_the_types_that_would_work(self):
+    def test_plain_text_that_is_no_envelope_is_refused_with_the_ways_to_send_a_raw_value(self):
+        for name, query, body in (
+            ("a word", "", "Ada"),
+            ("a word with a time to live", "?ttl=60", "Ada"),
+            ("nothing", "", ""),
+            ("a template", "", "{{name}}"),
+            ("a byte order mark", "", "\ufeffAda"),
+            ("a document", "", '{"name":"Ada"}'),
+            ("a document whose error is long", "", '{"%s":1}' % ("é" * 200)),
+        ):
+            with self.subTest(name):
+                problem = self.assert_rejected(
+                    "PUT", self.kv_path() + query, 400, body.encode(), TYPE_OF_FETCH
+                )
+
+                self.assertRegex(problem["detail"], "/raw/.*application/octet-stream")
+
+    def test_a_batch_of_another_type_is_refused_with_the_types_that_would_work(self):
         problem = self.assert_rejected(
-            "POST", "/kv/batch", 415, "Ada", [("Content-Type", "text/plain;charset=UTF-8")]
+            "POST", "/kv/batch", 415, "Ada", [("Content-Type", "text/csv")]
         )
 
-        for kind in ("text/plain", "application/json", "application/x-ndjson"):
+        for kind in ("text/csv", "application/json", "application/x-ndjson"):
             self.assertIn(kind, problem["detail"])
 
     def test_sync_may_be_true_or_false(self):

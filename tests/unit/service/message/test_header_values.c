@@ -306,9 +306,16 @@ TEST(raw_content_types_are_accepted_only_by_routes_that_take_raw_bytes)
 {
     ck_content_type("application/octet-stream", JSON_OR_RAW, REPRESENTATION_RAW);
     ck_content_type("APPLICATION/octet-stream; x=y", JSON_OR_RAW, REPRESENTATION_RAW);
-    ck_content_type("text/plain;charset=UTF-8", JSON_OR_RAW, REPRESENTATION_RAW);
 
     ck_content_type("application/octet-stream", JSON_ONLY, REFUSED);
+}
+
+/* fetch sends a string with this type. The route that takes only JSON is under /admin. */
+TEST(plain_text_in_utf8_is_read_as_json_except_by_routes_that_take_only_json)
+{
+    ck_content_type("text/plain;charset=UTF-8", JSON_OR_RAW, REPRESENTATION_JSON);
+
+    ck_content_type("text/plain;charset=UTF-16", JSON_OR_RAW, REFUSED);
     ck_content_type("text/plain", JSON_ONLY, REFUSED);
 }
 
