@@ -443,6 +443,9 @@ The guide is _backup.md_.
 	restores the missing ones, and with *--overwrite* the changed ones too. The exit status is 1 if
 	no key matches _PREFIX_, either at _WHEN_ or now.
 
+	A missing key gets its old modification time back. An overwritten key gets a new one, so that
+	clients such as *curl -z* download it again.
+
 	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The
 	token must allow reading and writing _PREFIX_. The command downloads only the tables that may
 	contain these keys, into *TMPDIR* or else _/var/tmp_, and refuses if they would nearly fill that

@@ -381,6 +381,20 @@ class OneNode(UndoCase):
         os.write(keyboard, b"y\n")  # too late
         self.wait_for_undo(process, code=VarveExit.INTERRUPTED)
 
+    def test_only_a_key_that_undo_overwrites_gets_a_new_modification_time(self):
+        """`curl -z` downloads a value only if its time is later than that of the local copy."""
+        good_ms, bad_ms = 1_600_000_000_000, 1_700_000_000_000  # in 2020 and 2023
+        self.put(["user/changed", "user/missing"], b"good", modified_at_ms=good_ms)
+        revision = self.back_up()
+        self.put(["user/changed"], b"bad", modified_at_ms=bad_ms)
+        self.request("DELETE", "/kv/user/missing")
+
+        self.undo("user/", "--until", revision, "--overwrite", "--yes")
+
+        changed, missing = self.request("GET", "/kv/range?prefix=user/").json()["items"]
+        self.assertGreater(changed["modified_at_ms"], bad_ms)
+        self.assertEqual(missing["modified_at_ms"], good_ms)
+
 
 class Cluster(UndoCase):
     def start_nodes(self):

@@ -219,6 +219,10 @@ static enum varve_status add_planned_key(struct undo *undo, struct undo_batch *b
     ops[0] = (struct varve_client_op){VARVE_CLIENT_CHECK, key, .revision = planned.revision};
     ops[1] = (struct varve_client_op){VARVE_CLIENT_PUT, key, slice_skip(buf_slice(copy), key.size),
                                       .attributes = varve_iterator_attributes(undo->old)};
+    /* A value that replaces another gets a new modification time. With its old one, clients that
+     * compare Last-Modified would keep the value that is being undone. */
+    if (planned.revision != 0)
+        ops[1].attributes.modified_at_ms = 0;
     batch->bytes += copy->size;
     return VARVE_OK;
 }
