@@ -246,7 +246,7 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	Input that begins with *{* or *[* is JSON: one object after another, an array of objects, or an
 	object whose only member is such an array. If the object has other members, as in GeoJSON, name
 	the array with *--records*. A record loses the white space between its tokens. Its numbers and
-	strings keep their bytes.
+	strings keep their bytes. An error in an array names its record, counted from 1.
 
 	Other input is CSV with a header, or TSV if its first line has a tab. *--csv* selects commas, and
 	*--delimiter* any other character. The header must have the fields of *--key* and *--value*, and

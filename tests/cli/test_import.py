@@ -295,6 +295,28 @@ class BadInput(ImportCase):
         self.assertIn("5000 keys written; all records up to line 5001 are imported", message)
         self.assertEqual(int(self.varve("count")), BATCH_KEYS)
 
+    def test_an_error_in_an_array_names_its_record(self):
+        for name, content, place in (
+            ("no key", b'[{"id":1},{"id":2},{}]', "record 3, line 1"),
+            ("a duplicate", b'[{"id":1},{"id":1}]', "record 2, line 1"),
+            ("bad syntax", b'[{"id":1},\n\n{"id":x}]', "record 2, line 3"),
+            ("no object", b'[{"id":1},7]', "record 2, line 1"),
+            ("a wrapped array", b'{"rows":[{"id":1},{}]}', "record 2, line 1"),
+            ("after the array, in no record", b'[{"id":1}]x', "line 1"),
+        ):
+            with self.subTest(name):
+                message = self.refusal_of(content, "--key", "id")
+
+                self.assertIn("standard input: %s: " % place, message)
+
+    def test_an_error_in_a_piped_array_says_up_to_which_record_it_was_written(self):
+        records = [{"id": number} for number in range(BATCH_KEYS)] + [{}]
+
+        message = self.refusal_of(json.dumps(records).encode(), "--key", "id")
+
+        # A pause of the pipe ends a batch early, so ask the store how many were written.
+        self.assertIn("all up to record %d are imported" % int(self.varve("count")), message)
+
     def test_a_lost_response_is_not_reported_as_nothing_written(self):
         done, _ = run_on_scripted_server([HANG_UP], "import", "--csv", given=b"a,1\n")
 

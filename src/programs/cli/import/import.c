@@ -393,8 +393,12 @@ static enum cli_exit report_failure(const struct import_pass *pass, enum varve_s
                  "bzip2 -dc, or save it as CSV";
     else if (input->is_not_utf8)
         advice = "; convert the file, as with iconv -f windows-1252 -t utf-8";
-    return cli_fail(pass->is_cut_off ? CLI_OTHER : result, "%s: line %" PRIu64 ": %s%s", pass->name,
-                    input->record_line, input->problem, advice);
+
+    char record[32] = ""; /* a JSON array is often one long line */
+    if (input->element > 0)
+        snprintf(record, sizeof record, "record %" PRIu64 ", ", input->element);
+    return cli_fail(pass->is_cut_off ? CLI_OTHER : result, "%s: %sline %" PRIu64 ": %s%s",
+                    pass->name, record, input->record_line, input->problem, advice);
 }
 
 /* Reads the whole input, and checks or writes it as import->loading says. Prints the summary,

@@ -35,6 +35,7 @@ struct input {
     char line_end; /* CR if the first row of CSV ends with a lone CR, else LF; 0: unknown */
     uint64_t consumed_bytes, consumed_lines;
     uint64_t record_line; /* where the current record begins, from 1; 0: there is none */
+    uint64_t element;     /* its number in a JSON array, from 1; 0: it is in none */
     char problem[1024];
     bool is_not_utf8; /* that is the problem */
 };

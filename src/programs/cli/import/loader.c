@@ -22,8 +22,9 @@ struct import_batch {
     struct buf bytes; /* keys and values of `ops`, in the same order */
     struct varve_client_op ops[2 * BATCH_KEYS];
     size_t count;
-    uint64_t duplicates; /* puts that replace an earlier one of the import */
-    uint64_t last_line;  /* where its last record begins; 0 for the files of a directory */
+    uint64_t duplicates;   /* puts that replace an earlier one of the import */
+    uint64_t last_line;    /* where its last record begins; 0 for the files of a directory */
+    uint64_t last_element; /* the number of that record in a JSON array, or 0 */
 };
 
 /* The thread that writes one batch. While `is_running`, it owns the other members and the store. */
@@ -33,7 +34,7 @@ struct batch_sender {
     struct import_batch *batch;
     struct cli_bulk bulk;
     enum cli_exit result;
-    uint64_t duplicates, last_line; /* of the batches that are completely written */
+    uint64_t duplicates, last_line, last_element; /* of the batches that are completely written */
 };
 
 /* The hashes of the keys so far, with linear probing. */
@@ -92,6 +93,7 @@ static void *send_batch(void *context)
     if (sender->result == CLI_OK) {
         sender->duplicates += batch->duplicates;
         sender->last_line = batch->last_line;
+        sender->last_element = batch->last_element;
     }
     return NULL;
 }
@@ -253,6 +255,7 @@ enum varve_status loader_add(struct loader *loader, struct input *input, struct 
             (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = put.key};
     batch->ops[batch->count++] = put;
     batch->last_line = input->record_line;
+    batch->last_element = input->element;
 
     if (batch->count >= ops_per_key(loader) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES)
         return submit_batch(loader);
@@ -263,7 +266,7 @@ enum varve_status loader_add(struct loader *loader, struct input *input, struct 
 
 struct summary {
     uint64_t written, kept, expired, duplicates;
-    uint64_t last_line;
+    uint64_t last_line, last_element;
     bool is_upper_bound; /* of a dry run: fewer keys than `written` may be written */
 };
 
@@ -295,7 +298,9 @@ static void print_text(const struct cli *cli, const struct summary *summary, enu
     if (summary->duplicates > 0)
         fprintf(stderr, ", %" PRIu64 " duplicate%s replaced", summary->duplicates,
                 plural_s(summary->duplicates));
-    if (result != CLI_OK && summary->last_line > 0)
+    if (result != CLI_OK && summary->last_element > 0)
+        fprintf(stderr, "; all up to record %" PRIu64 " are imported", summary->last_element);
+    else if (result != CLI_OK && summary->last_line > 0)
         fprintf(stderr, "; all records up to line %" PRIu64 " are imported", summary->last_line);
     fputc('\n', stderr);
 }
@@ -310,6 +315,7 @@ enum cli_exit loader_print_summary(const struct loader *loader, enum cli_exit re
         .expired = loader->expired,
         .duplicates = sender->duplicates,
         .last_line = sender->last_line,
+        .last_element = sender->last_element,
         .is_upper_bound =
             GIVEN(cli, dry_run) && (GIVEN(cli, if_absent) || loader->seen.has_overflowed),
     };

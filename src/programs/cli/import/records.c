@@ -249,6 +249,7 @@ static enum varve_status finish_array(struct records *records)
 {
     struct input *input = records->input;
     input_consume(input, 1);
+    input->element = 0; /* a later error is in no record */
     if (records->array_field != NULL) {
         const enum varve_status status =
             finish_object(records, records->array_field, records->array_depth);
@@ -265,16 +266,17 @@ static enum varve_status finish_array(struct records *records)
 static enum varve_status read_element(struct records *records, struct varve_slice *ret_record)
 {
     struct input *input = records->input;
-    if (records->needs_comma)
+    const bool needs_comma = input->element > 0;
+    if (needs_comma)
         RETURN_UNLESS_OK(expect(input, ",]", "a comma or ] after the record"));
     else
         RETURN_UNLESS_OK(expect(input, "{]", "a JSON object as the first record"));
     if (input->unread.data[0] == ']')
         return finish_array(records);
 
-    if (records->needs_comma)
+    if (needs_comma)
         input_consume(input, 1);
-    records->needs_comma = true;
+    input->element++;
     return read_object(records, ret_record);
 }
 

@@ -24,7 +24,6 @@ struct records {
     bool allows_short_rows;
     enum records_format format;
     size_t array_depth; /* how many objects lie between the outermost one and the array */
-    bool needs_comma;   /* an element of the array has been read */
     struct csv_row header, row;
     struct buf document; /* `row` as JSON, or a JSON record without its white space */
 };
