@@ -278,7 +278,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 
 	The last line must be {"count":_N_}, with the number of keys. If it is missing, the export may
 	have been cut off, and the import stops with exit status 7. After you have filtered an export,
-	correct that line; the error message has the number.
+	correct that line; the error message has the number. Members that a filter such as *jq* adds to
+	the last line of *export* are ignored. The guide _recipes.md_ shows how to change many keys so.
 
 	Keys keep their modification time and their expiry. Keys that have expired according to this
 	machine's clock are left out. A value that is too large for a batch is sent alone. It then gets

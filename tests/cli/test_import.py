@@ -331,6 +331,46 @@ class BadInput(ImportCase):
 
         self.assertEqual(self.stored_values(), {})
 
+    def export_with_members(self, **members):
+        """Exports the key "a", and sets these members in each line, as jq would."""
+        self.varve("put", "a", "old")
+        lines = self.varve("export", "a", "--encoding", "utf8").splitlines()
+        return [json.loads(line) | members for line in lines]
+
+    def test_an_export_is_imported_although_a_filter_has_edited_its_last_line_too(self):
+        for members, expected in (
+            ({"value": "new"}, {"a": b"new"}),
+            ({"ttl": 3600}, {"a": b"old"}),
+            ({"key": "b", "value": "new"}, {"a": b"old", "b": b"new"}),
+        ):
+            with self.subTest(members):
+                lines = self.export_with_members(**members)
+
+                self.assertEqual(self.imported(json_lines(*lines)), expected)
+
+    def test_an_edited_export_is_still_refused_if_it_is_incomplete(self):
+        item, last = self.export_with_members(value="new")
+
+        for name, lines, code in (
+            ("no last line", [item], VarveExit.OTHER_FAILURE),
+            ("a lost item", [item, last | {"count": 2}], VarveExit.USAGE),
+            ("a limit", [item, last | {"truncated": True}], VarveExit.USAGE),
+        ):
+            with self.subTest(name):
+                message = self.varve_stderr("import", given=json_lines(*lines), code=code)
+
+                self.assertIn("the export is incomplete", message)
+
+    def test_an_item_with_a_count_is_not_taken_for_the_last_line(self):
+        lines = json_lines({"key": "a", "value": ""}, {"count": 1, "key": "b", "value": ""})
+
+        self.assertIn('line 2: the member "count" is unknown', self.refusal_of(lines))
+
+    def test_a_page_of_a_listing_is_not_taken_for_the_last_line(self):
+        page = {"items": [{"key": "a", "value": ""}], "count": 1, "truncated": False}
+
+        self.assertIn("this is not an export", self.refusal_of(json_lines(page)))
+
     def test_a_store_or_backup_is_refused_with_a_command_that_imports_its_keys(self):
         self.varve("put", "k", "v", url="./old")
         self.file_with(b"", "backups/notes")

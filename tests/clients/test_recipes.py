@@ -156,6 +156,63 @@ class WithTokens(Open):
         self.assertEqual(self.shell("git -C project log --format=%s"), "first\n")
 
 
+@pytest.mark.gate
+class ManyKeys(RecipeCase):
+    """There are two documents, of which the second expires in an hour, and the recipe's backup."""
+
+    OLD_MS = 1_600_000_000_000  # their modification time, in 2020
+
+    @classmethod
+    def setUpClass(cls):
+        backups = tempfile.mkdtemp()
+        cls.addClassCleanup(shutil.rmtree, backups)
+        cls.args = ["--backup-dir", backups]
+        super().setUpClass()
+
+    def setUp(self):
+        super().setUp()
+        require_program("jq")
+        self.env["VARVE_URL"] = self.daemon.url
+        self.env["PATH"] = os.path.dirname(varve_path()) + ":" + self.env["PATH"]
+        put = {"op": "put", "value": {"id": 7}, "encoding": "json", "modified_at_ms": self.OLD_MS}
+        ops = [put | {"key": "users/1"}, put | {"key": "users/2", "ttl": 3600}]
+        self.daemon.request("POST", "/kv/batch", {"ops": ops})
+
+        back_up, self.change, self.expire, self.undo = self.recipe("Change many keys", token="")
+        self.shell(back_up)
+        self.addCleanup(self.daemon.request, "DELETE", "/admin/backups/before-change")
+
+    def stored(self, member):
+        items = self.daemon.request("GET", "/kv/range?encoding=json").json()["items"]
+        return [item.get(member) for item in items]
+
+    def test_all_values_change_and_get_a_new_modification_time(self):
+        expiries = self.stored("expires_at")
+
+        self.shell(self.change)
+
+        self.assertEqual(self.stored("value"), [{"id": 7, "plan": "free"}] * 2)
+        self.assertGreater(min(self.stored("modified_at_ms")), self.OLD_MS)
+        self.assertEqual(self.stored("expires_at"), expiries)
+
+    def test_all_keys_get_the_new_expiry_whether_they_had_one_or_not(self):
+        _, in_an_hour = self.stored("expires_at")
+
+        self.shell(self.expire)
+
+        self.assertGreater(min(self.stored("expires_at")), in_an_hour)
+        self.assertEqual(self.stored("value"), [{"id": 7}] * 2)
+
+    def test_the_backup_undoes_both_changes(self):
+        before = self.stored("value"), self.stored("expires_at")
+        self.shell(self.change)
+        self.shell(self.expire)
+
+        self.shell(self.undo)
+
+        self.assertEqual((self.stored("value"), self.stored("expires_at")), before)
+
+
 class Applications(RecipeCase):
     has_tokens = True
 

@@ -157,16 +157,20 @@ static enum varve_status check_last_line(struct import_pass *pass, const struct 
     return VARVE_OK;
 }
 
-/* Returns whether `line` is the last line of an export, and has no other members. */
-static bool parse_last_line(struct varve_slice line, struct item_end *ret_end)
+/* Returns whether `line` is the last line of an export that has had `items` lines so far. */
+static bool parse_last_line(struct varve_slice line, uint64_t items, struct item_end *ret_end)
 {
     json_t *object = NULL;
     struct syntax_error error;
     if (tree_parse(line, (struct varve_slice){0}, &object, &error) != VARVE_OK)
         return false;
     bool is_last = item_read_end(object, ret_end);
+
+    /* A filter such as jq adds members to this line as to any other. It is then recognized by
+     * "truncated", unless it counts items and follows none, as a page of /kv/range does. */
+    const bool may_be_edited = has_member(line, "truncated") && (items > 0 || ret_end->count == 0);
     for (void *at = json_object_iter(object); at != NULL; at = json_object_iter_next(object, at))
-        is_last &= batch_is_trailer_member(json_object_iter_key(at));
+        is_last &= may_be_edited || batch_is_trailer_member(json_object_iter_key(at));
     json_decref(object);
     return is_last;
 }
@@ -177,7 +181,7 @@ static enum varve_status import_other_line(struct import_pass *pass, struct varv
                                            const struct body_refusal *refusal)
 {
     struct item_end end = {0};
-    if (parse_last_line(line, &end))
+    if (parse_last_line(line, pass->items, &end))
         return check_last_line(pass, &end);
 
     const bool is_json = scanner_find_error(line, /* depth */ 0) == NULL;
@@ -185,6 +189,9 @@ static enum varve_status import_other_line(struct import_pass *pass, struct varv
         return fail_cut_off(pass);
 
     const char *detail = refusal->error_count > 0 ? refusal->errors[0].detail : refusal->detail;
+    /* The parser would advise to leave the count out, which only a batch allows. */
+    if (refusal->error_count > 0 && strcmp(refusal->errors[0].pointer, "/ops/0/count") == 0)
+        detail = "the member \"count\" is unknown in an item, and the last line is {\"count\":N}";
     if (!is_json)
         detail = "expected an export item, such as "
                  "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}";
