@@ -2,7 +2,7 @@
 # Tries varve out: installs what is missing on Debian 12 and 13, makes a release build in ./build
 # and runs varved in the foreground on 127.0.0.1:7070 with its data in ./data. Ctrl-C stops it
 # cleanly. Arguments are passed on to varved; `--data-dir DIR` puts the data elsewhere. Without
-# arguments, `varve backup create` writes to ./backups. On a system without apt, it installs
+# arguments, `varve backup create` writes to ./backups. On a Linux without apt, it installs
 # nothing: it names all that is missing, and stops.
 #
 # BUILD_DIR names another folder for build and data, for sources that cannot be written to. CC names

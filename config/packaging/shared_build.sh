@@ -3,6 +3,13 @@
 # "The shared build" in README.md has the rules. $top names the sources.
 . "$top/config/packaging/dependencies.sh"
 
+# Elsewhere the build cannot succeed, so stop before anybody installs its dependencies.
+if [ "$(uname -s)" != Linux ]; then
+    echo 'varve needs Linux. With Docker, run this line from "Try it" in README.md instead:' >&2
+    grep -o 'docker build [^`]*' "$top/README.md" >&2
+    exit 1
+fi
+
 # with_build_lock FUNCTION: runs it while no other command installs, configures or compiles here.
 # The lock is on the folder itself, so that users who share it need no file that all of them can
 # open. Child processes inherit it, so a compiler that outlives a killed command still keeps the

@@ -15,6 +15,7 @@ QUICKSTART, TESTS = "config/quickstart.sh", "tests/run.sh"
 COPIED = (
     QUICKSTART,
     TESTS,
+    "README.md",
     "config/packaging/shared_build.sh",
     "meson_options.txt",
     "tests/tools/count.py",
@@ -299,3 +300,25 @@ def test_the_tests_leave_a_build_alone_that_is_not_theirs_to_write(project):
     project.run(TESTS)
 
     assert project.builds() == ["build", "build-quick"]
+
+
+@pytest.mark.parametrize("script", [QUICKSTART, TESTS])
+def test_on_a_mac_a_command_stops_at_once_and_prints_the_readmes_line_for_docker(project, script):
+    on_a_mac = ["sh", "-c", 'uname() { echo Darwin; }; . "$0"', script]
+
+    done = subprocess.run(
+        on_a_mac,
+        cwd=project.top,
+        env={"PATH": os.environ["PATH"]},
+        input="",
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+    assert (done.returncode, project.builds()) == (1, [])
+    reason, command = done.stderr.splitlines()
+    assert "needs Linux" in reason
+    # That server has no tokens, so these two must keep other machines and web pages out.
+    assert " -p 127.0.0.1:7070:7070 " in command
+    assert " -e VARVE_SERVER_NAMES=localhost " in command
