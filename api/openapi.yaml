@@ -1345,7 +1345,7 @@ paths:
       tags: [service]
       operationId: openapi
       summary: Read this API description
-      description: Returns this OpenAPI document as JSON.
+      description: Returns this OpenAPI document as JSON, with the relative URL `.` as its server.
       parameters: *plainParameters
       responses:
         '200':

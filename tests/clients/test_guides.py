@@ -205,6 +205,14 @@ class MovingIn(GuideCase):
 
 
 class OtherLanguages(GuideCase):
+    def test_the_description_for_a_generator_gets_the_servers_url(self):
+        fetch, *_ = self.blocks("languages.md", "Generate a client")
+
+        self.shell(fetch)
+
+        saved = json.loads((self.dir / "openapi.json").read_text())
+        self.assertEqual(saved["servers"], [{"url": self.daemon.url}])
+
     def test_the_guides_go_program_prints_what_it_says_with_revisions_beyond_32_bits(self):
         require_program("go")
         while self.put("k", b"v") < 2**32:  # each crash makes them jump

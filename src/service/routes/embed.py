@@ -40,15 +40,22 @@ def served(files):
             yield "/ui/" + file.name, kind, data
 
 
+def served_openapi(file):
+    """Returns the document as JSON. Its server is the folder from which a client has fetched it,
+    which is right for any address and behind a proxy, and needs no trust in a request's headers."""
+    document = yaml.safe_load(file.read_bytes())
+    document["servers"] = [{"url": ".", "description": "The server that has sent this document."}]
+    return json.dumps(document, separators=(",", ":")).encode()
+
+
 def main(target, openapi, *files):
-    document = json.dumps(yaml.safe_load(openapi.read_bytes()), separators=(",", ":")).encode()
     console = list(served(files))
     digest = int(hashlib.sha256(repr(console).encode()).hexdigest()[:15], 16)
     target.write_text(
         "\n".join(
             [
                 '#include "service/routes/routes.h"\n',
-                array("openapi_bytes", document),
+                array("openapi_bytes", served_openapi(openapi)),
                 "const char *const openapi_json = (const char *)openapi_bytes;",
                 "const size_t openapi_json_size = sizeof openapi_bytes;",
                 *(array(f"file_{at}", data) for at, (_, _, data) in enumerate(console)),

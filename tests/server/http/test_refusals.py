@@ -3,6 +3,7 @@
 import json
 import pathlib
 import random
+from urllib.parse import urljoin
 
 import pytest
 
@@ -355,6 +356,14 @@ class Documents(Case):
             {"/kv/{key}", "/kv/range", "/kv/batch", "/health", "/stats", "/metrics", "/version"},
             set(document["paths"]),
         )
+
+    def test_openapi_leads_to_where_it_was_fetched_whatever_the_headers_say(self):
+        forged = [("X-Forwarded-Host", "evil.example"), ("X-Forwarded-Prefix", "/evil")]
+
+        (server,) = self.request("GET", "/openapi.json", None, forged).json()["servers"]
+
+        for base in "http://127.0.0.1:7071/", "https://proxy.example/stores/shop/":
+            self.assertEqual(urljoin(base + "openapi.json", server["url"]), base)
 
     def test_stats_has_each_main_section_and_all_three_kinds_of_amplification(self):
         document = self.request("GET", "/stats").json()
