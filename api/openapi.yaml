@@ -191,7 +191,7 @@ paths:
           allowed. The names `range` and `batch` are reserved for some methods; see `/kv/range` and
           `/kv/batch`.
         schema: {type: string, minLength: 1}
-        example: user/1
+        example: example/1
     get:
       tags: [keys]
       operationId: getKey
@@ -223,11 +223,11 @@ paths:
               schema: {$ref: '#/components/schemas/Item'}
               examples:
                 base64:
-                  value: {key: user/1, value: QWRh, encoding: base64, revision: 42,
+                  value: {key: example/1, value: QWRh, encoding: base64, revision: 42,
                           modified_at_ms: 1767225600123}
                 text:
                   summary: With encoding=utf8
-                  value: {key: user/1, value: Ada, encoding: utf8, revision: 42,
+                  value: {key: example/1, value: Ada, encoding: utf8, revision: 42,
                           modified_at_ms: 1767225600123}
                 binary key:
                   summary: A binary key with an expiry
@@ -339,7 +339,7 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/KeyRevision'}
-              example: {key: user/1, revision: 43}
+              example: {key: example/1, revision: 43}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -390,7 +390,7 @@ paths:
         in: query
         description: The key, form-encoded. A `+` stands for a space.
         schema: {type: string, minLength: 1}
-        example: user/1
+        example: example/1
       - name: key64
         in: query
         description: |
@@ -437,7 +437,7 @@ paths:
           description: |
             Deletes all keys that begin with this prefix. Cannot be combined with `start` or `end`.
           schema: {type: string, minLength: 1}
-          example: session/
+          example: example/session/
         - name: prefix64
           in: query
           description: '`prefix` in base64url, for binary keys.'
@@ -446,7 +446,7 @@ paths:
           in: query
           description: The first key to delete (inclusive). Requires an `end` that is greater.
           schema: {type: string, minLength: 1}
-          example: log/2025
+          example: example/log/2025
         - name: start64
           in: query
           description: '`start` in base64url, for binary keys.'
@@ -455,7 +455,7 @@ paths:
           in: query
           description: The key at which the deletion stops (exclusive). Requires `start`.
           schema: {type: string, minLength: 1}
-          example: log/2026
+          example: example/log/2026
         - name: end64
           in: query
           description: '`end` in base64url, for binary keys.'
@@ -473,7 +473,7 @@ paths:
         required: true
         description: The key, encoded as for `/kv/{key}`. No name is reserved here.
         schema: {type: string, minLength: 1}
-        example: user/1
+        example: example/1
     get:
       tags: [raw]
       operationId: getRaw
@@ -673,7 +673,7 @@ paths:
             The first key of the range (inclusive). Must not be greater than `end`. If it is empty,
             the range has no lower bound.
           schema: {type: string}
-          example: user/
+          example: example/
         - name: start64
           in: query
           description: '`start` in base64url, for binary keys.'
@@ -684,7 +684,7 @@ paths:
             The key at which the range stops (exclusive). If it is empty, the range has no upper
             bound.
           schema: {type: string}
-          example: user0
+          example: example0
         - name: end64
           in: query
           description: '`end` in base64url, for binary keys.'
@@ -694,7 +694,7 @@ paths:
           description: |
             Only keys that begin with this prefix.
           schema: {type: string}
-          example: user/
+          example: example/
         - name: prefix64
           in: query
           description: '`prefix` in base64url, for binary keys.'
@@ -708,7 +708,7 @@ paths:
             continues behind all keys with that prefix. If it is empty, it excludes nothing. A
             `next_cursor` is refused here; it belongs in `cursor`.
           schema: {type: string}
-          example: user/1
+          example: example/1
         - name: after64
           in: query
           description: '`after` in base64url, for binary keys.'
@@ -788,7 +788,7 @@ paths:
                 all:
                   summary: A page that has the whole range
                   value:
-                    items: [{key: user/1, value: QWRh, encoding: base64, revision: 42,
+                    items: [{key: example/1, value: QWRh, encoding: base64, revision: 42,
                              modified_at_ms: 1767225600123}]
                     count: 1
                     truncated: false
@@ -796,7 +796,7 @@ paths:
                 first:
                   summary: The first of several pages, with keys_only=true and limit=1
                   value:
-                    items: [{key: user/1, size: 3, revision: 42,
+                    items: [{key: example/1, size: 3, revision: 42,
                              modified_at_ms: 1767225600123}]
                     count: 1
                     truncated: true
@@ -819,7 +819,7 @@ paths:
                     - $ref: '#/components/schemas/KeyItem'
                     - $ref: '#/components/schemas/StreamEnd'
               example: |
-                {"key":"user/1","value":"QWRh","encoding":"base64","revision":42,"modified_at_ms":1767225600123}
+                {"key":"example/1","value":"QWRh","encoding":"base64","revision":42,"modified_at_ms":1767225600123}
                 {"count":1,"revision":57,"truncated":false}
         '304': {$ref: '#/components/responses/NotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -919,13 +919,13 @@ paths:
             schema: {$ref: '#/components/schemas/Batch'}
             example:
               ops:
-                - {op: put, key: user/2, value: Grace, encoding: utf8}
-                - {op: delete, key: user/3}
-                - {op: get, key: user/1}
-                - {op: check, key: user/2, revision: 0}
-                - {op: delete_range, prefix: session/}
-                - {op: add, key: visits, ttl: 60}
-                - {op: touch, key: user/2, ttl: 3600}
+                - {op: put, key: example/2, value: Grace, encoding: utf8}
+                - {op: delete, key: example/3}
+                - {op: get, key: example/1}
+                - {op: check, key: example/2, revision: 0}
+                - {op: delete_range, prefix: example/session/}
+                - {op: add, key: example/visits, ttl: 60}
+                - {op: touch, key: example/2, ttl: 3600}
           application/x-ndjson:
             schema:
               type: string
@@ -941,8 +941,8 @@ paths:
                 its `count` differs from the number of lines before it. If a stream exceeds a limit,
                 send it in parts, and leave the StreamEnd out.
             example: |
-              {"op":"put","key":"user/2","value":"Grace","encoding":"utf8"}
-              {"op":"get","key":"user/1"}
+              {"op":"put","key":"example/2","value":"Grace","encoding":"utf8"}
+              {"op":"get","key":"example/1"}
       responses:
         '200':
           description: |
@@ -1029,7 +1029,7 @@ paths:
           in: query
           description: Watches only this key. Cannot be combined with `prefix`, `start` or `end`.
           schema: {type: string, minLength: 1}
-          example: user/1
+          example: example/1
         - name: key64
           in: query
           description: '`key` in base64url, for binary keys.'
@@ -1039,7 +1039,7 @@ paths:
           description: |
             Watches the keys that begin with this prefix. `start` and `end` narrow it.
           schema: {type: string}
-          example: user/
+          example: example/
         - name: prefix64
           in: query
           description: '`prefix` in base64url, for binary keys.'
@@ -1050,7 +1050,7 @@ paths:
             The first key to watch (inclusive). Must not be greater than `end`. If it is empty, the
             range has no lower bound.
           schema: {type: string}
-          example: user/
+          example: example/
         - name: start64
           in: query
           description: '`start` in base64url, for binary keys.'
@@ -1061,7 +1061,7 @@ paths:
             The key at which the watched range stops (exclusive). If it is empty, the range has no
             upper bound.
           schema: {type: string}
-          example: user0
+          example: example0
         - name: end64
           in: query
           description: '`end` in base64url, for binary keys.'
@@ -1509,7 +1509,7 @@ paths:
           description: |
             The first key of the range (inclusive). If it is empty, the range has no lower bound.
           schema: {type: string}
-          example: user/
+          example: example/
         - name: start64
           in: query
           description: '`start` in base64url, for binary keys. Cannot be combined with `start`.'
@@ -1520,7 +1520,7 @@ paths:
             The key at which the range stops (exclusive). Must be greater than `start`. If it is
             empty, the range has no upper bound.
           schema: {type: string}
-          example: user0
+          example: example0
         - name: end64
           in: query
           description: '`end` in base64url, for binary keys. Cannot be combined with `end`.'
@@ -1596,7 +1596,7 @@ paths:
         content:
           application/json:
             schema: {$ref: '#/components/schemas/BackupName'}
-            example: {name: before-upgrade}
+            example: {name: example}
       responses:
         '200':
           description: The backup is complete, and on stable storage.
@@ -1606,7 +1606,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Backup'}
               example:
-                {name: before-upgrade, history: 5f0c3a90b7d1e246, revision: 4711, files: 12,
+                {name: example, history: 5f0c3a90b7d1e246, revision: 4711, files: 12,
                  bytes: 83886080}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
@@ -1638,7 +1638,8 @@ paths:
               schema: {$ref: '#/components/schemas/Backups'}
               example:
                 backups:
-                  - {name: monday, created_at: 1767225600, revision: 4711, files: 12, bytes: 83886080}
+                  - {name: example, created_at: 1767225600, revision: 4711, files: 12,
+                     bytes: 83886080}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1656,7 +1657,7 @@ paths:
         required: true
         description: The name of the backup.
         schema: {type: string}
-        example: monday
+        example: example
     get:
       tags: [admin]
       operationId: getBackup
@@ -1675,8 +1676,8 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Checkpoint'}
               example:
-                id: monday
-                path: /var/lib/varve-backups/monday
+                id: example
+                path: /var/lib/varve-backups/example
                 files: [{name: 000012.sst, bytes: 4711, crc32c: 169552957}]
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
@@ -1832,7 +1833,8 @@ paths:
               schema: {$ref: '#/components/schemas/Tokens'}
               example:
                 version: 1798407306000
-                tokens: [{name: shop, scopes: [read, write], prefix64: c2hvcC8, source: managed}]
+                tokens:
+                  - {name: example, scopes: [read, write], prefix64: ZXhhbXBsZS8, source: managed}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1857,7 +1859,7 @@ paths:
         content:
           application/json:
             schema: {$ref: '#/components/schemas/NewToken'}
-            example: {name: shop, scopes: [read, write], prefix: shop/}
+            example: {name: example, scopes: [read, write], prefix: example/}
       responses:
         '200':
           description: The token was created, and can be used.
@@ -1891,7 +1893,7 @@ paths:
           required: true
           description: The name of the token.
           schema: {type: string}
-          example: shop
+          example: example
         - $ref: '#/components/parameters/local'
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1933,7 +1935,7 @@ paths:
             text/plain:
               schema: {type: string}
               example: |
-                grafana read sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
+                example read sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1965,7 +1967,7 @@ paths:
           text/plain:
             schema: {type: string}
             example: |
-              grafana read sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
+              example2 read sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
       responses:
         '200':
           description: The tokens were imported. With `dry_run`, they would be.
@@ -1974,7 +1976,7 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/TokenChange'}
-              example: {added: [grafana], unconfirmed: []}
+              example: {added: [example2], unconfirmed: []}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2059,9 +2061,9 @@ paths:
               schema: {$ref: '#/components/schemas/SlotMap'}
               example:
                 groups:
-                  a: [{url: 'https://a1.example:7070', resp: 'a1.example:6380'}]
-                  b: [{url: 'https://b1.example:7070', resp: 'b1.example:6380'}]
-                slots: [[0, 8191, a], [8192, 16383, b]]
+                  example-a: [{url: 'https://a1.example:7070', resp: 'a1.example:6380'}]
+                  example-b: [{url: 'https://b1.example:7070', resp: 'b1.example:6380'}]
+                slots: [[0, 8191, example-a], [8192, 16383, example-b]]
         '304': {$ref: '#/components/responses/NotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
@@ -2199,7 +2201,7 @@ paths:
           required: true
           description: The `node_name` of the node to remove.
           schema: {type: string}
-          example: c
+          example: example
         - $ref: '#/components/parameters/requestId'
       responses:
         '204':
@@ -2488,12 +2490,12 @@ components:
       description: Bytes in base64url (RFC 4648, section 5), with optional padding.
       type: string
       pattern: '^[A-Za-z0-9_-]{2,}={0,2}$'
-      examples: [dXNlci8x]
+      examples: [ZXhhbXBsZS8x]
     Base64UrlOrEmpty:
       description: Like Base64Url, but it may be empty.
       type: string
       pattern: '^([A-Za-z0-9_-]{2,}={0,2})?$'
-      examples: [dXNlci8]
+      examples: [ZXhhbXBsZS8]
     Tags:
       description: A list of quoted ETags with commas between them, or `*`.
       type: string
@@ -2561,8 +2563,9 @@ components:
         base64url, with optional padding.
       type: object
       properties:
-        key: {type: string, minLength: 1, examples: [user/1]}
-        key64: {type: string, minLength: 2, pattern: '^[A-Za-z0-9_-]+={0,2}$', examples: [AP8]}
+        key: {type: string, minLength: 1, examples: [example/1]}
+        key64: {type: string, minLength: 2, pattern: '^[A-Za-z0-9_-]+={0,2}$',
+                examples: [ZXhhbXBsZS__]}
       oneOf:
         - required: [key]
         - required: [key64]
@@ -2658,7 +2661,7 @@ components:
         In a page with `delimiter`, this item stands for all keys that begin with its prefix.
       type: object
       properties:
-        prefix: {type: string, minLength: 1, examples: [user/]}
+        prefix: {type: string, minLength: 1, examples: [example/]}
         prefix64: {$ref: '#/components/schemas/Base64Url'}
       oneOf:
         - required: [prefix]

@@ -15,7 +15,7 @@ RAW = "application/octet-stream"
 NDJSON = "application/x-ndjson"
 
 # Operations that take the key from the query need one.
-QUERY_KEYS = {"key": "user/1"}
+QUERY_KEYS = {"key": "example/1"}
 # A range takes the place of that key, and needs both bounds.
 RANGES = {"prefix": [], "start": [("end", "~")], "end": [("start", "!")]}
 # Parameters that are only valid together with a certain body or Accept field.

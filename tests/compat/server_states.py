@@ -12,7 +12,7 @@ from harness import RAW, WAIT_TIMEOUT_S, Daemon
 from tokens import TOKENS, bearer_token, token_lines, write_private
 
 # The keys in the examples of the document.
-KEYS = ("user/1", "user/2")
+KEYS = ("example/1", "example/2")
 
 READER_TOKEN, OPERATOR_TOKEN = "reader-0123456789abcdef", "operator-0123456789abcdef"
 READER, OPERATOR = bearer_token(READER_TOKEN), bearer_token(OPERATOR_TOKEN)

@@ -1,5 +1,6 @@
 """api/openapi.yaml against linters, and against the tables in the service's source."""
 
+import base64
 import json
 import re
 import unittest
@@ -8,6 +9,7 @@ import pytest
 
 from documents import OpenApi, examples_of, path_of, problem_kinds, read_text, run_tool
 from harness import LazyModule
+from openapi_changes import without_references
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
@@ -22,6 +24,8 @@ CODES_OF_NO_OPERATION = {
     "unknown_host",
     "expectation_failed",
 }
+# The parameters and members that say what a request changes. Each may also end in 64.
+NAMING = {"key", "prefix", "start", "end", "name"}
 
 
 class Linters(unittest.TestCase):
@@ -60,6 +64,21 @@ def objects_in(node, where=""):
         for inner in part if isinstance(part, list) else [part]:
             if isinstance(inner, dict):
                 yield from objects_in(inner, "%s/%s" % (where, name))
+
+
+def example_fields(request):
+    """Yields (name, value) for each example of a parameter, or of a member of a body."""
+    for where, node in objects_in(request):
+        if "in" in node:  # a parameter
+            values = [node["example"]] if "example" in node else node["schema"].get("examples", [])
+            yield from ((node["name"], value) for value in values)
+        elif "/example" in where:  # an object in the example of a body
+            yield from node.items()
+        elif where.endswith("/x-ndjson"):
+            for line in node["example"].splitlines():
+                yield from json.loads(line).items()
+        else:  # perhaps the schema of a member
+            yield from ((where.rpartition("/")[2], value) for value in node.get("examples", []))
 
 
 class Document(unittest.TestCase):
@@ -129,6 +148,23 @@ class Document(unittest.TestCase):
                 jsonschema.validate(
                     example, self.api.schema(media_type["schema"]), jsonschema.Draft202012Validator
                 )
+
+    def test_examples_that_write_use_only_keys_and_names_that_begin_with_example(self):
+        """Swagger UI and Postman send them with one click, perhaps to a server in production."""
+        requests = {
+            operation.id: {"parameters": list(operation.parameters), "bodies": operation.bodies}
+            for operation in self.operations
+            if operation.method not in ("GET", "HEAD")
+        }
+
+        names = {
+            base64.urlsafe_b64decode(value + "==") if field.endswith("64") else value.encode()
+            for field, value in example_fields(without_references(requests, self.api.document))
+            if field.removesuffix("64") in NAMING
+        }
+
+        self.assertTrue(names)
+        self.assertEqual({name for name in names if not name.startswith(b"example")}, set())
 
     def test_each_response_documents_its_request_id(self):
         for operation in self.operations:

@@ -157,7 +157,7 @@ class RequestCase(Case):
 
     def send(self, operation, request, daemon=None, headers=()):
         if operation.path.startswith("/admin/backups/") and daemon is None:
-            self.request("POST", "/admin/backup", {"name": "monday"})
+            self.request("POST", "/admin/backup", {"name": "example"})
         if operation.id == "followChanges":
             return self.follow(
                 daemon or self.daemon,
@@ -188,8 +188,8 @@ class Generated(RequestCase):
 
     def test_a_real_cursor_gets_a_documented_response(self):
         """The generator cannot make up a valid cursor, so this test takes one from a first page."""
-        self.reset_store()  # it has two keys under user/
-        first_page = self.request("GET", "/kv/range?prefix=user/&limit=1").json()
+        self.reset_store()  # it has two keys under example/
+        first_page = self.request("GET", "/kv/range?prefix=example/&limit=1").json()
         self.assertTrue(first_page["truncated"])
         with_cursor = [("cursor", first_page["next_cursor"])]
 
@@ -336,7 +336,7 @@ class Documented(RequestCase):
     def batch(self, operation):
         """The example has the condition that a key is absent."""
         self.reset_store()
-        self.request("DELETE", "/kv/user/2")
+        self.request("DELETE", "/kv/example/2")
         return self.send(operation, self.plain(operation))
 
     def not_modified(self, operation):
