@@ -2,7 +2,7 @@
 
 import { from64, to64, toBytes } from "./format.js";
 
-const BASE = new URL("..", import.meta.url);
+export const BASE = new URL("..", import.meta.url);
 const TOKEN_NAME = `varve token ${BASE.pathname}`; // behind a proxy, stores may share an origin
 const SHORT_KEY_BYTES = 2048;
 

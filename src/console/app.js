@@ -1,6 +1,6 @@
 // Shows the screen that the fragment names. Leaving a screen aborts its signal.
 
-import { keepToken, keptToken, may, session, signIn } from "./api.js";
+import { BASE, keepToken, keptToken, may, request, session, signIn } from "./api.js";
 import { copyButton } from "./clipboard.js";
 import { showKeys } from "./key_list.js";
 import { showLive } from "./live_changes.js";
@@ -118,6 +118,15 @@ function askForToken() {
   );
 }
 
+// Opens the OpenAPI document in a new tab. That tab could send a token only in its URL, so on a
+// server with tokens it gets a copy.
+async function openApiDocument() {
+  const copy = await (await request("openapi.json")).blob();
+  const href = session.name ? URL.createObjectURL(copy) : new URL("openapi.json", BASE);
+  el("a", { href, target: "_blank" }).click();
+}
+
+$("#openapi").onclick = action(openApiDocument);
 $("#who").onclick = action(() => {
   keepToken("");
   location.reload();

@@ -1,9 +1,11 @@
-// The buttons that copy a key, a value or a token.
+// The buttons that copy a key, a value, a token or a command.
 
+import { BASE, session } from "./api.js";
 import { $, action, el, fill, svg } from "./dom.js";
-import { decodeKey, showKey } from "./format.js";
+import { decodeKey, showKey, to64, toPercent } from "./format.js";
 
 const NOTE_MS = 2500;
+const READABLE_KEY_BYTES = 1024; // with percent signs, two much longer keys overflow a URL
 const TWO_SHEETS = "M5.5 5.5h8v8h-8zM10.5 3.5v-1h-8v8h1";
 
 let hidingNote;
@@ -51,11 +53,32 @@ export function copyButton(what, getText, label) {
   );
 }
 
+function isPlainText(key) {
+  const text = decodeKey(key);
+  return text !== undefined && !/\p{Cc}/u.test(text);
+}
+
 // A key that cannot be pasted as it is gets the escapes that the console's fields understand.
 export function copyKeyButton(key) {
-  const text = decodeKey(key);
-  const isPlain = text !== undefined && !/\p{Cc}/u.test(text);
-  return isPlain
-    ? copyButton("key", () => text)
+  return isPlainText(key)
+    ? copyButton("key", () => decodeKey(key))
     : copyButton("key with escapes", () => showKey(key));
+}
+
+// Returns a query parameter without any character that a shell or curl would interpret. A key,
+// whose parameter ends in 64, is given as text where that is possible, so that people can edit it.
+function formatParameter([name, value]) {
+  if (!name.endsWith("64")) return `${name}=${toPercent(String(value))}`;
+  const isReadable = isPlainText(value) && value.length <= READABLE_KEY_BYTES;
+  return isReadable ? `${name.replace("64", "")}=${toPercent(value)}` : `${name}=${to64(value)}`;
+}
+
+// Makes a button that copies a GET as a command for a POSIX shell. The arguments are those of
+// `request`. Commands end up in chats and histories, so a variable stands for the token.
+export function copyCurlButton(path, query) {
+  const given = Object.entries({ ...query, encoding: "utf8" }).filter(([, value]) => value);
+  const url = `${BASE.origin}${BASE.pathname}${path}?${given.map(formatParameter).join("&")}`;
+  const header = session.name ? ' -H "Authorization: Bearer $TOKEN"' : "";
+  const command = `curl '${url.replaceAll("'", "%27")}'${header}`;
+  return copyButton("curl command", () => command, "Copy as curl");
 }

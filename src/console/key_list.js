@@ -1,8 +1,8 @@
 // Keys: a page of a range. The server lists the keys, so no key seems absent that is not.
 
 import { bytesOf, json, may, request } from "./api.js";
-import { copyKeyButton } from "./clipboard.js";
-import { Listing, findPreviousPage, nameOf } from "./key_paging.js";
+import { copyCurlButton, copyKeyButton } from "./clipboard.js";
+import { Listing, findPreviousPage, nameOf, rangeQuery } from "./key_paging.js";
 import {
   $,
   action,
@@ -120,6 +120,7 @@ export async function showKeys(main, { prefix, by, has, reverse, after }, signal
       counter,
       sizes && button("Folder sizes", sizes),
       el("a.button", { href: address("live", { prefix }) }, "Follow"),
+      copyCurlButton("kv/range", rangeQuery(view())),
       prefix && may("write") && button("Delete all…", askToDelete, "risky"),
     );
   }

@@ -18,12 +18,15 @@ function upperCase(key) {
 // The first test finds bytes that are text in only one of the two, and so change in only one.
 const contains = (name, part) => name.includes(part) || upperCase(name).includes(upperCase(part));
 
-// A filter looks into all folders, so it has no delimiter.
-function readRange({ prefix, by, has, reverse, after }, limit, signal) {
+// Returns the parameters of /kv/range for a view. A filter looks into all folders, so it has no
+// delimiter.
+export function rangeQuery({ prefix, by, has, reverse, after }, limit = PAGE_KEYS) {
   const delimiter = !has && by !== "none" && (by ?? "/");
-  const query = { prefix64: prefix, after64: after, delimiter, reverse, limit, keys_only: true };
-  return json(request("kv/range", query, { signal }));
+  return { prefix64: prefix, after64: after, delimiter, reverse, limit };
 }
+
+const readRange = (view, limit, signal) =>
+  json(request("kv/range", { ...rangeQuery(view, limit), keys_only: true }, { signal }));
 
 // Returns the `after` of the page that ends where that of `view` begins; undefined for the first.
 export async function findPreviousPage(view, signal) {

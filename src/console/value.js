@@ -1,7 +1,7 @@
 // Value: shows, edits, renames and deletes one key. Every write checks the revision that was read.
 
 import { bytesOf, may, readItem, request } from "./api.js";
-import { copyButton, copyKeyButton } from "./clipboard.js";
+import { copyButton, copyCurlButton, copyKeyButton } from "./clipboard.js";
 import { makeEditable } from "./editor_text.js";
 import {
   action,
@@ -410,6 +410,7 @@ export async function showValue(main, { key, by }, signal) {
       "div.group",
       may("write") && button("Edit", edit, "primary"),
       copyValueButton(key, value),
+      copyCurlButton("kv", { key64: key }),
       button("Download", () => download(key)),
       may("write") && button("Rename…", () => askForName("Rename")),
       may("write") && button("Duplicate…", () => askForName("Duplicate")),

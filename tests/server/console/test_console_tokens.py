@@ -129,9 +129,11 @@ class Tokens(ConsoleCase):
         # A token that only reads gets no button that writes.
         self.sign_in("reader")
         tab.wait_for_text("stored", "pre")
-        self.assertEqual(tab.texts("main .bar button"), ["Copy", "Download"])
+        self.assertEqual(tab.texts("main .bar button"), ["Copy", "Copy as curl", "Download"])
         tab.go("#keys?prefix=shop/")
-        self.wait_for_texts("main .button, main button:not(.copy)", ["Reverse", "Count", "Follow"])
+        self.wait_for_texts(
+            "main .button, main button:not(.copy)", ["Reverse", "Count", "Follow", "Copy as curl"]
+        )
 
         # It survives a reload of the page, but not a sign-out.
         self.assert_token_is_only_in_session_storage()

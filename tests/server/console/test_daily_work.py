@@ -549,6 +549,23 @@ class Filter(LargeStoreCase):
         self.wait_for_texts(ROWS, ["03333"])
 
 
+class Columns(LargeStoreCase):
+    def share_of_values_beside(self, name):
+        """Lists a key with this name, and returns which share of the row its long value gets."""
+        self.put((self.prefix + name).encode(), b"v" * 200)
+        self.open("#keys?prefix=" + self.prefix)
+        tab.wait_for_text("vvv", VALUES)
+        self.assert_no_sideways_scrolling(DESKTOP)
+        width_of = "document.querySelector('%s').offsetWidth"
+        return tab.run(width_of % VALUES) / tab.run(width_of % "tbody tr")
+
+    def test_values_get_most_of_the_row_beside_short_keys(self):
+        self.assertGreater(self.share_of_values_beside("1"), 1 / 2)
+
+    def test_a_long_key_wraps_instead_of_displacing_its_value(self):
+        self.assertGreater(self.share_of_values_beside("k" * 200), 1 / 5)
+
+
 class Copying(LargeStoreCase):
     def copy(self, what):
         """Presses the first button that copies `what`, and returns what is then pasted."""
