@@ -15,7 +15,16 @@ from urllib.parse import quote
 
 import pytest
 
-from documents import OpenApi, path_of, read_json, read_text, read_yaml, run_tool
+from documents import (
+    DASHBOARD,
+    OpenApi,
+    dashboard_panels,
+    path_of,
+    read_json,
+    read_text,
+    read_yaml,
+    run_tool,
+)
 from generate import Generator
 from harness import Case, LazyModule, free_port, require_program
 
@@ -25,7 +34,6 @@ yaml = LazyModule("yaml")
 
 RULES = "config/monitoring/varve.rules.yml"
 RULES_TEST = "tests/compat/rules_test.yml"
-DASHBOARD = "config/monitoring/grafana-dashboard.json"
 SCRAPE_CONFIG = "config/monitoring/prometheus.yml"
 GUIDE = "config/guides/monitoring.md"
 PROMETHEUS_TIMEOUT_S = 120
@@ -55,15 +63,6 @@ varve_tables_damaged
 process_cpu_seconds_total process_resident_memory_bytes process_virtual_memory_bytes
 process_open_fds process_max_fds process_start_time_seconds
 """.split()
-
-
-def dashboard_panels():
-    """Returns all rows and panels, also those that a collapsed row contains."""
-    return [
-        panel
-        for outer in read_json(DASHBOARD)["panels"]
-        for panel in (outer, *outer.get("panels", []))
-    ]
 
 
 def buckets_of(text, name, labels):
@@ -267,19 +266,20 @@ class Config(unittest.TestCase):
 
         self.assertEqual({name.rpartition("_")[2] for name in histograms}, {"seconds"})
 
-    def test_dashboard_hides_the_panels_for_clusters_in_a_collapsed_row(self):
-        """They are empty for a single server. Grafana hides only the panels inside the row."""
+    def test_dashboard_hides_the_panels_for_clusters_and_the_redis_port_in_collapsed_rows(self):
+        """They are empty for most servers. Grafana hides only the panels inside the row."""
         visible = read_json(DASHBOARD)["panels"]
 
         collapsed = [panel for panel in visible if panel.get("collapsed")]
 
-        self.assertEqual([row["title"] for row in collapsed], ["Cluster"])
-        self.assertIn("varve_cluster_", json.dumps(collapsed[0]["panels"]))
+        self.assertEqual([row["title"] for row in collapsed], ["Redis port", "Cluster"])
+        self.assertIn("varve_command", json.dumps(collapsed[0]["panels"]))
+        self.assertIn("varve_cluster_", json.dumps(collapsed[1]["panels"]))
         self.assertEqual(
             [
                 panel["title"]
                 for panel in visible
-                if "varve_cluster_" in json.dumps(panel.get("targets"))
+                if re.search("varve_cluster_|varve_command", json.dumps(panel.get("targets")))
             ],
             [],
         )

@@ -16,6 +16,7 @@ METHODS = ("get", "head", "put", "post", "delete", "patch", "options", "trace")
 TOOL_TIMEOUT_S = 240
 # The tools must send no data about their use.
 TOOL_ENV = {"REDOCLY_TELEMETRY": "off", "REDOCLY_SUPPRESS_UPDATE_NOTICE": "true"}
+DASHBOARD = "config/monitoring/grafana-dashboard.json"
 
 
 def path_of(*parts):
@@ -40,6 +41,15 @@ def read_json(*parts):
 
 def read_yaml(*parts):
     return yaml.safe_load(read_text(*parts))
+
+
+def dashboard_panels():
+    """Returns all rows and panels, also those that a collapsed row contains."""
+    return [
+        panel
+        for outer in read_json(DASHBOARD)["panels"]
+        for panel in (outer, *outer.get("panels", []))
+    ]
 
 
 def run_tool(name, *args, **options):
