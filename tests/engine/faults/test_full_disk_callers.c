@@ -189,3 +189,23 @@ TEST_EACH(compaction_that_cannot_write_the_manifest_reports_the_cause, job, manu
     ck_status(varve_compact(f.db, /* wait */ true), job->result);
     fixture_deinit(&f);
 }
+
+/* Discards and manual compactions share one queue. Without threads, a call that would wait for ever
+ * fails instead. */
+TEST(discard_does_not_wait_behind_a_compaction_whose_flush_fails)
+{
+    struct fixture f;
+    fixture_prepare(&f);
+    fixture_add_faults(&f);
+    fixture_open(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
+    fault_env_set_rule(f.fault,
+                       &(struct fault_rule){FAULT_WRITE, "*.sst*", .nth_call = 1,
+                                            .is_permanent = true, .status = VARVE_NO_SPACE});
+    ck_ok(varve_compact(f.db, /* wait */ false));
+
+    ck_ok(varve_discard_damaged(f.db, /* accept_data_loss */ true, NULL, NULL));
+
+    rig_expect_value(f.db, "a", "1");
+    fixture_deinit(&f);
+}

@@ -23,6 +23,7 @@ static bool may_damage_table, has_damaged_table;
 static void fail_calls(unsigned calls, enum varve_status failure)
 {
     host.faults.failing_calls = calls;
+    host.faults.failing_files = NULL;
     host.faults.call_failure = failure;
     host.faults.call_fails_one_in = random_magnitude(2, 256);
 }
@@ -46,6 +47,14 @@ static void exhaust_descriptors(void)
 static void fail_writes_for_space(void)
 {
     fail_calls(FAULT_WRITE, VARVE_NO_SPACE);
+}
+
+/* No retry of a flush or compaction succeeds, so whatever waits for one has to give up. */
+static void fail_all_table_writes(void)
+{
+    fail_calls(FAULT_WRITE, one_in(2) ? VARVE_NO_SPACE : VARVE_IO);
+    host.faults.failing_files = ".sst";
+    host.faults.call_fails_one_in = 1;
 }
 
 static void fill_disk(void)
@@ -128,6 +137,8 @@ static const struct fault {
     {"failing reads", fail_reads, ONLY(IO) | ONLY(CORRUPT), REFUSALS},
     {"exhausted descriptors", exhaust_descriptors, ONLY(NO_FILES), REFUSALS},
     {"writes without space", fail_writes_for_space, ONLY(HISTORY_GONE), ONLY(NO_SPACE) | REFUSALS},
+    {"unwritable tables", fail_all_table_writes, ONLY(HISTORY_GONE),
+     ONLY(NO_SPACE) | ONLY(IO) | REFUSALS},
     {"full disks", fill_disk, ONLY(HISTORY_GONE), ONLY(NO_SPACE) | ONLY(BUSY)},
     {"full disks that fail", fill_and_fail_disk, ONLY(HISTORY_GONE),
      ONLY(NO_SPACE) | ONLY(IO) | REFUSALS},
@@ -179,6 +190,14 @@ void inject_damage(void)
     for (size_t i = 0; i < ARRAY_COUNT(faults); i++)
         if (faults[i].inject == damage_table)
             inject(&faults[i]);
+}
+
+bool may_store_get_damaged(void)
+{
+    for (size_t i = 0; i < chosen_count; i++)
+        if (chosen_faults[i]->inject == damage_table)
+            return may_damage_table;
+    return false;
 }
 
 bool is_store_damaged(void)

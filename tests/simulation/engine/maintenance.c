@@ -93,6 +93,23 @@ static void note_loss(void *context, const struct varve_loss *loss)
                         varve_slice_compare(key_bytes(key), loss->last_key) <= 0;
 }
 
+static void refuse_loss(void *context, const struct varve_loss *loss)
+{
+    sim_fail("a discard loses keys, although no table is damaged");
+}
+
+/* It has to end and to keep all keys, even while reads or flushes fail. */
+void discard_nothing(void)
+{
+    if (may_store_get_damaged())
+        return;
+    sim_trace("discard");
+    const enum varve_status status =
+        varve_discard_damaged(db, /* accept_data_loss */ true, refuse_loss, NULL);
+    if (status != VARVE_BUSY) /* too many compactions are queued */
+        (void)write_has_failed(status, "varve_discard_damaged");
+}
+
 void discard_damage(void)
 {
     struct write *value = NULL;

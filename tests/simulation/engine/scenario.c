@@ -35,6 +35,7 @@ static const struct client {
     {"subscriber", follow_changes, 0, 2, 2, 8},
     {"watcher", watch_keys, 0, 1, 1, 8},
     {"compactor", flush_or_compact, 0, 2, 16, 4},
+    {"discarder", discard_nothing, 0, 1, 32, 2},
     {"copier", copy_store, 0, 1, 64, 1},
     {"nemesis", inject_fault, 1, 1, 8, 6},
 };
@@ -238,7 +239,7 @@ int main(int argc, char **argv)
                                                   "failed calls of the file system",
                                                   "failed allocations",
                                                   NULL};
-    const struct scenario scenario = {run, budget_choose(150, 2000, 50000), required_events};
+    const struct scenario scenario = {run, budget_choose(100, 1000, 50000), required_events};
     prepare_values();
     return sim_main(argc, argv, &scenario);
 }

@@ -59,8 +59,9 @@ void sleep_for_writes(uint64_t writes);
 
 /* Chooses the kinds of faults until the next restart. Returns false if there are none. */
 bool choose_faults(bool may_damage);
-void inject_fault(void);  /* of one of those kinds */
-void inject_damage(void); /* changes a byte of a table, if there is one */
+void inject_fault(void);          /* of one of those kinds */
+void inject_damage(void);         /* changes a byte of a table, if there is one */
+bool may_store_get_damaged(void); /* until the next restart */
 bool is_store_damaged(void);
 
 /* These return false for VARVE_OK, and true for a failure that a fault since the last restart
@@ -105,6 +106,7 @@ void watch_keys(void);
 
 void flush_or_compact(void);
 void copy_store(void);
+void discard_nothing(void);
 /* Discards the damage that reads meet, and checks what is left. The model ends there. */
 void discard_damage(void);
 

@@ -61,7 +61,9 @@ static struct fault_rule decide_call(void *context, unsigned call, const char *p
     if ((call & DISK_CHANGES) != 0)
         halt_if_due(machine);
 
-    if ((call & faults->failing_calls) == 0 || !one_in(faults->call_fails_one_in))
+    const bool may_file_fail =
+        faults->failing_files == NULL || (path != NULL && strstr(path, faults->failing_files));
+    if ((call & faults->failing_calls) == 0 || !may_file_fail || !one_in(faults->call_fails_one_in))
         return (struct fault_rule){.status = VARVE_OK};
     sim_trace("FAULT: %s of %s fails with %s", name_of_call(call), path != NULL ? path : "bytes",
               varve_status_name(faults->call_failure));

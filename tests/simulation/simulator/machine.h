@@ -12,7 +12,8 @@
 
 /* All zero in a healthy machine. */
 struct machine_faults {
-    unsigned failing_calls; /* a mask of enum fault_operation */
+    unsigned failing_calls;    /* a mask of enum fault_operation */
+    const char *failing_files; /* only those whose path contains this text; NULL: all */
     uint64_t call_fails_one_in;
     enum varve_status call_failure;
     uint64_t allocation_fails_one_in; /* also the start of a thread */
