@@ -163,10 +163,13 @@ static bool has_place(const struct connection *connection)
     return connection->place.amount > 0;
 }
 
-static bool take_place(struct event_loop *loop, struct connection *connection, const char *token)
+/* With `counts_refusal`, a failure is added to the token's refused requests. */
+static bool take_place(struct event_loop *loop, struct connection *connection, const char *token,
+                       bool counts_refusal)
 {
+    struct quota_waiter unused;
     return quota_take(&loop->service->quotas, RESOURCE_CONNECTIONS, token, &connection->place, 1,
-                      NULL);
+                      counts_refusal ? NULL : &unused);
 }
 
 static void leave_place(struct event_loop *loop, struct connection *connection)
@@ -219,7 +222,7 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
     /* An unauthenticated connection counts towards the limit only once it has shown a token. */
     bool is_admitted = !connection->shut;
     if (is_admitted && !connection->is_unauthenticated)
-        is_admitted = take_place(loop, connection, "");
+        is_admitted = take_place(loop, connection, "", /* counts_refusal */ true);
     meter_add(is_admitted ? &loop->meter.connections_accepted : &loop->meter.connections_refused,
               1);
     return is_admitted;
@@ -283,9 +286,10 @@ bool event_loop_identify(struct event_loop *loop, struct connection *connection,
     if (has_place(connection) && strcmp(connection->token.name, name) != 0)
         leave_place(loop, connection);
 
-    const bool has_room = take_place(loop, connection, name);
-    if (!has_room && !is_exempt) {
-        if (token != NULL) /* otherwise event_loop_add has counted it */
+    /* Without a token, event_loop_add has counted the refusal already. */
+    const bool counts_refusal = token != NULL && !is_exempt;
+    if (!take_place(loop, connection, name, counts_refusal) && !is_exempt) {
+        if (counts_refusal)
             meter_add(&loop->meter.connections_refused, 1);
         if (!connection->is_unauthenticated)
             event_loop_forget_token(loop, connection, loop->settings->config.header_timeout_ms);

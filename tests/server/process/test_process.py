@@ -530,6 +530,20 @@ class ConnectionLimit(ProcessCase):
             conn.close()
         self.wait_for_a_served_connection()
 
+    def test_a_connection_that_gets_503_counts_as_one_refused_request(self):
+        series = 'varve_token_requests_refused_total{token="",resource="connections"}'
+        served = [self.wait_for_a_served_connection() for _ in range(self.max_connections)]
+
+        def refused_count():
+            text = served[0].request("GET", "/metrics").body.decode()
+            return sum(int(line.split()[-1]) for line in text.splitlines() if series in line)
+
+        before = refused_count()
+
+        self.assertEqual(self.daemon.request("GET", "/kv/a").status, 503)
+
+        self.assertEqual(refused_count(), before + 1)
+
 
 class NoFileDescriptors(ProcessCase):
     args = ("--http-threads=1",)
