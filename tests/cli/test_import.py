@@ -354,12 +354,23 @@ class BadInput(ImportCase):
         for name, lines, code in (
             ("no last line", [item], VarveExit.OTHER_FAILURE),
             ("a lost item", [item, last | {"count": 2}], VarveExit.USAGE),
+            ("all items lost", [last], VarveExit.USAGE),
             ("a limit", [item, last | {"truncated": True}], VarveExit.USAGE),
         ):
             with self.subTest(name):
                 message = self.varve_stderr("import", given=json_lines(*lines), code=code)
 
                 self.assertIn("the export is incomplete", message)
+
+    def test_an_export_that_a_filter_has_spoiled_is_not_taken_for_other_records(self):
+        item, last = self.export_with_members()
+
+        for name, text in (
+            ("an unknown member", json_lines(item | {"plan": "free"}, last)),
+            ("jq without -c", json.dumps(item, indent=2).encode()),
+        ):
+            with self.subTest(name):
+                self.assertIn("an export needs one valid item on each line", self.refusal_of(text))
 
     def test_an_item_with_a_count_is_not_taken_for_the_last_line(self):
         lines = json_lines({"key": "a", "value": ""}, {"count": 1, "key": "b", "value": ""})

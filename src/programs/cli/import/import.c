@@ -98,6 +98,10 @@ static enum varve_status ask_for_key(struct import_pass *pass)
     const char *advice = "this is not an export, so choose the key with --key FIELD";
     if (pass->records.header.count == 2)
         advice = "use --csv for rows of key and value, or choose the key with --key FIELD";
+    /* --key would store the whole item of an export as the value. */
+    if (has_member(record, "key") && has_member(record, "value") && has_member(record, "revision"))
+        advice = "an export needs one valid item on each line, as from jq -c; "
+                 "for other records use --key FIELD";
     /* These two write base64, which --key and --value would not decode. */
     if (has_member(record, "kvs") || has_member(record, "create_revision") ||
         (has_member(record, "key") && has_member(record, "flags")))
@@ -157,8 +161,8 @@ static enum varve_status check_last_line(struct import_pass *pass, const struct 
     return VARVE_OK;
 }
 
-/* Returns whether `line` is the last line of an export that has had `items` lines so far. */
-static bool parse_last_line(struct varve_slice line, uint64_t items, struct item_end *ret_end)
+/* Returns whether `line` is the last line of an export. */
+static bool parse_last_line(struct varve_slice line, struct item_end *ret_end)
 {
     json_t *object = NULL;
     struct syntax_error error;
@@ -167,8 +171,8 @@ static bool parse_last_line(struct varve_slice line, uint64_t items, struct item
     bool is_last = item_read_end(object, ret_end);
 
     /* A filter such as jq adds members to this line as to any other. It is then recognized by
-     * "truncated", unless it counts items and follows none, as a page of /kv/range does. */
-    const bool may_be_edited = has_member(line, "truncated") && (items > 0 || ret_end->count == 0);
+     * "truncated". A page of /kv/range has that too, beside its items. */
+    const bool may_be_edited = has_member(line, "truncated") && !has_member(line, "items");
     for (void *at = json_object_iter(object); at != NULL; at = json_object_iter_next(object, at))
         is_last &= may_be_edited || batch_is_trailer_member(json_object_iter_key(at));
     json_decref(object);
@@ -181,7 +185,7 @@ static enum varve_status import_other_line(struct import_pass *pass, struct varv
                                            const struct body_refusal *refusal)
 {
     struct item_end end = {0};
-    if (parse_last_line(line, pass->items, &end))
+    if (parse_last_line(line, &end))
         return check_last_line(pass, &end);
 
     const bool is_json = scanner_find_error(line, /* depth */ 0) == NULL;
