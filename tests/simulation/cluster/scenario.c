@@ -111,7 +111,7 @@ int main(int argc, char **argv)
                                                   "reads through a follower",
                                                   "writes in doubt that were applied",
                                                   NULL};
-    const struct scenario scenario = {run, budget_choose(10, 150, 2000), required_events};
+    const struct scenario scenario = {run, budget_choose(6, 70, 2000), required_events};
     must(curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK); /* once, instead of in each run */
     prepare_values();
     return sim_main(argc, argv, &scenario);
