@@ -19,10 +19,14 @@ import pytest
 
 import harness
 
+pytest_plugins = ["forced_paths"]
+
 PROGRAMS = {
     "VARVE": "src/programs/varve",
     "VARVE_TOOL": "src/programs/varve-tool",
     "VARVED_NEXT": "tests/cluster/varved-next",
+    "VARVED_FORCED_NORMAL": "tests/server/forced/varved-forced-normal",
+    "VARVED_FORCED_TINY": "tests/server/forced/varved-forced-tiny",
     "COUNTERS": "tests/server/counters",
     "LOCKSTEP": "tests/server/lockstep",
     "CONTRACT_OF_ETCD": "tests/simulation/cluster/contract_of_etcd",

@@ -5,10 +5,10 @@
 #   tests/run.sh [gate|all|long] [PART...] [--list]
 #
 #   gate   What each commit must pass after the default suite: the lint, both compilers, the
-#          simulations, the fuzz targets, the crash tests, the tests in Python that are marked gate
-#          or lengthy, the installation and the guides. The sanitizers run the default suite, and
-#          all that it leaves out only for its length. What the machine lacks is a failure, so this
-#          needs root.
+#          simulation, the forced server, the fuzz targets, the crash tests, the tests in Python
+#          that are marked gate or lengthy, the installation and the guides. The sanitizers run
+#          the default suite, and all that it leaves out only for its length. What the machine lacks
+#          is a failure, so this needs root.
 #   all    All tests but the scripts of tests/slow, in several builds.
 #   long   The same, but tests with random cases run for hours, and from a new seed, which is
 #          printed. The other suites have fixed seeds.
@@ -270,6 +270,10 @@ part_gcc() {
     make_small
     select_python lengthy "lengthy and not full_only"
     run_tests gcc-lengthy build-gcc --suite lengthy --suite fuzz --suite python
+
+    # The part asan runs the forced server in its other mode.
+    select_python "" "quick and not full_only and not integration"
+    run_tests gcc-forced build-gcc --suite forced-normal
 }
 
 # clang's warnings, its check of the locks, and its static analyser; the part gcc has already built
@@ -313,6 +317,7 @@ part_asan() {
     make_small
     select_python "not integration" "quick and not full_only and not integration"
     suites="--no-suite mutants --no-suite smoke"
+    [ "$suite" != gate ] || suites="$suites --no-suite forced-normal" # the part gcc runs that
     # shellcheck disable=SC2086 # a list
     step asan-build build_sanitized build-asan address,undefined &&
         run_tests asan build-asan $suites

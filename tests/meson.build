@@ -1,9 +1,10 @@
 # Plain `meson test` runs the default suite: the tests in C with small budgets, and the tests in
-# Python that are marked as quick. It leaves the longest ones to the gate: the suites lengthy, fuzz
-# and simulation, and the marker lengthy. `meson test --setup full` runs all. Time limits only end a
-# hang. Those of the default suite also allow for a sandbox, which may be twenty times as slow.
+# Python that are marked as quick. It leaves the longest ones to the gate: the suites lengthy, fuzz,
+# simulation and forced, and the marker lengthy. `meson test --setup full` runs all. Time limits
+# only end a hang. Those of the default suite also allow for a sandbox, which may be twenty times as
+# slow.
 add_test_setup('quick', is_default: true,
-  exclude_suites: ['python', 'mutants', 'smoke', 'lengthy', 'fuzz', 'simulation'],
+  exclude_suites: ['python', 'mutants', 'smoke', 'lengthy', 'fuzz', 'simulation', 'forced'],
   env: {'VARVE_BUDGET': 'small'}, timeout_multiplier: 30)
 add_test_setup('full', exclude_suites: ['python-quick'], timeout_multiplier: 4)
 
@@ -71,6 +72,18 @@ test('python', pytest,
          '--durations=10'],
   workdir: meson.current_source_dir(), depends: all_python_needs, env: python_env,
   suite: ['python', 'concurrent'], is_parallel: false, priority: -1, timeout: 900)
+
+# The tests of requests run again on a server that takes its rare paths at random; see
+# server/forced/README.md. A file stays on one worker, so that it can be replayed.
+foreach mode, program : forced_exes
+  test('python-forced-' + mode, pytest,
+    args: ['--forced=' + mode, '-k', 'not races_timer', '--numprocesses=5', '--dist=loadfile',
+           '--max-worker-restart=0', 'server/forced', 'server/routes', 'server/http', 'server/resp',
+           'server/history/test_serializable.py', 'cluster/test_cluster_basics.py',
+           'cluster/test_replication.py::Three', 'cluster/test_forward.py::Forwarding'],
+    workdir: meson.current_source_dir(), depends: all_python_needs + [program], env: python_env,
+    suite: ['forced', 'forced-' + mode], is_parallel: false, priority: -1, timeout: 900)
+endforeach
 
 # Tests that race a timer run one at a time, so that no other test can make them lose.
 test('python-timers', pytest, args: ['-k', 'races_timer', '--durations=10'],

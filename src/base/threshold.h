@@ -1,6 +1,6 @@
 /*
- * base/threshold.h: constants that one build of the tests makes tiny, so that a short run reaches
- * the code beyond them. See tests/simulation/README.md.
+ * base/threshold.h: constants that some builds of the tests make tiny, so that a short run reaches
+ * the code beyond them. See the READMEs of tests/simulation and tests/server/forced.
  */
 #ifndef BASE_THRESHOLD_H
 #define BASE_THRESHOLD_H

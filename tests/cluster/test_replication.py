@@ -308,6 +308,7 @@ class Three(ClusterCase):
 
         self.assertEqual([answer for answer in answers if answer.status != 200], [])
 
+    @pytest.mark.unforced
     def test_each_read_passes_exactly_one_barrier(self):
         """Without a barrier, a node that is behind would return an outdated value. A second one
         would only cost time, so the commands of a pipeline or a transaction share theirs."""

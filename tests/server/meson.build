@@ -30,3 +30,5 @@ foreach name : ['loop', 'commit_wait', 'leave', 'prefetch', 'slowdown', 'work']
     # `leave` waits for most of a minute, so it starts before all others.
     env: test_env, timeout: 300, priority: name == 'leave' ? 4 : 1)
 endforeach
+
+subdir('forced')

@@ -36,6 +36,8 @@ import simulated_mutants
 Mutant = collections.namedtuple("Mutant", "name file original replacement test")
 MUTANTS = [Mutant(*row) for row in mutants.MUTANTS + simulated_mutants.MUTANTS]
 TOP = pathlib.Path(__file__).resolve().parents[2]
+# A test in Python may be followed by this option of pytest, and then runs that program.
+FORCED_OPTION, FORCED_PROGRAM = " --forced=normal", "tests/server/forced/varved-forced-normal"
 CLIENTS = "../api/clients"  # from src, like the file of a mutant
 # With its mutant, a test in C counts as hung after this multiple of its time without the mutant.
 HANG_FACTOR, HANG_SECONDS_MIN = 5, 60
@@ -164,13 +166,15 @@ def run_test(build, test, programs, timeout=None):
 
         environment |= {
             "VARVED": program("src/programs/varved"),
+            "VARVED_FORCED_NORMAL": program(FORCED_PROGRAM),
             "VARVE": program("src/programs/varve"),
             "VARVE_TOOL": program("src/programs/varve-tool"),
             "FAULTS": program("tests/support/c/faults.so"),
             "CLIENTS": str(programs.get(CLIENTS, TOP / "api/clients")),
         }
+        path, *options = test.split()
         return run(
-            ["sh", TOP / "tests/tools/pytest.sh", "--exitfirst", TOP / "tests" / test],
+            ["sh", TOP / "tests/tools/pytest.sh", "--exitfirst", TOP / "tests" / path, *options],
             folder,
             env=environment,
         )
@@ -191,6 +195,8 @@ def program_with(mutant, test):
     """The path in the build of the program that gets the mutant."""
     if not is_in_python(test):
         return "tests/" + test
+    if test.endswith(FORCED_OPTION):
+        return FORCED_PROGRAM
     if mutant.name.startswith("tool-"):
         return "src/programs/varve-tool"
     if mutant.file.startswith(("programs/cli/", "client/")):

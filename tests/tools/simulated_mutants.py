@@ -1,4 +1,4 @@
-"""The mutants that the simulation must catch. mutants.py explains the rows."""
+"""The mutants for the simulation and the forced server. mutants.py explains the rows."""
 
 ENGINE = "simulation/engine/simulate_engine"
 TINY_ENGINE = "simulation/engine/simulate_engine_tiny"
@@ -22,6 +22,17 @@ MUTANTS = [
      "feed->is_queued = false; if (more)", TINY_ENGINE),
     ("hazard-not-checked-again", "engine/table/hazard_pointers.c",
      "if (atomic_load(&object->hint) != hint) {", "if (false) {", TINY_ENGINE),
+    ("queue-waits-for-a-failing-flush", "engine/jobs/jobs.c",
+     "request->segment_id = 0;", "continue;", "engine/test_faults_full_disk_callers"),
     ("node-reads-through-the-leader", "cluster/replication/read_barrier.c",
      "return !member->is_leader && list->count", "return list->count", CLUSTER),
+    ("batch-frees-its-operations-early", "service/routes/batch.c",
+     "        return set_batch_problem(exchange, status);\n    return VARVE_OK;\n}\n\n/* Responds",
+     "return set_batch_problem(exchange, status);"
+     "if (transaction->conditions.size == 0 && !work_is_rerun(&exchange->work))"
+     "batch_ops_deinit(&batch->ops); return VARVE_OK; } /*",
+     "server/routes/test_batch.py --forced=normal"),
+    ("blocked-pipeline-does-not-queue", "service/resp/resp.c",
+     "if (!session->is_readable || !work_is_denied(&session->work))", "if (true)",
+     "server/resp/test_resp_framing.py --forced=normal"),
 ]

@@ -7,6 +7,8 @@ import re
 import socket
 import time
 
+import pytest
+
 from constants import KIB, MIB, UNCHARGED_BYTES
 from exit_status import VarvedExit
 from harness import CHUNKED, RAW, Daemon, ProcessCase, b64, free_port, run_varved
@@ -155,6 +157,7 @@ class BodyBudget(ProcessCase):
     def wait_for_body_bytes(self, size):
         self.daemon.until(lambda: server_stats(self.daemon)["body_bytes_in_flight"] >= size)
 
+    @pytest.mark.normal_limits
     def test_large_bodies_wait_while_the_budget_is_used_up_but_small_ones_do_not(self):
         # Two uploads of 1 MB stall. Once a body is over 64 KiB, its whole length is charged, so
         # they leave less than 100,000 bytes of the budget of 2 MiB.
@@ -201,6 +204,7 @@ class BodyBudget(ProcessCase):
         switches.clear()
         self.assertEqual(late.request("PUT", "/kv/late", body, RAW).status, 200)
 
+    @pytest.mark.normal_limits
     def test_bodies_that_are_announced_but_hardly_sent_use_no_budget(self):
         """Otherwise a few headers could block all uploads. Here they announce 8 MB, and the budget
         is 2 MiB."""
@@ -277,6 +281,7 @@ class ResponseBudget(ProcessCase):
         self.assertEqual(len(self.get("big")), self.big_bytes)
         self.wait_until_budget_is_free()
 
+    @pytest.mark.normal_limits
     def test_one_response_may_exceed_the_budget_and_then_only_other_large_ones_wait(self):
         """The budget is 1 KiB, and the value 16 MiB."""
         as_base64 = self.big_bytes // 3 * 4

@@ -110,6 +110,7 @@ class SlowReaders(unittest.TestCase):
         growth = (memory_mib(self.daemon, "RssAnon") - before_mib) * MIB
         self.assertLess(growth - self.response_memory(), clients * 2 * len(VALUE))
 
+    @pytest.mark.normal_limits
     def test_streams_wait_for_memory_and_continue_when_downloads_go_away(self):
         """The memory for responses has room for two of the stored values."""
         self.start()

@@ -281,6 +281,7 @@ class PipelineWithoutMemory(QueueCase):
         sent.result()
         self.assert_replies(conn, [bytes(MIB)] * gets + ["OK"] * sets)
 
+    @pytest.mark.normal_limits
     def test_it_leaves_the_queue_when_its_client_reads_after_all(self):
         self.hold_memory_for_bodies()
 

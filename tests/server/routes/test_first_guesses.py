@@ -138,6 +138,7 @@ class LineFeeds(RouteCase):
         for request in requests:
             self.assertEqual(self.request(*request).body[-2:], b"}\n", request)
 
+    @pytest.mark.normal_limits
     def test_head_counts_the_line_feed_in_its_content_length(self):
         self.put(self.key("k"), b"v")
         same_id = [("X-Request-Id", "x")]  # the body of an error contains the id

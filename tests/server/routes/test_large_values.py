@@ -5,8 +5,12 @@ import json
 import random
 import unittest
 
+import pytest
+
 from harness import ACCEPT_NDJSON, RAW, Daemon, b64, free_port
 from resp import Resp
+
+pytestmark = pytest.mark.unforced  # a request that restarts reads its value again
 
 VALUE_BYTES = 300000
 KEYS = ["cache/%d" % number for number in range(5)]

@@ -137,6 +137,7 @@ class HeadBesideGet(RouteCase):
             self.assertEqual(head.header(name), get.header(name), (target, name))
         self.assertTrue(head.header("X-Request-Id"))
 
+    @pytest.mark.normal_limits
     def test_head_matches_get_for_each_way_to_read_a_key(self):
         self.put(self.key(), b"\xff" * 1000)
 
@@ -153,6 +154,7 @@ class HeadBesideGet(RouteCase):
         self.assert_head_matches_get(self.kv_path())
         self.assert_head_matches_get(self.kv_path() + "?raw")
 
+    @pytest.mark.normal_limits
     def test_head_has_the_exact_length_of_get_or_for_a_long_text_none(self):
         """The length of text in JSON depends on its escapes, and a long one is not encoded just to
         measure it. An expiry adds members, and base64 pads by the size modulo 3."""

@@ -423,7 +423,8 @@ class StreamOfMany(ScanCase):
     def assert_scans_hold_nothing(self):
         self.wait_until_no_scan_runs()
         self.assertEqual(self.metric("varve_iterators"), 0)
-        self.assertEqual(self.metric("varve_http_response_bytes_in_flight"), 0)
+        # With tiny limits, the previous response of /metrics may still be charged.
+        until(lambda: self.metric("varve_http_response_bytes_in_flight") == 0)
 
     def tearDown(self):
         if self.daemon.alive():

@@ -56,6 +56,8 @@ BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/support/c/budget.h
 SEED = int(os.environ.get("VARVE_SEED") or 1)
 # Whether no other test runs beside this one. conftest.py sets it from the marker races_timer.
 RUNS_ALONE = True
+# What a Daemon runs instead of VARVED, or None. It is set by pytest's option --forced.
+FORCED_PROGRAM = None
 # Whether pytest is importing the files of the tests. conftest.py sets it.
 IS_COLLECTING = False
 
@@ -460,7 +462,7 @@ class Daemon:
         command = [] if streams else ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"]
         command += [
             *self.launcher,
-            self.program or varved_path(),
+            self.program or FORCED_PROGRAM or varved_path(),
             "--listen",
             "%s:%d" % (self.host, self.port),
             "--data-dir",
