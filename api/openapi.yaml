@@ -1019,8 +1019,10 @@ paths:
         With `wait`, the request is a long poll that returns one JSON document. The server responds
         as soon as there is a change. It responds without changes when `wait` has passed, or when it
         begins to shut down; a later poll that would wait gets a 503. The response has all changes
-        up to the store's revision, unless it stops after the commit that reaches `limit` or 4 MiB.
-        Send the next request with `since=HISTORY.REVISION` from the response.
+        up to its `revision`, and more may follow. It stops after the commit that reaches `limit` or
+        4 MiB, or after an earlier one, for example if the server is short of memory. So to catch
+        up, repeat the request until a response has no changes. Send the next request with
+        `since=HISTORY.REVISION` from the response.
 
         Watchers and waiting reads together may use three quarters of `max_connections`; further
         ones get a 503. If there are several tokens, each may use half of that.

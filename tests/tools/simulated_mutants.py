@@ -34,5 +34,5 @@ MUTANTS = [
      "server/routes/test_batch.py --forced=normal"),
     ("blocked-pipeline-does-not-queue", "service/resp/resp.c",
      "if (!session->is_readable || !work_is_denied(&session->work))", "if (true)",
-     "server/resp/test_resp_framing.py --forced=normal"),
+     "server/resp/test_resp_limits.py::PipelineWithoutMemory"),
 ]

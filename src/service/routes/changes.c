@@ -272,7 +272,8 @@ static enum exchange_outcome continue_poll(struct exchange *exchange, enum varve
     if (status == VARVE_PAUSED && !is_cut_short)
         return exchange_scan(exchange, run_collect, continue_poll);
 
-    /* Whole commits are sent even if a failure has followed them. The next poll meets it again. */
+    /* Whole commits are sent even if a failure has followed them. The next poll meets it again. Nor
+     * do they wait for memory: polls that hold some while they wait for more could deadlock. */
     if (is_between_commits && subscriber->lines > 0)
         return respond_poll(exchange);
 

@@ -34,7 +34,7 @@ SLOW_SYNC_RATE = ALWAYS // 5  # such a sync takes 100 ms, far less than replay.L
 DISK_BYTES = 256 * MIB
 FREE_BYTES = 16 * MIB  # the smallest disk on which the store promises that deletes continue
 BALLAST_SIZES = (MIB // 8, MIB // 256)  # the small values take what the large ones leave
-CHANGES_PER_PAGE = 1000  # a long poll of the feed stops after so many
+CHANGES_PER_PAGE = 1000  # a long poll of the feed stops after so many, or earlier
 VIOLATIONS_SHOWN = 3
 # The errors that each fault may cause. "closed" is a connection that ends without a response.
 ERRORS = {
@@ -88,7 +88,8 @@ class Round:
             self.restart()
         self.wait_until_healthy()
         last = self.read_all_keys()
-        self.follow_changes()
+        while self.follow_changes():  # only a poll without changes shows that none is left
+            pass
         # A recovery skips revisions, but the contents must be those after the last commit.
         last.revision = self.changes[-1]["revision"] if self.changes else first.revision
 
@@ -121,6 +122,7 @@ class Round:
             return Client(conn, SEED, self.latest).send_batch(READ_ALL)
 
     def follow_changes(self):
+        """Reads the feed up to its first page that is not full. Returns that page's changes."""
         while True:
             target = "/changes?prefix=hot/&wait=0&encoding=utf8&since=%s.%d"
             answer = self.daemon.request("GET", target % (self.history, self.position))
@@ -131,7 +133,7 @@ class Round:
             self.changes += page["changes"]
             self.position = page["revision"]
             if len(page["changes"]) < CHANGES_PER_PAGE:
-                return
+                return page["changes"]
 
     def commits(self):
         groups = itertools.groupby(self.changes, lambda c: (c["revision"], c["time_ms"]))

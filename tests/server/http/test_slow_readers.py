@@ -132,6 +132,24 @@ class SlowReaders(unittest.TestCase):
             list(pool.map(self.assert_gets_both_values, streams))
         self.daemon.until(lambda: self.response_memory() == 0)
 
+    def test_a_long_poll_that_lacks_memory_ends_early_and_the_next_ones_have_the_rest(self):
+        self.start()
+        keys = ["small/%03d" % number for number in range(600)]  # 3.2 MB in base64: one response
+        with self.daemon.connect() as conn:
+            position = conn.request("GET", "/changes?wait=0").json()["revision"]
+            for key in keys:
+                conn.request("PUT", "/raw/%s?sync=false" % key, bytes(4000))
+        self.stall_two_downloads()
+
+        pages = []
+        while not pages or pages[-1]:
+            page = self.daemon.request("GET", "/changes?wait=0&since=%d" % position).json()
+            pages.append([change["key"] for change in page["changes"]])
+            position = page["revision"]
+
+        self.assertLess(len(pages[0]), len(keys))
+        self.assertEqual(sum(pages, []), keys)
+
     def test_the_value_of_a_stalled_stream_counts_until_its_client_leaves(self):
         self.start()
 
