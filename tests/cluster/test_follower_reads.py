@@ -5,7 +5,6 @@ either an entry in the log, or a cheaper question to a follower of etcd. See "Re
 src/cluster/replication/README.md.
 """
 
-import concurrent.futures
 import time
 import unittest
 
@@ -13,12 +12,10 @@ import pytest
 
 from cluster import LONG_TIMEOUTS, open_site
 from harness import ACCEPT_NDJSON, until
-from nemesis import ALWAYS
 from workload import try_request
 
 pytestmark = pytest.mark.concurrent
 
-MEMTABLE_ENTRIES = 1000
 LONG_READ_KEYS = 9000  # more than an event loop reads in one step
 PTTL_NO_SUCH_KEY = -2
 
@@ -41,7 +38,7 @@ def reads_without_log_entry(node, read=None):
 class Three(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.group = open_site(cls).group("r", memtable_entries=MEMTABLE_ENTRIES, **LONG_TIMEOUTS)
+        cls.group = open_site(cls).group("r", **LONG_TIMEOUTS)
         cls.group.start()
         cls.addClassCleanup(cls.group.stop)
 
@@ -119,28 +116,6 @@ class Three(unittest.TestCase):
         time.sleep(waited_ms / 1000)
 
         self.assertLessEqual(self.resp.call("pttl", "k/1"), ttl_ms - waited_ms + rounding_ms)
-
-    def test_a_read_waits_for_a_node_that_is_behind(self):
-        # The node cannot flush. So it stops applying the log when all its memtables are full, and
-        # misses the write of k/1.
-        self.addCleanup(self.node.switches.clear)
-        self.node.switches.set("sync_hangs", ALWAYS)
-        one_memtable = {
-            "ops": [
-                {"op": "put", "key": "filler/%d" % i, "value": ""} for i in range(MEMTABLE_ENTRIES)
-            ]
-        }
-        for _ in range(12):  # more memtables than a store keeps
-            self.assertEqual(self.other.request("POST", "/kv/batch", one_memtable).status, 200)
-        self.assertEqual(self.other.request("PUT", "/raw/k/1", b"new").status, 200)
-        self.assertEqual(self.conn.request("GET", "/raw/k/1?consistency=stale").status, 404)
-
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            answer = pool.submit(self.conn.request, "GET", "/raw/k/1")
-            concurrent.futures.wait([answer], timeout=1)  # a wrong response would come at once
-            self.node.switches.clear()
-
-            self.assertEqual(answer.result().body, b"new")
 
     @pytest.mark.races_timer
     def test_an_idle_cluster_writes_about_one_entry_a_second(self):

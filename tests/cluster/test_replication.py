@@ -374,18 +374,6 @@ class Three(ClusterCase):
         self.assertEqual(self.etcd.revisions("parts/a/"), [])
         self.assertEqual(self.etcd.revisions("parts/b/"), [])
 
-    def test_a_starting_node_fences_all_channels_of_its_previous_process(self):
-        """A node sends entries in eight channels, each on the condition that the channel's key in
-        etcd is unchanged. A start rewrites them all, so that no late entry of the old process takes
-        effect. Channel 0 uses the node's record, and the other seven have keys under lanes/."""
-        self.c.stop()
-        stopped_at = self.etcd_revision()
-
-        self.c.start()
-
-        are_rewritten = [revision > stopped_at for revision in self.etcd.revisions("lanes/c/")]
-        self.assertEqual(are_rewritten, [True] * 7)
-
     def test_the_name_of_a_node_in_a_path_is_percent_decoded(self):
         self.a.until(lambda: self.a.request("GET", "/cluster").json()["nodes"])
 

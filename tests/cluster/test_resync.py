@@ -20,28 +20,6 @@ from nemesis import ALWAYS
 pytestmark = pytest.mark.concurrent
 
 
-@pytest.mark.races_timer
-class Trimmed(ClusterCase):
-    def test_a_node_that_has_missed_trimmed_entries_fetches_the_store_of_a_peer(self):
-        # The others keep the log for c until it has been silent for their timeout.
-        a, b = (self.add_node(name, etcd_keep_bytes="64KiB", cluster_timeout="2s") for name in "ab")
-        c = self.add_node("c", etcd_keep_bytes="64KiB")
-        self.group.start()
-        self.put(c, "k")  # otherwise its record may say that it catches up, and the log is kept
-        c.stop()
-        stopped_at = self.etcd_revision()
-        value = random.randbytes(100 * KIB)  # exceeds etcd_keep_bytes, so the log gets trimmed
-        a.until(lambda: a.request("PUT", "/kv/late", value, RAW).status == 200)
-        a.until(lambda: a.cluster_stats()["trims"] + b.cluster_stats()["trims"] > 0)
-        a.until(lambda: self.is_trimmed_from_etcd(stopped_at))
-
-        c.start()
-
-        self.assertEqual(c.request("GET", "/kv/late?raw").body, value)
-        self.assertIn("discards its store", c.log())
-        self.group.stop()
-
-
 @unittest.skipIf(BUDGET == "small", "it waits for trimming")
 class SlowCheckpoint(ClusterCase):
     def test_a_peer_makes_one_checkpoint_at_a_time(self):

@@ -456,9 +456,6 @@ MUTANTS = [
      "push(channel_is_awaited(queue->channels) ? &queue->channels->barriers "
      ": &queue->barriers, request);",
      "unit/cluster/test_cluster_proposal_queue"),
-    ("node-reads-before-it-has-applied", "cluster/replication/read_barrier.c",
-     "while (cluster->mu.applied.last_version < version)", "while (false)",
-     "cluster/test_follower_reads.py::Three::test_a_read_waits_for_a_node_that_is_behind"),
     ("node-overlooks-a-fourth-voter", "cluster/replication/read_barrier.c",
      "non_write_entries <= thread->non_write_entries ?", "true ?",
      "cluster/test_follower_reads.py::Growing"),
@@ -665,11 +662,6 @@ MUTANTS = [
      "test_tokens_that_are_created_at_once_all_work_although_a_node_is_killed"),
     ("node-evicts-by-its-own-rules", "service/eviction/evictor.c", "text = agreed;", "",
      "cluster/test_cluster_tokens.py::Differing"),
-    ("node-claims-only-one-lane", "cluster/etcd/replicated_log.c",
-     "channel_index = 1; channel_index < REPLICATED_LOG_PROPOSAL_CHANNELS;",
-     "channel_index = 1; false;",
-     "cluster/test_replication.py::Three::"
-     "test_a_starting_node_fences_all_channels_of_its_previous_process"),
     ("member-creates-while-a-host-is-silent", "cluster/supervision/members.c",
      "host < hosts->at + hosts->count; host++) {\n        struct host_answer answer;",
      "host < hosts->at; host++) {\n        struct host_answer answer;",

@@ -26,6 +26,11 @@ MUTANTS = [
      "request->segment_id = 0;", "continue;", "engine/test_faults_full_disk_callers"),
     ("node-reads-through-the-leader", "cluster/replication/read_barrier.c",
      "return !member->is_leader && list->count", "return list->count", CLUSTER),
+    ("node-reads-before-it-has-applied", "cluster/replication/read_barrier.c",
+     "while (cluster->mu.applied.last_version < version)", "while (false)", CLUSTER),
+    ("node-claims-only-one-lane", "cluster/etcd/replicated_log.c",
+     "channel_index = 1; channel_index < REPLICATED_LOG_PROPOSAL_CHANNELS;",
+     "channel_index = 1; false;", CLUSTER),
     ("batch-frees-its-operations-early", "service/routes/batch.c",
      "        return set_batch_problem(exchange, status);\n    return VARVE_OK;\n}\n\n/* Responds",
      "return set_batch_problem(exchange, status);"
