@@ -544,6 +544,7 @@ class EndOfAWait(QuotaCase):
         conn.read_until(b"\r\n")
         return conn
 
+    @pytest.mark.unforced  # the request may be denied something else after its wait
     def test_after_request_timeout_both_ports_refuse_with_the_name_of_the_limit(self):
         self.start_with_room_for_one_response()
         self.daemon.stop()  # so short a timeout could have ended the upload of the value

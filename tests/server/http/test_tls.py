@@ -314,6 +314,7 @@ class EndlessHandshake(BothPortsCase):
 class HandshakeDeadline(BothPortsCase):
     env = {"VARVE_HEADER_TIMEOUT": "2s"}
 
+    @pytest.mark.normal_limits
     def test_a_missing_or_incomplete_hello_is_closed_after_header_timeout_on_both_ports(self):
         resp = self.enterContext(Connection(self.resp_port))
         resp.send(self.client_hello()[:20])

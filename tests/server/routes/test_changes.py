@@ -318,6 +318,7 @@ class Forms(FeedCase):
         )
 
     @pytest.mark.full_only
+    @pytest.mark.unforced  # a poll that is denied memory ends earlier
     def test_a_long_poll_ends_with_the_whole_commit_that_reaches_its_limit_or_4_mib(self):
         self.start_daemon()
         self.poll("")  # before the first subscriber, a flush would discard the changes
