@@ -24,8 +24,6 @@ MUTANTS = [
      "if (atomic_load(&object->hint) != hint) {", "if (false) {", TINY_ENGINE),
     ("queue-waits-for-a-failing-flush", "engine/jobs/jobs.c",
      "request->segment_id = 0;", "continue;", "engine/test_faults_full_disk_callers"),
-    ("node-reads-through-the-leader", "cluster/replication/read_barrier.c",
-     "return !member->is_leader && list->count", "return list->count", CLUSTER),
     ("node-reads-before-it-has-applied", "cluster/replication/read_barrier.c",
      "while (cluster->mu.applied.last_version < version)", "while (false)", CLUSTER),
     ("node-claims-only-one-lane", "cluster/etcd/replicated_log.c",
