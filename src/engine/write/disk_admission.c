@@ -157,6 +157,12 @@ enum varve_status disk_admission_extend_segment_locked(struct disk_admission *ad
     const uint64_t written_until = wal->writer.written_until;
     const uint64_t until = wal->writer.offset + frame_bytes(size);
 
+    /* A new segment may have enough blocks for its limit already, and then never grows. So check
+     * here whether the disk has become larger since that limit was set. */
+    if (wal->writer.offset == WAL_HEADER_BLOCK_BYTES)
+        wal->max_bytes =
+            max_u64(wal->max_bytes, SEGMENT_TABLES * core_space(wal->core).max_table_bytes);
+
     /* Do not try to grow on a disk that is known to be full. But the file's last block may have
      * room that is not reported as free. */
     const uint64_t allocated =

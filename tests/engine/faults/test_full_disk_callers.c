@@ -209,3 +209,32 @@ TEST(discard_does_not_wait_behind_a_compaction_whose_flush_fails)
     rig_expect_value(f.db, "a", "1");
     fixture_deinit(&f);
 }
+
+static void put_a_mib_and_run_jobs(struct fixture *f)
+{
+    for (unsigned i = 0; i < MIB(1) / VALUE_BYTES; i++) {
+        ck_ok(put_numbered_key(f, i % CALLER_KEYS, VARVE_SYNC_ON, &f->model));
+        rig_run_jobs(f->db);
+    }
+}
+
+/* On a small disk, WAL segments end early. A recycled one has its blocks from the start, so the
+ * store must not rely on their growth to notice that the disk is larger now. */
+TEST(memtables_get_their_full_size_again_after_the_disk_was_enlarged)
+{
+    struct fixture f;
+    fixture_prepare(&f);
+    f.options.memtable_bytes = MIB(4);
+    f.options.memtable_entries = MIB(4) / VALUE_BYTES;
+    f.options.wal_segments_spare = 2;
+    crash_env_set_capacity(f.crash, MIB(8)); /* its segments end at a 32nd of that */
+    fixture_open(&f);
+    put_a_mib_and_run_jobs(&f);
+    const uint64_t flushes = rig_stats(f.db).flushes;
+
+    crash_env_set_capacity(f.crash, UNLIMITED_CAPACITY);
+    put_a_mib_and_run_jobs(&f);
+
+    ck_assert_uint_le(rig_stats(f.db).flushes, flushes + 1); /* that of the active memtable */
+    fixture_deinit(&f);
+}
