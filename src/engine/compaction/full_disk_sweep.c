@@ -322,9 +322,18 @@ static enum varve_status tables_list(struct sweep *sweep, struct buf *ids)
     return status;
 }
 
+/* True if writes wait for a compaction of level 0 that would fit on the disk. That happens if a
+ * sweep begins just after the space has come back. */
+static bool writes_need_the_worker(struct sweep *sweep)
+{
+    const struct core *core = sweep->core;
+    return atomic_load(&core->gauges.level0_runs) >= core->options.level0_stop &&
+           !atomic_load(&sweep->is_over_quota) && !core_space(core).is_crowded;
+}
+
 /* Makes one pass over all tables, and rewrites those that have enough garbage, until `goal_bytes`
  * are freed. A `thorough` pass rewrites a table for any gain. Records the outcome in `sweep->last`.
- * Returns true if it has ended early because something else has freed that much space. */
+ * Returns true if it has ended early because the disk has room again. */
 static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
 {
     struct core *core = sweep->core;
@@ -348,6 +357,7 @@ static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
          * level 0 and stall. */
         others_freed_enough = left_of(reserve_available_bytes(sweep->reserve), bytes_at_start) >=
                               pass->freed_bytes + goal_bytes;
+        others_freed_enough |= writes_need_the_worker(sweep);
         if (others_freed_enough)
             break;
         if (!core_is_closing(core) && core_state(core) != VARVE_STATE_READ_ONLY)

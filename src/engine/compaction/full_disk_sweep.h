@@ -22,6 +22,8 @@ struct sweep {
     struct background *background;
     atomic_bool busy;           /* a sweep is running; only that sweep uses `last` */
     _Atomic uint64_t successes; /* the number of sweeps that have replaced a table */
+    /* The last automatic compaction has lacked space that the disk reported, as under a quota. */
+    atomic_bool is_over_quota;
     /* The last pass over all tables. If it freed nothing, the next waits until these change. */
     struct sweep_pass {
         bool replaced_nothing;

@@ -206,6 +206,40 @@ TEST(sweep_stops_early_when_somebody_else_has_made_room)
     fixture_deinit(&f);
 }
 
+static const struct stopped_writes {
+    const char *name;
+    bool has_quota, sweeps;
+} stopped_writes[] = {{"the compaction fits", false, false},
+                      {"a quota has failed the compaction", true, true}};
+
+/* A sweep may begin just after the space has come back. It has the worker that the compaction of
+ * level 0 needs, and writes wait for that. */
+TEST_EACH(sweep_yields_to_a_compaction_for_which_writes_wait, row, stopped_writes)
+{
+    const unsigned tables = 4; /* of one entry each, and all but the newest are garbage */
+    struct fixture f;
+    fixture_prepare(&f);
+    fixture_add_faults(&f);
+    f.options.level0_trigger = 2 * tables;
+    fixture_open(&f);
+    for (unsigned i = 0; i < tables; i++) {
+        rig_put(f.db, "shared", LONG_VALUE, VARVE_SYNC_OFF);
+        rig_flush(f.db);
+    }
+    f.db->core.options.level0_trigger = f.db->core.options.level0_stop = tables;
+    if (row->has_quota) { /* the disk reports space, but the next table cannot be written */
+        fault_env_set_rule(f.fault, &(struct fault_rule){FAULT_WRITE, "*.sst*", .nth_call = 1,
+                                                         .status = VARVE_NO_SPACE});
+        background_schedule_compaction(&f.db->background);
+        while (background_failure(&f.db->background, /* level0 */ true) == VARVE_OK)
+            ck_assert(thread_pool_step(f.db->core.pool));
+    }
+
+    ck_assert(sweep_frees_space(&f) == row->sweeps);
+
+    fixture_deinit(&f);
+}
+
 /* After a failed sweep, the next one usually pauses. But when the reserve file is nearly used up,
  * clients' deletes wait for that sweep. If it paused, they would conclude that nothing can be
  * freed, and use up the space that it needs. */
