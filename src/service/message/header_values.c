@@ -217,7 +217,7 @@ static enum varve_status check_charset(struct varve_slice parameters, struct pro
         if (parameter_is(part, "charset", &charset) &&
             !header_value_is_among(charset, "utf-8, utf8, us-ascii, ascii"))
             return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,
-                               "this body is read as JSON, which must be in UTF-8");
+                               "this body is read as application/json, which must be in UTF-8");
     }
     return VARVE_OK;
 }
