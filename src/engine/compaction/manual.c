@@ -74,7 +74,18 @@ static bool manual_can_absorb(const struct manual_compaction *queued,
            varve_slice_compare(buf_slice(&queued->end), buf_slice(&request->end)) == 0;
 }
 
-/* Appends `request` to the queue, or extends a request for the same range that has not begun yet.
+/* Returns the link at which a discard enters the queue. It needs no flush, so it goes before the
+ * compactions that have not begun: their flush may fail for as long as the disk is full. */
+static struct manual_compaction **discard_place_locked(struct background *background)
+    REQUIRES(background->mu.lock)
+{
+    struct manual_compaction **link = &background->mu.manual;
+    while (*link != NULL && ((*link)->begun || (*link)->discard_damaged))
+        link = &(*link)->next;
+    return link;
+}
+
+/* Adds `request` to the queue, or extends a request for the same range that has not begun yet.
  * Returns the queued request with a reference for the caller. VARVE_BUSY: the queue is full. */
 static enum varve_status manual_queue_locked(struct background *background,
                                              struct manual_compaction *request,
@@ -94,35 +105,15 @@ static enum varve_status manual_queue_locked(struct background *background,
     } else {
         if (count >= MANUAL_MAX)
             return status_raise(VARVE_BUSY);
+        if (request->discard_damaged)
+            link = discard_place_locked(background);
         request->references++; /* the queue's */
+        request->next = *link;
         *link = request;
     }
     (*link)->references++; /* the caller's */
     *ret_queued = *link;
     return VARVE_OK;
-}
-
-/* Blocks until the queued request is done, and returns its result. Gives up if the store is
- * interrupted or becomes read-only. */
-static enum varve_status manual_wait(const struct manual *manual,
-                                     const struct manual_compaction *request)
-{
-    struct background *background = manual->background;
-    uint64_t seen = 0;
-    for (;;) {
-        mutex_lock(&background->mu.lock);
-        bool done = request->done;
-        enum varve_status status = request->status;
-        mutex_unlock(&background->mu.lock);
-        if (done)
-            return status;
-
-        RETURN_UNLESS_OK(core_check_interrupted(manual->core));
-        if (core_state(manual->core) == VARVE_STATE_READ_ONLY)
-            return status_raise(VARVE_READ_ONLY);
-        if (!background_wait(manual->background, &seen, WAIT_CHECK_MS))
-            return status_raise(VARVE_BUSY); /* a store without threads has no job to run */
-    }
 }
 
 /* Sets *ret_done to whether all segments up to `segment_id` have been flushed. Returns an error if
@@ -144,6 +135,32 @@ static enum varve_status flush_check(const struct manual *manual, uint64_t segme
         status = VARVE_CANCELLED;
     mutex_unlock(&manual->background->mu.lock);
     return trying ? VARVE_OK : status;
+}
+
+/* Blocks until the queued request is done, and returns its result. Gives up if the store is
+ * interrupted or becomes read-only, or if the queue waits for a flush that has failed. */
+static enum varve_status manual_wait(const struct manual *manual,
+                                     const struct manual_compaction *request)
+{
+    struct background *background = manual->background;
+    uint64_t seen = 0;
+    for (;;) {
+        mutex_lock(&background->mu.lock);
+        bool done = request->done;
+        enum varve_status status = request->status;
+        const uint64_t awaited_segment_id = done ? 0 : background->mu.manual->segment_id;
+        mutex_unlock(&background->mu.lock);
+        if (done)
+            return status;
+
+        bool is_flushed = false;
+        RETURN_UNLESS_OK(flush_check(manual, awaited_segment_id, &is_flushed));
+        RETURN_UNLESS_OK(core_check_interrupted(manual->core));
+        if (core_state(manual->core) == VARVE_STATE_READ_ONLY)
+            return status_raise(VARVE_READ_ONLY);
+        if (!background_wait(manual->background, &seen, WAIT_CHECK_MS))
+            return status_raise(VARVE_BUSY); /* a store without threads has no job to run */
+    }
 }
 
 enum varve_status manual_flush_begin(const struct manual *manual, uint64_t *ret_segment_id)
