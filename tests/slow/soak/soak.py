@@ -29,11 +29,7 @@ CYCLE_S = sum(PHASE_SECONDS.values())
 SAMPLE_EVERY_S = 5
 SETTINGS = {"cache": "builds/ 100MiB"}
 LAST_KEY = "the-end"  # tells the subscriber to stop
-
-
-def checksums(place):
-    """{key: checksum of its value} of a node or a directory."""
-    return {key.decode(): zlib.crc32(item[0]) for key, item in export(place).items()}
+LAST_SESSIONS = 100
 
 
 class Soak(StoreCase):
@@ -181,7 +177,8 @@ class Soak(StoreCase):
             "changes": sum(map(disk_bytes, self.folder.glob("*/changes"))),
             "bucket requests": len(self.bucket_requests),
         }
-        owners["subscriber"] = {"live": sum(copy.size for copy in self.subscriber.live().values())}
+        copies = self.subscriber.live_at(time.time())
+        owners["subscriber"] = {"live": sum(copy.size for copy in copies.values())}
 
         figures = collections.defaultdict(dict)
         for owner, values in owners.items():
@@ -203,6 +200,8 @@ class Soak(StoreCase):
         """From the clients to the subscriber, and from there to the bucket and each node's disk."""
         for client in (self.locks, self.queue, self.records):
             client.check(self.connections)
+        for _ in range(LAST_SESSIONS):  # all earlier ones have expired in the idle phase
+            self.sessions.begin(self.connections)
         revision = self.connections.db.put(LAST_KEY, "")
         self.following.result(harness.WAIT_TIMEOUT_S)
         acknowledged = {
@@ -213,11 +212,10 @@ class Soak(StoreCase):
             "builds": self.cache.written,
         }
         self.assertEqual({name: self.subscriber.puts[name] for name in acknowledged}, acknowledged)
-        expected = {key: copy.checksum for key, copy in self.subscriber.live().items()}
 
         self.sender.until(lambda: self.can_restore(revision))
         self.run_tool("restore", self.dir / "restored")
-        self.assertTrue(checksums(self.dir / "restored") == expected, "the bucket differs")
+        self.compare_with_subscriber(self.dir / "restored", "the bucket")
 
         for node in self.nodes:
             node.machine.kill()
@@ -225,5 +223,20 @@ class Soak(StoreCase):
             node.start(wait=False)
         for node in self.nodes:
             node.wait_ready()
-            self.assertTrue(checksums(node) == expected, node.machine.name + " differs")
+            self.compare_with_subscriber(node, node.machine.name)
         print(f"{sum(acknowledged.values()):,} acknowledged puts: {acknowledged}")
+
+    def compare_with_subscriber(self, place, name):
+        """Asserts that a node or a directory has what the subscriber has. Sessions expire during
+        the export, so both sides keep only the keys that are still live at one moment after it."""
+        content = export(place)
+        moment = time.time() + Sessions.CLOCK_ERROR_S
+        found = {
+            (key.decode(), zlib.crc32(value))
+            for key, (value, _, expires_at_ms) in content.items()
+            if not expires_at_ms or expires_at_ms / 1000 > moment
+        }
+        expected = {(key, copy.checksum) for key, copy in self.subscriber.live_at(moment).items()}
+
+        wrong = sorted({key for key, _ in found ^ expected})
+        self.assertFalse(wrong[:10], f"{name} differs in {len(wrong):,} of {len(expected):,} keys")

@@ -2,7 +2,6 @@
 
 import collections
 import threading
-import time
 import zlib
 
 import varve
@@ -42,9 +41,9 @@ class Subscriber:
         )
         self.puts[folder_of(change.key)] += 1
 
-    def live(self):
-        """The copies of the keys that have not expired."""
-        now = time.time()
+    def live_at(self, moment):
+        """The copies of the keys that have not expired at that value of time.time. It forgets the
+        others, so no later call may ask for an earlier moment."""
         with self.lock:
-            self.copies = {key: copy for key, copy in self.copies.items() if copy.expires_at > now}
+            self.copies = {key: one for key, one in self.copies.items() if one.expires_at > moment}
             return dict(self.copies)
