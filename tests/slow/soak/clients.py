@@ -387,6 +387,98 @@ class Log:
     check = delete_old
 
 
+class Folders:
+    """Folders that are written, overwritten and deleted by prefix, again and again, while other
+    clients list them. Each change raises a folder's *version* by one. The version is the value of
+    all its keys, and in every third version the folder is deleted."""
+
+    PREFIX = f"drafts/{TAG}/"
+    # Each folder is a small range, and together they have enough keys for a scan to pause often.
+    COUNT, KEYS = 10, 1000
+    VERSIONS_PER_LIFE = 3  # deleted, written, overwritten
+
+    def __init__(self):
+        self.versions = {f"{self.PREFIX}{number:02}/": 0 for number in range(self.COUNT)}
+
+    def keys_of(self, folder):
+        return [f"{folder}{number:04}" for number in range(self.KEYS)]
+
+    def value_in(self, version):
+        return str(version) if version % self.VERSIONS_PER_LIFE else None
+
+    def change_all(self, to):
+        """Only one thread may run this step. After an error it repeats the change that failed."""
+        version = min(self.versions.values()) + 1
+        value = self.value_in(version)
+
+        # The first values get into a table. The second ones stay in the memtable with the range
+        # tombstone, until a flush turns that into point tombstones while scans pass over them.
+        if value:
+            to.administer("flush", nodes=[random.choice(to.store.nodes)])
+
+        for folder in (folder for folder, old in self.versions.items() if old < version):
+            if value:
+                pairs = zip(self.keys_of(folder), itertools.repeat(value))
+                to.redis("mset", *itertools.chain.from_iterable(pairs))
+            else:
+                to.db.delete_range(folder)
+            self.versions[folder] = version
+
+    def assert_lists_right(self, list_all):
+        """`list_all()` returns {key: value}. Each key must be as in a version of that time."""
+        before = dict(self.versions)
+        listed = list_all()
+        for folder, first in before.items():
+            last = self.versions[folder] + 1  # the next change may be under way
+            allowed = set(map(self.value_in, range(first, last + 1)))
+            wrong = set(map(listed.get, self.keys_of(folder))) - allowed
+            assert not wrong, f"{folder} has the values {wrong} in the versions {first} to {last}"
+
+    def list_by_http(self, to, reverse=False):
+        self.assert_lists_right(
+            lambda: {item.key: item.text for item in to.db.range(self.PREFIX, reverse=reverse)}
+        )
+
+    def list_backward(self, to):
+        self.list_by_http(to, reverse=True)
+
+    def export(self, to):
+        def list_all():
+            *lines, _ = to.run("export", self.PREFIX, "--encoding=utf8").stdout.splitlines()
+            return {item["key"]: item["value"] for item in map(json.loads, lines)}
+
+        self.assert_lists_right(list_all)
+
+    check = list_by_http
+
+
+class Crowd:
+    """So many connections that the server is crowded, with a token of their own. They all send a
+    batch at once, so that there are not enough permits, and some batches wait and run again."""
+
+    PREFIX, KEYS_PER_BATCH = "crowd/", 3
+
+    def __init__(self, connections):
+        self.folders = [f"{self.PREFIX}{number:03}/" for number in range(connections)]
+
+    def write_all(self, to):
+        """Only one thread may run this step."""
+        value = random.randbytes(100)
+        batches = [
+            [f"{folder}{number}" for number in range(self.KEYS_PER_BATCH)]
+            for folder in self.folders
+        ]
+        bodies = [
+            {"ops": [{"op": "put", "key": key, "value": b64(value)} for key in keys]}
+            for keys in batches
+        ]
+        to.post_at_once("crowd", "/kv/batch", bodies)
+
+        found = {item.key: item.value for item in to.db.range(self.PREFIX)}
+        expected = dict.fromkeys(itertools.chain.from_iterable(batches), value)
+        assert found == expected, "an acknowledged batch is missing"
+
+
 class Records:
     """Data at rest, without a tag. Their values change, but their keys do not."""
 

@@ -17,7 +17,7 @@ import harness
 import varve
 from cluster import COMMAND_TIMEOUT_S, slot_of
 from exit_status import VarveExit
-from http_client import ProtocolError
+from http_client import ProtocolError, make_request
 from programs import varve_path
 from resp import ReplyError
 from tokens import bearer_token
@@ -100,9 +100,11 @@ class Connections:
         self._mirrors = {}  # by prefix
         self._redis = {}  # by node
         self._redis_nodes = {}  # by slot, as MOVED has named them
+        self._crowd = []  # the connections of post_at_once
 
     def close(self):
         self.db.close()
+        self._close_crowd()
         for conn in self._redis.values():
             conn.close()
 
@@ -126,8 +128,8 @@ class Connections:
 
         transport._try_node = try_and_record
 
-    def _token(self):
-        return pathlib.Path(self.store.token_file("app")).read_text().strip()
+    def _token(self, user="app"):
+        return pathlib.Path(self.store.token_file(user)).read_text().strip()
 
     def mirror(self, prefix):
         """The first call loads it. It then follows the store until these connections are closed."""
@@ -145,6 +147,30 @@ class Connections:
         if answer.status not in (200, 404):
             raise error_with(answer.json()["code"], answer.json()["detail"])
         return answer
+
+    def post_at_once(self, user, target, bodies):
+        """Sends each body on a connection of its own, before it reads any response. It raises unless
+        all succeed. The connections stay open for the next call, but not after an error."""
+        if not all(conn.is_idle() for conn in self._crowd):  # the server has restarted
+            self._close_crowd()
+        with network_errors_as(NO_CONNECTION):
+            while len(self._crowd) < len(bodies):
+                self._crowd.append(self.nodes[0].connect(anonymous=True))
+
+        headers = bearer_token(self._token(user))
+        requests = [make_request("POST", target, body, headers) for body in bodies]
+        with contextlib.ExitStack() as cleanup, network_errors_as(NO_RESPONSE):
+            cleanup.callback(self._close_crowd)
+            for conn, request in zip(self._crowd, requests):
+                conn.send(request)
+            for answer in [conn.response() for conn in self._crowd]:
+                if answer.status != 200:
+                    raise error_with(answer.json()["code"], answer.json()["detail"])
+            cleanup.pop_all()
+
+    def _close_crowd(self):
+        while self._crowd:
+            self._crowd.pop().close()
 
     # The Redis port
 

@@ -90,7 +90,7 @@ class Reload(Event):
     """Changes two settings, and sends SIGHUP."""
 
     def happen(self):
-        limit = self.random.randrange(1000, 4000)
+        limit = self.random.choice(self.store.connection_limits)
         with self.store.no_node_starts:
             self.store.write_settings(limit, cache_mib=self.random.randint(10, CACHE_MIB_MAX))
             for node in self.store.nodes:
@@ -126,7 +126,8 @@ class NewTokens(Event):
 
     def names_in_use(self):
         lines = self.administer("token", "ls").splitlines()
-        return [line.split()[0] for line in lines if " managed " in line and "[exp" not in line]
+        names = [line.split()[0] for line in lines if " managed " in line and "[exp" not in line]
+        return [name for name in names if name != "crowd"]  # that one is never rotated
 
     def create(self, user, scopes, *options):
         def create_once(to):

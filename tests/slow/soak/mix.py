@@ -17,10 +17,22 @@ import pytest
 
 import harness
 from buckets import export
-from clients import Bank, Cache, Counter, Files, Locks, Log, Queue, Records, Sessions
+from clients import (
+    Bank,
+    Cache,
+    Counter,
+    Crowd,
+    Files,
+    Folders,
+    Locks,
+    Log,
+    Queue,
+    Records,
+    Sessions,
+)
 from cluster.site import DOMAIN
 from connections import Connections
-from events import CACHE_MIB_MAX, EVENTS, Move
+from events import CACHE_MIB_MAX, EVENTS, LOCK_TTL_S, Move
 from membership import cluster_view
 from store_case import StoreCase
 from tokens import write_private
@@ -29,12 +41,27 @@ from workers import working
 
 pytestmark = pytest.mark.races_timer
 
-MINUTES = float(os.environ.get("MINUTES", "30"))
+MINUTES = float(os.environ.get("MINUTES", "25"))
 CORES = 16
 CLIENTS_PER_ROUND, EVENTS_PER_ROUND = (4, 7), (1, 3)  # the least and the most
 CALM_S = 3  # for so long the clients of a round work alone, before its events and after them
 # The memtables are small, so that flushes and compactions run all the time.
 SETTINGS = {"memtable_bytes": "4MiB"}
+
+# The crowded server. The crowd has more than the quarter of the connections that makes it so, and
+# sends more batches than there are permits. Each token stays below its share of them.
+CROWD_CONNECTIONS, CROWDED_CONNECTION_LIMITS = 80, range(250, 270)
+CROWDED_SETTINGS = {
+    "memory_budget": "32MiB",
+    "block_cache_bytes": "2MiB",
+    "memtable_bytes": "2MiB",
+    "max_value_bytes": "1MiB",
+    "max_body_bytes": "4MiB",
+    "bodies_in_flight_bytes": "4MiB",
+    "responses_in_flight_bytes": "2MiB",
+    "max_streams": "4",
+}
+SLOW_SYNCS_PER_MILLION = 100_000  # on a fast disk, few writes would be in flight together
 
 # How long a step may take while no event delays it. It is the clients' default timeout.
 WAIT_MAX_S = 10
@@ -74,6 +101,10 @@ def find_stalls(worker, events):
                 # shards.md: a range cannot be deleted while its slot moves.
                 if isinstance(event, Move) and worker.name == "Log.delete_old":
                     limit_s += event.ended - event.began
+            elif event.stops_node and worker.name.startswith("Locks."):
+                # troubleshooting.md: a lock whose release has failed stays until it expires.
+                if event.ended < wait.began < event.ended + LOCK_TTL_S:
+                    limit_s += event.ended + LOCK_TTL_S - wait.began
 
         if (seconds := wait.ended - wait.began) > limit_s:
             yield f"{worker.name} made no progress for {seconds:.0f} s from {clock(wait.began)} on"
@@ -98,12 +129,23 @@ class Mix(StoreCase):
             "tls_key_file": self.site.dir + "/server.key",
             "peer_ca_file": self.site.ca_file,
         }
-        self.write_settings(max_connections=4000, cache_mib=CACHE_MIB_MAX)
+        self.connection_limits = range(1000, 4000)  # Reload chooses among them
+        self.steps_of_each_round = []
+        self.write_settings(max(self.connection_limits), CACHE_MIB_MAX)
         self.make_certificates()
         self.install_certificate()
 
     def test_server(self):
         self.start_server(self.settings)
+        self.mix()
+
+    def test_crowded(self):
+        self.connection_limits = CROWDED_CONNECTION_LIMITS
+        self.write_settings(max(self.connection_limits), CACHE_MIB_MAX)
+        self.start_server(self.settings | CROWDED_SETTINGS)
+        self.nodes[0].switches.set("sync_slow", SLOW_SYNCS_PER_MILLION)
+        self.create_token_file("crowd", "write")
+        self.steps_of_each_round = [(Crowd(CROWD_CONNECTIONS).write_all, 4)]
         self.mix()
 
     def test_cluster(self):
@@ -162,7 +204,7 @@ class Mix(StoreCase):
     def make_clients(self):
         """Sets `clients` to {name: [(step, per second)]}, and `models` to what has a `check`."""
         counter, locks, queue, log, files = Counter(), Locks(), Queue(), Log(), Files()
-        self.cache = Cache()
+        self.cache, folders = Cache(), Folders()
         # Each large batch changes all accounts. Beside the nodes of a cluster, this process gets
         # too little of two cores for its mirror to decode 5,000 changes a second.
         bank = Bank(counter, accounts=1200 if self.groups else 5000)
@@ -170,7 +212,7 @@ class Mix(StoreCase):
         # "Many clients on one key" in cluster.md. A single server has no such excuse.
         sessions = Sessions(ttl_s=2, guests=2000 if self.groups else 2 * WAIT_MAX_S * 1000)
         records = Records(count=10_000, value_bytes=300)
-        self.models = [counter, bank, locks, queue, log, records, files]
+        self.models = [counter, bank, locks, queue, log, folders, records, files]
         self.clients = {
             "counters": [
                 (counter.add, 100),
@@ -192,6 +234,12 @@ class Mix(StoreCase):
             ],
             "cache": [(self.cache.fill, 20), (self.cache.read_by_redis, 20)],
             "retention": [(log.append, 10), (log.delete_old, 1)],
+            "folders": [
+                (folders.change_all, 2),
+                *[(folders.list_by_http, math.inf)] * 2,
+                (folders.list_backward, 1),
+                (folders.export, 1),
+            ],
             "batches": [(bank.pay_all_by_http, 0.5), (bank.pay_all_by_redis, 0.5)],
             "scans": [(records.list_by_http, 0.5), (bank.export, 0.5), (bank.read_all_by_redis, 2)],
             "mirrors": [(bank.wait_for_mirror, 2), (locks.subscribe_briefly, 2)],
@@ -253,7 +301,8 @@ class Mix(StoreCase):
         names = " + ".join(event.name for event in events)
         print(f"{clock(time.monotonic())} round {number}: {names} beside {', '.join(clients)}")
 
-        with working(self, [step for name in clients for step in self.clients[name]]) as workers:
+        steps = [step for name in clients for step in self.clients[name]]
+        with working(self, steps + self.steps_of_each_round) as workers:
             self.wait_for_progress(workers)
             runs = [in_background(event.run) for event in events]
             for run in runs:

@@ -1,10 +1,10 @@
 #!/bin/sh
 # All kinds of clients get right answers, and keep making progress, during all kinds of events. That
-# holds on a server, on a cluster and on two groups. README.md has the details.
+# holds on a server, on a crowded one, on a cluster and on two groups. README.md has the details.
 #
-#   [MINUTES=30] [VARVE_SEED=N] tests/slow/soak/mix.sh [server|cluster|groups]...
+#   [MINUTES=25] [VARVE_SEED=N] tests/slow/soak/mix.sh [server|crowded|cluster|groups]...
 #
-# Each store takes half an hour and 10 GB of disk. It needs etcd in PATH.
+# Each store takes 25 minutes and 10 GB of disk. It needs etcd in PATH.
 title="all features at once"
 . "$(dirname "$0")/../../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
@@ -12,7 +12,7 @@ title="all features at once"
 install_packages python3-pytest python3-urllib3 || fail "tools are missing"
 prepare
 export VARVE_SEED="${VARVE_SEED:-$(new_seed)}"
-[ $# -gt 0 ] || set -- server cluster groups
+[ $# -gt 0 ] || set -- server crowded cluster groups
 
 for store; do
     echo "$store, seed $VARVE_SEED"
