@@ -29,10 +29,6 @@ struct item_end {
     bool truncated;
 };
 
-/* jansson flags for parsing a line. Integers are parsed as reals, so that a huge integer in a JSON
- * value is not an error. */
-#define ITEM_JSON_FLAGS (JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL)
-
 /* Reads an item. It needs either "key" or "key64"; the other members of struct varve_client_item
  * are optional. Decoded bytes are stored in `bytes`; the item borrows from `bytes`, `envelope` and
  * its text. Fails with VARVE_INVALID if the object is not an item, or with VARVE_NO_MEMORY. */
