@@ -1,6 +1,7 @@
 """The tests of upgrade.sh. OLD_SOURCES and OLD_BUILD name the folders of the previous release."""
 
 import collections
+import itertools
 import os
 import pathlib
 import subprocess
@@ -11,9 +12,10 @@ import unittest.mock
 import pytest
 
 from buckets import BucketCase, export, launcher_of, url_of
-from cluster import open_site, start_varve, varve
+from cluster import SLOTS, open_site, slot_of, start_groups, start_varve, varve
 from harness import Daemon, clean_env, run_varved, until
 from tokens import bearer_token
+from usage import in_background
 
 pytestmark = pytest.mark.races_timer
 
@@ -21,6 +23,7 @@ Release = collections.namedtuple("Release", "name sources programs")
 OLD = Release("old", os.environ["OLD_SOURCES"], os.environ["OLD_BUILD"] + "/src/programs")
 NEW = Release("new", str(pathlib.Path(__file__).parents[3]), os.path.dirname(os.environ["VARVED"]))
 ROUNDS_PER_STEP = 20  # of each client
+FIRST_MOVING_SLOT = SLOTS // 2  # west has the upper half after the rebalance
 
 # In its round N, a client puts NAME/N, reads it, raises the counter NAME, and prints N. It retries
 # nothing, so a call that fails ends it. Python's also holds a lock, follows its own changes, and
@@ -97,15 +100,23 @@ def start_with(release, daemon):
         daemon.start()
 
 
+def wait_until_healthy(group):
+    def is_healthy():
+        with start_varve(group, "cluster", "status") as status:
+            return "can lose 1" in status.communicate()[0] and status.returncode == 0
+
+    until(is_healthy, group.log_tails)
+
+
 class Load:
-    """All kinds of client, of both releases. Their keys begin with the name of `folder`."""
+    """All kinds of client, of both releases. Each has a tag with the name of `folder` in its keys."""
 
     def __init__(self, test, folder, daemons):
         self.folder, self.processes = folder, {}
         folder.mkdir()
         for release in OLD, NEW:
             for kind, command in CLIENTS.items():
-                name = f"{folder.name}-{release.name}-{kind}"
+                name = "{%s-%s-%s}" % (folder.name, release.name, kind)
                 env = clean_env(
                     {
                         "NAME": name,
@@ -142,13 +153,23 @@ class Load:
 
 
 class Upgrade(BucketCase):
-    def check_store_and_bucket(self, daemon, sender, written):
+    def has_backed_up(self, node):
+        """Whether the bucket reaches the present revision of a server, or of a node's group."""
+        stats = node.request("GET", "/stats").json()
+        return any(
+            span["last_revision"] >= stats["store"]["revision"]
+            for span in self.poll_spans()
+            if "group" not in span or span["group"] == node.machine.group.name
+        )
+
+    def check_store_and_bucket(self, daemon, sender, written, groups=()):
         """The store has all that was `written`, and both releases restore it from the bucket."""
         content = export(daemon)
         self.assertEqual({key: content[key][0] for key in written}, written)
 
-        revision = daemon.request("GET", "/kv/range?limit=1").json()["revision"]
-        sender.until(lambda: self.can_restore(revision))
+        # Each group of a sharded store has its own revisions.
+        for node in [group.nodes[0] for group in groups] or [daemon]:
+            sender.until(lambda node=node: self.has_backed_up(node))
         for release in OLD, NEW:
             with programs_of(release):
                 self.assertTrue(self.restored_content() == content, release.name)
@@ -184,10 +205,6 @@ class Upgrade(BucketCase):
         load = Load(self, self.dir / "load", nodes)
         load.wait_for_progress()
 
-        def is_healthy():
-            with start_varve(group, "cluster", "status") as status:
-                return "can lose 1" in status.communicate()[0] and status.returncode == 0
-
         # The backup changes its release last, so each one's command meets the other's servers.
         for turn, release in enumerate([NEW, OLD, NEW, OLD]):
             for node in nodes:
@@ -197,7 +214,7 @@ class Upgrade(BucketCase):
                 if turn >= 2 and node is nodes[0]:
                     node.delete_data()
                 start_with(release, node)
-                until(is_healthy, group.log_tails)
+                wait_until_healthy(group)
                 load.wait_for_progress()
 
             self.assertNotIn("another store", sender.log())  # as if its reports were rejected
@@ -208,6 +225,42 @@ class Upgrade(BucketCase):
         written = load.finish()
         for node in nodes:
             self.check_store_and_bucket(node, sender, written)
+        print(len(written), "acknowledged keys")
+
+    def test_a_sharded_store_moves_slots_while_it_is_upgraded_and_downgraded(self):
+        """Each node's restart is followed by a move, so slots move between all mixes of releases,
+        and at the command of both."""
+        with programs_of(OLD):
+            site = open_site(self)
+            groups = [site.group(name, drain_delay="1s") for name in ("east", "west")]
+            nodes = [self.add_backup_dir(node) for node in site.nodes]
+            start_groups(groups)
+            varve(nodes, "cluster", "shard", *(group.nodes[0].url for group in groups))
+            varve(nodes, "cluster", "rebalance")
+            sender = self.start_backup(nodes)
+        load = Load(self, self.dir / "load", nodes)
+        load.wait_for_progress()
+        is_moving = {slot_of(name) >= FIRST_MOVING_SLOT for name in load.processes}
+        self.assertEqual(is_moving, {False, True}, "the keys of some clients move, and others stay")
+
+        slots, targets = f"{FIRST_MOVING_SLOT}-{SLOTS - 1}", itertools.cycle(groups)
+        for release in NEW, OLD:
+            for node in nodes:
+                node.stop()
+                start_with(release, node)
+                wait_until_healthy(node.machine.group)
+                with programs_of(OLD if node is node.machine.group.nodes[1] else NEW):
+                    varve(nodes, "cluster", "move", slots, "--to", next(targets).name)
+                load.wait_for_progress()
+
+            sender.stop()
+            with programs_of(release):
+                sender = self.start_backup(nodes)
+
+        written = load.finish()
+        for node in nodes:
+            self.check_store_and_bucket(node, sender, written, groups)
+        self.assertEqual(len(self.spans()), len(groups), "the bucket has a gap")
         print(len(written), "acknowledged keys")
 
 
@@ -235,16 +288,28 @@ class MixedCluster(unittest.TestCase):
             varve(revoker, "token", "revoke", name)
             self.assert_status(401, token, nodes)
 
-    def test_an_old_node_keeps_a_time_to_live_that_only_a_new_one_accepts(self):
-        ttl_s = 30_000 * 24 * 3600  # the limit of 0.5.0 is 3,650 days
+    def test_transactions_on_the_same_keys_at_nodes_of_both_releases_lose_no_update(self):
+        """The releases differ in which writes they hold back for a transaction that keeps losing."""
+        clients_per_node, rounds = 4, 50
         nodes = open_site(self).group("shop").start().nodes
-        new, old = nodes[0], nodes[-1]
-        old.stop()
-        start_with(OLD, old)
+        nodes[-1].stop()
+        start_with(OLD, nodes[-1])
+        wait_until_healthy(nodes[-1].machine.group)
+        transfer = [{"op": "add", "key": "from", "by": -1}, {"op": "add", "key": "to", "by": 1}]
 
-        self.assertEqual(new.request("PUT", f"/raw/k?ttl={ttl_s}", b"v").status, 200)
+        def run_client(node):
+            for _ in range(rounds):
+                answer = node.request("POST", "/kv/batch", {"ops": transfer})
+                self.assertEqual(answer.status, 200, answer)
 
-        self.assertEqual(old.request("GET", "/kv/k").json(), new.request("GET", "/kv/k").json())
+        clients = [in_background(run_client, node) for node in nodes * clients_per_node]
+        for client in clients:
+            client.result()
+
+        total = len(clients) * rounds
+        for node in nodes:
+            found = [int(node.request("GET", "/raw/" + key).body) for key in ("from", "to")]
+            self.assertEqual(found, [-total, total])
 
 
 class Settings(unittest.TestCase):

@@ -1,16 +1,16 @@
 #!/bin/sh
 # The upgrade from the previous release and the way back, with that release's real programs and
-# clients: a single server, a cluster under load, and their backups. No acknowledged write is lost,
-# and no call of a client with several URLs fails.
+# clients: a single server, a cluster and a sharded store under load, and their backups. No
+# acknowledged write is lost, and no call of a client with several URLs fails.
 #
 #   tests/slow/system/upgrade.sh [COMMIT]
 #
-# Builds COMMIT, unless OLD_BUILD names a finished build of it. The default is that of 0.5.0. Needs
-# etcd and Node.js. Takes about six minutes.
+# Builds COMMIT, unless OLD_BUILD names a finished build of it. The default is that of 0.6.0. Needs
+# etcd and Node.js. Takes about eight minutes.
 title="upgrade"
 . "$(dirname "$0")/../../support/script.sh"
 
-commit=${1:-b18b6251}
+commit=${1:-0fbc8536}
 prepare
 export OLD_SOURCES="$work/sources"
 git -C "$root" archive --prefix=sources/ "$commit" | tar -x -C "$work" || fail "no commit $commit"
