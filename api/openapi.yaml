@@ -1,7 +1,7 @@
 openapi: 3.1.0
 info:
   title: varve
-  version: 0.6.0
+  version: 0.7.0
   summary: An ordered, durable key-value store.
   license:
     name: Apache-2.0
@@ -896,8 +896,8 @@ paths:
 
         No key expires in the middle of a batch. If another write changes a key that the batch has
         read, the server executes the batch again. On a single server, that second attempt cannot
-        conflict. A node of a cluster tries until `request_timeout`, and then responds with a 503
-        (`busy`).
+        conflict, but it gets `reads_too_large` if it has to unpack over 256 MiB of uncached blocks.
+        A node of a cluster tries until `request_timeout`, and then responds with a 503 (`busy`).
 
         A batch has 1 to 10,000 operations. Its body and its response may each have 32 MiB. The
         values that it reads may total 256 MiB, counting each key once; a check does not read values
@@ -1269,7 +1269,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Stats'}
               example:
-                server: {version: 0.6.0, uptime_seconds: 61, connections: 1}
+                server: {version: 0.7.0, uptime_seconds: 61, connections: 1}
                 config: {listen: '127.0.0.1:7070', sync: 'true'}
                 ops:
                   get: {count: 3, p50_us: 55, p95_us: 71, p99_us: 71, p999_us: 71, max_us: 71}
@@ -1333,7 +1333,7 @@ paths:
               schema: {$ref: '#/components/schemas/Version'}
               example:
                 name: varve
-                version: 0.6.0
+                version: 0.7.0
                 format_version: 3
                 build: {compiler: 12.2.0, libmicrohttpd: 0.9.75, jansson: '2.14'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1363,7 +1363,7 @@ paths:
                   openapi: {type: string, pattern: '^3\.1\.'}
                   info: {type: object}
                   paths: {type: object}
-              example: {openapi: 3.1.0, info: {title: varve, version: 0.6.0}, paths: {}}
+              example: {openapi: 3.1.0, info: {title: varve, version: 0.7.0}, paths: {}}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
@@ -2019,7 +2019,7 @@ paths:
                 revision: 4711
                 nodes:
                   - {name: a, url: 'https://a.example:7070', state: ready, version: 912,
-                     synced_version: 909, seen_ms: 310, release: 0.6.0, newest_format: 3,
+                     synced_version: 909, seen_ms: 310, release: 0.7.0, newest_format: 3,
                      member_id: 8e9e05c52164694d}
                 etcd:
                   is_child: true
