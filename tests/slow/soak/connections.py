@@ -149,8 +149,8 @@ class Connections:
         return answer
 
     def post_at_once(self, user, target, bodies):
-        """Sends each body on a connection of its own, before it reads any response. It raises unless
-        all succeed. The connections stay open for the next call, but not after an error."""
+        """Sends each body on its own connection, before it reads any response. It raises unless all
+        succeed. The connections stay open for the next call, but not after an error."""
         if not all(conn.is_idle() for conn in self._crowd):  # the server has restarted
             self._close_crowd()
         with network_errors_as(NO_CONNECTION):

@@ -109,7 +109,7 @@ def wait_until_healthy(group):
 
 
 class Load:
-    """All kinds of client, of both releases. Each has a tag with the name of `folder` in its keys."""
+    """All kinds of client, of both releases. The keys of each have a tag that names `folder`."""
 
     def __init__(self, test, folder, daemons):
         self.folder, self.processes = folder, {}
@@ -289,7 +289,7 @@ class MixedCluster(unittest.TestCase):
             self.assert_status(401, token, nodes)
 
     def test_transactions_on_the_same_keys_at_nodes_of_both_releases_lose_no_update(self):
-        """The releases differ in which writes they hold back for a transaction that keeps losing."""
+        """The releases hold back different writes for a transaction that keeps losing."""
         clients_per_node, rounds = 4, 50
         nodes = open_site(self).group("shop").start().nodes
         nodes[-1].stop()
