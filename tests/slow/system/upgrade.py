@@ -228,8 +228,8 @@ class Upgrade(BucketCase):
         print(len(written), "acknowledged keys")
 
     def test_a_sharded_store_moves_slots_while_it_is_upgraded_and_downgraded(self):
-        """Each node's restart is followed by a move, so slots move between all mixes of releases,
-        and at the command of both."""
+        """Each node's restart is followed by a move, so slots move while the groups have nodes of
+        both releases, and at the command of both."""
         with programs_of(OLD):
             site = open_site(self)
             groups = [site.group(name, drain_delay="1s") for name in ("east", "west")]
@@ -295,7 +295,13 @@ class MixedCluster(unittest.TestCase):
         nodes[-1].stop()
         start_with(OLD, nodes[-1])
         wait_until_healthy(nodes[-1].machine.group)
-        transfer = [{"op": "add", "key": "from", "by": -1}, {"op": "add", "key": "to", "by": 1}]
+
+        # The get makes sure that the batch has a condition, and so can lose.
+        transfer = [
+            {"op": "get", "key": "from"},
+            {"op": "add", "key": "from", "by": -1},
+            {"op": "add", "key": "to", "by": 1},
+        ]
 
         def run_client(node):
             for _ in range(rounds):
