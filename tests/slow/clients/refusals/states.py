@@ -230,12 +230,18 @@ def opening(server):
 
 
 def stopping_in_compaction(server):
+    """The server gets SIGTERM while the client's compaction waits for a sync. Hanging reads would
+    not hold it up, because that fault spares the threads of compactions."""
+
     def stop():
-        until(server.switches.injected_count, "a compaction")
+        until(
+            lambda: b"varve_compactions_running 1\n" in server.ask("GET", "/metrics").body,
+            "a compaction",
+        )
         server.daemon.signal(signal.SIGTERM)
 
     server.start_with_table("--drain-timeout=2s")
-    server.inject("read_hangs")
+    server.inject("sync_hangs")
     thread = threading.Thread(target=stop)
     thread.start()
     server.callback(thread.join)
