@@ -89,18 +89,33 @@ class Event:
 class Reload(Event):
     """Changes two settings, and sends SIGHUP."""
 
+    DONE = "reload: done"  # in the log
+
     def happen(self):
         limit = self.random.choice(self.store.connection_limits)
-        with self.store.no_node_starts:
+        with self.store.files_lock:
             self.store.write_settings(limit, cache_mib=self.random.randint(10, CACHE_MIB_MAX))
-            for node in self.store.nodes:
+            reloads = {node: node.log().count(self.DONE) for node in list(self.store.nodes)}
+            for node in reloads:
                 node.signal(signal.SIGHUP)
+
+            # A reload also reads the certificate and its key. It fails as a whole if NewCertificate
+            # has replaced only one of them, so that event has to wait until now.
+            for node, count in reloads.items():
+                self.wait_for_reload(node, count)
 
         def has_new_limit(node):
             metrics = node.request("GET", "/metrics").body.decode().splitlines()
             return f"varve_http_connections_limit {limit}" in metrics
 
         self.wait_for_each_node(has_new_limit, "all nodes use the new settings")
+
+    def wait_for_reload(self, node, earlier_count):
+        """A node that another event has stopped reads the new settings when it starts again."""
+        node.until(
+            lambda: not node.alive() or node.log().count(self.DONE) > earlier_count,
+            "it has reloaded",
+        )
 
 
 class NewTokens(Event):
@@ -148,7 +163,7 @@ class NewCertificate(Event):
 
     def happen(self):
         self.store.certificates.reverse()
-        with self.store.no_node_starts:
+        with self.store.files_lock:
             name = self.store.install_certificate()
 
         def shows_new_one(node):

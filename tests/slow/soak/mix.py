@@ -121,8 +121,9 @@ class Mix(StoreCase):
         self.random = random.Random(harness.SEED)  # only the choice of each round uses it
         self.problems, self.waits = [], collections.defaultdict(list)
 
-        # Held while a node has to find whole files, and until it can take a SIGHUP.
-        self.no_node_starts = threading.Lock()
+        # Held while the settings or the certificate change, and while a node reads them: during a
+        # reload, and from its start until it can take a SIGHUP.
+        self.files_lock = threading.Lock()
         self.settings = SETTINGS | {
             "config": self.site.dir + "/varved.conf",
             "tls_cert_file": self.site.dir + "/server.pem",
@@ -186,7 +187,7 @@ class Mix(StoreCase):
 
     def start_node(self, node):
         """Returns when it is ready, and all nodes of its group know that."""
-        with self.no_node_starts:
+        with self.files_lock:
             node.start(wait=False)
             node.until(lambda: node.responds_ok("/health/live"), "it listens")
         node.wait_ready()
