@@ -151,12 +151,15 @@ int __wrap_sync_file_range(int fd, off_t offset, off_t size, unsigned flags);
 int __wrap_sync_file_range(int fd, off_t offset, off_t size, unsigned flags)
 {
     const bool awaits_data = size >= (off_t)ENV_PACED_PIECE_BYTES;
-    if (wait_error == 0 || (flags & SYNC_FILE_RANGE_WAIT_BEFORE) == 0 ||
-        !(awaits_data || is_refusal))
-        return __real_sync_file_range(fd, offset, size, flags);
-    failed_waits++;
-    errno = wait_error;
-    return -1;
+    if (wait_error != 0 && (flags & SYNC_FILE_RANGE_WAIT_BEFORE) != 0 &&
+        (awaits_data || is_refusal)) {
+        failed_waits++;
+        errno = wait_error;
+        return -1;
+    }
+
+    /* Only the test decides whether waits are refused, so hide that gVisor lacks them. */
+    return __real_sync_file_range(fd, offset, size, flags) == 0 || errno == ENOSYS ? 0 : -1;
 }
 
 /* Makes backups copy their files, as they do between two mounts. */

@@ -6,6 +6,7 @@
  * test reads and resets them through gauges.py.
  */
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <stdatomic.h>
 #include <stdint.h>
@@ -80,13 +81,14 @@ ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset)
     return next(fd, data, size, offset);
 }
 
-/* A wait for the beginning of a file leaves only the bytes after that. */
+/* A wait for the beginning of a file leaves only the bytes after that. gVisor lacks such waits, and
+ * a program that finds that out asks for no more of them. So there they pretend to succeed. */
 int sync_file_range(int fd, off64_t offset, off64_t size, unsigned flags)
 {
     NEXT(sync_file_range);
     if (offset == 0 && (flags & SYNC_FILE_RANGE_WAIT_BEFORE) != 0)
         files[fd].unawaited_bytes = (uint64_t)(stat_of(fd).st_size - size);
-    return next(fd, offset, size, flags);
+    return next(fd, offset, size, flags) == 0 || errno == ENOSYS ? 0 : -1;
 }
 
 int fdatasync(int fd)
