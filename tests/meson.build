@@ -44,7 +44,9 @@ pytest = find_program('tools/pytest.sh')
 quick_runs = {
   'cluster': ['cluster'],
   'cli-commands': ['cli/test_cli.py'],
-  'cli': ['cli', '--ignore=cli/test_cli.py'],
+  'cli-waits': ['cli/test_watch.py', 'cli/test_disk_pace.py'],
+  'cli': ['cli', '--ignore=cli/test_cli.py', '--ignore=cli/test_watch.py',
+          '--ignore=cli/test_disk_pace.py'],
   'server-routes': ['server/routes'],
   'server': ['server', '--ignore=server/routes'],
   'clients': ['clients'],
