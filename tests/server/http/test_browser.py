@@ -302,7 +302,7 @@ class ListedOrigins(BrowserCase):
                     self.assertEqual(answer.status, status, (method, target))
                     self.assert_readable_by(origin, answer)
                     exposed = answer.header("Access-Control-Expose-Headers").split(", ")
-                    for name in ("ETag", "X-Varve-Revision", "X-Request-Id", "Retry-After"):
+                    for name in ("ETag", "X-Varve-Revision", "X-Request-Id", "Retry-After", "Date"):
                         self.assertIn(name, exposed)
 
     def test_the_preflight_of_a_listed_origin_allows_all_that_it_asks_for(self):
