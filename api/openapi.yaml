@@ -3445,8 +3445,8 @@ components:
               format: double
               description: |
                 How far the clock that decides expiry is ahead of the wall clock. It is positive
-                after the wall clock was set back, and negative after that was set ahead by more
-                than a day. In both cases, keys keep their remaining lifetime.
+                after the wall clock was set back, and negative after it was set ahead. In both
+                cases, keys keep their remaining lifetime.
           additionalProperties: true
         recovery:
           type: object

@@ -24,6 +24,10 @@ MUTANTS = [
      "if (atomic_load(&object->hint) != hint) {", "if (false) {", TINY_ENGINE),
     ("queue-waits-for-a-failing-flush", "engine/compaction/manual.c",
      "link = discard_place_locked(background);", ";", "engine/test_faults_full_disk_callers"),
+    ("store-time-follows-a-step-ahead", "engine/core/store_clock.c",
+     "    set_offset_locked(clock, min_ms);",
+     "if (min_ms < 0) time_advance_locked(clock, -min_ms * 1000);"
+     "else set_offset_locked(clock, min_ms);", ENGINE),
     ("node-reads-before-it-has-applied", "cluster/replication/read_barrier.c",
      "while (cluster->mu.applied.last_version < version)", "while (false)", CLUSTER),
     ("node-claims-only-one-lane", "cluster/etcd/replicated_log.c",

@@ -1,9 +1,7 @@
 /*
- * Store time is the uptime plus an offset. While the wall clock runs normally, store time is
- * derived from it, which needs only one clock reading. If the result is too far from the latest
- * time that was returned, the lock is taken, the uptime is read as well, and a possible jump is
- * handled. This slow path reads the wall clock first, so preemption between the two readings can
- * only make the wall clock seem behind. If it seemed ahead, store time would advance too far.
+ * Store time is the uptime plus an offset. While a store is open, the wall clock only determines
+ * the clock offset. Each reading compares the two clocks without a lock, and takes the lock only if
+ * they disagree.
  */
 #include "engine/core/store_clock.h"
 
@@ -13,11 +11,13 @@
 
 #include "base/minmax.h"
 
-/* Store time follows a forward jump of the wall clock of up to this size, which probably comes from
- * a suspended virtual machine. If the jump is corrected later, it has cost the keys that would have
- * expired in that time, and no others. A larger jump counts as a clock adjustment, not as elapsed
- * time, because an error must not expire every key. */
+/* If the wall clock was behind store time when the store was closed, a longer downtime than this
+ * counts as a correction of that clock, not as elapsed time. */
 #define STEP_PASSED_MS_MAX ((int64_t)24 * 3600 * 1000)
+/* The wall clock is read in whole milliseconds, so store time can start this far behind it. */
+#define ROUNDING_MS 1
+/* Limits the attempts to read both clocks within the same millisecond. */
+#define READ_ATTEMPTS_MAX 8
 /* Smaller differences between the clocks are ignored. */
 #define STEP_MS_MIN 100
 /* Smaller jumps of the wall clock are neither logged nor counted. */
@@ -55,12 +55,30 @@ static int64_t read_store_us(const struct store_clock *clock)
            atomic_load_explicit(&clock->uptime_offset_us, memory_order_relaxed);
 }
 
+struct clock_readings {
+    int64_t wall_ms, uptime_us;
+};
+
+/* Reads both clocks at the same moment. A preemption between the two readings would otherwise
+ * separate store time from the wall clock for as long as the store is open. */
+static struct clock_readings read_both_clocks(const struct store_clock *clock)
+{
+    struct clock_readings readings = {0};
+    for (unsigned attempt = 0; attempt < READ_ATTEMPTS_MAX; attempt++) {
+        readings.wall_ms = read_wall_ms(clock);
+        readings.uptime_us = read_uptime_us(clock);
+        if (read_wall_ms(clock) == readings.wall_ms)
+            break;
+    }
+    return readings;
+}
+
 void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log)
 {
     *clock = (struct store_clock){.env = env, .log = log};
     mutex_init(&clock->lock);
-    int64_t wall_ms = read_wall_ms(clock);
-    atomic_store(&clock->uptime_offset_us, wall_ms * 1000 - read_uptime_us(clock));
+    const struct clock_readings now = read_both_clocks(clock);
+    atomic_store(&clock->uptime_offset_us, now.wall_ms * 1000 - now.uptime_us);
 }
 
 void store_clock_deinit(struct store_clock *clock)
@@ -81,83 +99,47 @@ static void set_offset_locked(struct store_clock *clock, int64_t clock_offset_ms
     if (llabs(clock_offset_ms) < STEP_MS_MIN)
         clock_offset_ms = 0;
     atomic_store_explicit(&clock->clock_offset_ms, clock_offset_ms, memory_order_relaxed);
-    /* Once store time has caught up with the wall clock, drop the negative base offset. */
-    if (clock_offset_ms >= 0)
-        atomic_store_explicit(&clock->base_ms, 0, memory_order_relaxed);
 }
 
-/* The result of comparing both clocks; 0: no jump. */
-struct clock_step {
-    int64_t passed_ms; /* the wall clock jumped ahead, and store time followed */
-    int64_t set_ms;    /* the wall clock was set (negative: back); store time did not follow */
-};
-
-/* Compares store time, which runs by uptime, with the wall clock, and handles a jump of the wall
- * clock. Either store time follows the jump, or the clock offset (store time minus the wall clock)
- * changes by it. Returns the size of the jump, for the log. */
-static struct clock_step step_handle_locked(struct store_clock *clock) REQUIRES(clock->lock)
+/* Compares store time with the wall clock, and updates the clock offset if the wall clock was set.
+ * Returns the size of that step, which is negative for a step back, or 0 if there was none. */
+static int64_t step_measure_locked(struct store_clock *clock) REQUIRES(clock->lock)
 {
-    struct clock_step step = {0};
-    int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
-    int64_t base_ms = atomic_load_explicit(&clock->base_ms, memory_order_relaxed);
-    int64_t clock_offset_ms = atomic_load_explicit(&clock->clock_offset_ms, memory_order_relaxed);
+    const int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
+    const int64_t clock_offset_ms = store_clock_offset_ms(clock);
 
     /* The thread may be preempted between two readings, so the wall clock is read twice. */
-    int64_t before_ms = read_wall_ms(clock);
+    const int64_t before_ms = read_wall_ms(clock);
     int64_t now_us = read_store_us(clock);
-    int64_t after_ms = read_wall_ms(clock);
+    const int64_t after_ms = read_wall_ms(clock);
 
     /* The uptime has gone back, as when a virtual machine is migrated. Store time must not. */
-    if (now_us / 1000 < latest_ms) {
+    if (now_us / 1000 + ROUNDING_MS < latest_ms) {
         time_advance_locked(clock, latest_ms * 1000 - now_us);
         now_us = latest_ms * 1000;
     }
 
-    /* If the wall clock has jumped ahead by up to a day, that time has probably passed, as in a
-     * suspended virtual machine, so store time follows. It does not follow a larger jump, or a
-     * clock that is set for the first time after a boot. Such a jump is recorded in `base_ms`, a
-     * negative correction of the wall clock, so that later calls do not see it again. */
-    int64_t ahead_us = (before_ms + base_ms) * 1000 - now_us;
-    bool is_first_setting =
-        now_us / 1000 - clock_offset_ms < CLOCK_SET_MS && before_ms >= CLOCK_SET_MS;
-    if (ahead_us > 0 && ahead_us <= STEP_PASSED_MS_MAX * 1000 && !is_first_setting) {
-        time_advance_locked(clock, ahead_us);
-        now_us += ahead_us;
-        step.passed_ms = ahead_us / 1000;
-    } else if (ahead_us > 0) {
-        atomic_store_explicit(&clock->base_ms, now_us / 1000 - before_ms, memory_order_relaxed);
-    }
-
     /* The two readings give bounds for the true clock offset. If the recorded one is clearly
      * outside them, the wall clock was set, so record the new one. */
-    int64_t min_ms = now_us / 1000 - after_ms, max_ms = now_us / 1000 - before_ms;
-    if (clock_offset_ms < min_ms - STEP_MS_MIN || clock_offset_ms > max_ms + STEP_MS_MIN) {
-        step.set_ms = clock_offset_ms - min_ms;
-        set_offset_locked(clock, min_ms);
-    }
-    return step;
+    const int64_t min_ms = now_us / 1000 - after_ms, max_ms = now_us / 1000 - before_ms;
+    if (clock_offset_ms >= min_ms - STEP_MS_MIN && clock_offset_ms <= max_ms + STEP_MS_MIN)
+        return 0;
+    set_offset_locked(clock, min_ms);
+
+    /* Until the manifest has the new offset, a restart would take the step for downtime. */
+    atomic_store_explicit(&clock->unsaved, true, memory_order_relaxed);
+    return clock_offset_ms - min_ms;
 }
 
-/* Logs and counts a jump of the wall clock, and requests that the manifest gets the new time
- * (`unsaved`). Returns false, and does nothing, if the jump is too small for that. */
-static bool step_report(struct store_clock *clock, struct clock_step step)
+/* Logs and counts a step of the wall clock, unless it is too small for that. */
+static void step_report(struct store_clock *clock, int64_t step_ms)
 {
-    if (step.passed_ms < STEP_REPORTED_MS_MIN && llabs(step.set_ms) < STEP_REPORTED_MS_MIN)
-        return false;
+    if (llabs(step_ms) < STEP_REPORTED_MS_MIN)
+        return;
     atomic_fetch_add_explicit(&clock->steps, 1, memory_order_relaxed);
-    atomic_store_explicit(&clock->unsaved, true, memory_order_relaxed);
-    if (step.passed_ms >= STEP_REPORTED_MS_MIN)
-        log_write(clock->log, VARVE_LOG_WARNING,
-                  "the wall clock jumped forward by %" PRId64 ".%03" PRId64
-                  " s: keys due to expire in that interval have expired",
-                  step.passed_ms / 1000, step.passed_ms % 1000);
-    else
-        log_write(
-            clock->log, VARVE_LOG_WARNING,
-            "the wall clock was set %s by %lld.%03lld s: keys keep their remaining time to live",
-            step.set_ms < 0 ? "back" : "ahead", llabs(step.set_ms) / 1000,
-            llabs(step.set_ms) % 1000);
-    return true;
+    log_write(clock->log, VARVE_LOG_WARNING,
+              "the wall clock was set %s by %lld.%03lld s: keys keep their remaining time to live",
+              step_ms < 0 ? "back" : "ahead", llabs(step_ms) / 1000, llabs(step_ms) % 1000);
 }
 
 /* Raises `latest_ms` to at least `now_ms` and returns it, so that store time never goes back. */
@@ -173,20 +155,21 @@ static uint64_t latest_time_raise(struct store_clock *clock, int64_t now_ms)
 
 uint64_t store_clock_ms(struct store_clock *clock, bool *ret_stepped)
 {
-    int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
-    /* Usually the wall clock plus the known offset is right, which needs no lock. */
-    int64_t now_ms =
-        read_wall_ms(clock) + atomic_load_explicit(&clock->clock_offset_ms, memory_order_relaxed);
+    const int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
+    int64_t now_ms = read_store_us(clock) / 1000;
+    const int64_t wall_lead_ms = read_wall_ms(clock) + store_clock_offset_ms(clock) - now_ms;
 
-    /* If that is far from the last time that was returned, the wall clock may have jumped, or just
-     * no thread has asked for a while. The uptime tells which. */
     *ret_stepped = false;
-    if (now_ms < latest_ms - STEP_MS_MIN || now_ms > latest_ms + STEP_REPORTED_MS_MIN) {
+    if (llabs(wall_lead_ms) > STEP_MS_MIN || now_ms < latest_ms - STEP_MS_MIN) {
         mutex_lock(&clock->lock);
-        struct clock_step step = step_handle_locked(clock);
+        const int64_t step_ms = step_measure_locked(clock);
         now_ms = read_store_us(clock) / 1000;
         mutex_unlock(&clock->lock);
-        *ret_stepped = step_report(clock, step);
+        step_report(clock, step_ms);
+        *ret_stepped = step_ms != 0;
+    } else if (wall_lead_ms > 0) {
+        /* Otherwise a commit could get a time from before its request was sent. */
+        now_ms += ROUNDING_MS;
     }
     return latest_time_raise(clock, now_ms);
 }
@@ -203,10 +186,6 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
         set_offset_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
     }
     mutex_unlock(&clock->lock);
-
-    /* A clock offset below STEP_MS_MIN is ignored, so store_clock_ms could still return a time that
-     * is that much too early. Raising the latest time prevents that. */
-    (void)latest_time_raise(clock, clamp_ms(time_ms));
 }
 
 /* Returns the time that passed between the wall clock readings `then_ms` and `wall_ms`, or 0 if the
@@ -239,7 +218,8 @@ static int64_t time_resumed(int64_t store_ms, int64_t then_ms, int64_t now_ms)
 void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms)
 {
     mutex_lock(&clock->lock);
-    const int64_t now_ms = read_wall_ms(clock), then_ms = clamp_ms(wall_ms);
+    const struct clock_readings now = read_both_clocks(clock);
+    const int64_t now_ms = now.wall_ms, then_ms = clamp_ms(wall_ms);
     const int64_t store_ms = time_resumed(clamp_ms(time_ms), then_ms, now_ms);
     int64_t clock_offset_ms = clamp_ms(time_ms) - then_ms;
 
@@ -248,10 +228,7 @@ void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wa
     clock->downtime_is_unknown =
         llabs(now_ms - then_ms - passed_since(then_ms, clock_offset_ms, now_ms)) > STEP_MS_MIN;
 
-    /* Let store time run from `store_ms`. Store time normally catches up with a wall clock that is
-     * ahead, as with a jump. A negative `base_ms` exempts the present difference from that. */
-    atomic_store(&clock->uptime_offset_us, store_ms * 1000 - read_uptime_us(clock));
-    atomic_store(&clock->base_ms, store_ms < now_ms ? store_ms - now_ms : 0);
+    atomic_store(&clock->uptime_offset_us, store_ms * 1000 - now.uptime_us);
     set_offset_locked(clock, store_ms - now_ms);
     clock_offset_ms = atomic_load(&clock->clock_offset_ms);
     mutex_unlock(&clock->lock);

@@ -1,8 +1,7 @@
 /*
  * engine/core/store_clock.h: store time, which determines when keys expire. It runs at the speed of
- * real time and never goes back, whatever happens to the wall clock. It may follow the wall clock's
- * forward jumps, though. This file also has the clock of a replica, and converts expiries. See
- * "Store time" in README.md. Thread safe.
+ * real time and never goes back, whatever happens to the wall clock. This file also has the clock
+ * of a replica, and converts expiries. See "Store time" in README.md. Thread safe.
  */
 #ifndef ENGINE_CORE_STORE_CLOCK_H
 #define ENGINE_CORE_STORE_CLOCK_H
@@ -28,7 +27,6 @@ struct store_clock {
     const struct log *log;
     _Atomic int64_t uptime_offset_us; /* store time minus uptime; only a replica's may decrease */
     _Atomic int64_t latest_ms;        /* the latest time that was returned */
-    _Atomic int64_t base_ms;          /* <= 0; store time is at least the wall clock plus this */
     _Atomic int64_t clock_offset_ms;  /* store time minus the wall clock, 0 while they agree */
     _Atomic uint64_t read_time;       /* the latest read time times two, plus one if it is held */
     _Atomic uint64_t steps;           /* jumps of the wall clock since the store was opened */

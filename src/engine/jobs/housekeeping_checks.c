@@ -273,6 +273,10 @@ bool housekeeping_run(struct housekeeping *self)
     long_wal_flush(self);
     garbage_check_after_pause(self->garbage);
 
+    /* Notice a step of the wall clock even if the store is idle. Unless the step is saved, the open
+     * after a crash counts it as downtime. */
+    (void)core_store_time_ms(self->core);
+
     /* The WAL's background job also writes the store time to the manifest, and removes the old
      * segments that subscribers of the change feed no longer need. Schedule it if either is due,
      * because both may wait for the disk. */

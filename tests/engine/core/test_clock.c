@@ -102,28 +102,21 @@ static void pass_2_seconds_and_expect_new_keys_to_expire(struct fixture *f)
     expect_expired(f, "new by duration");
 }
 
-#define LARGEST_FOLLOWED_STEP_S (23 * HOUR_S)
-
 static const struct clock_step {
     const char *name;
     int64_t by_s;
-    bool is_followed; /* store time follows a step ahead of up to a day */
 } clock_steps[] = {
-    {"5 seconds ahead", 5, .is_followed = true},
-    {"an hour ahead", HOUR_S, .is_followed = true},
-    {"23 hours ahead", LARGEST_FOLLOWED_STEP_S, .is_followed = true},
-    {"10 years ahead", 10 * YEAR_S, .is_followed = false},
-    {"5 seconds back", -5, .is_followed = false},
-    {"an hour back", -(int64_t)HOUR_S, .is_followed = false},
-    {"10 years back", -(int64_t)(10 * YEAR_S), .is_followed = false},
+    {"5 seconds ahead", 5},
+    {"an hour ahead", HOUR_S},
+    {"23 hours ahead", 23 * HOUR_S},
+    {"10 years ahead", 10 * YEAR_S},
+    {"5 seconds back", -5},
+    {"an hour back", -(int64_t)HOUR_S},
+    {"10 years back", -(int64_t)(10 * YEAR_S)},
 };
 
-/* The store takes a step ahead of up to a day for time that has passed, as in a suspended machine.
- * Store time never goes back, so existing keys lose that time. No other step costs them anything.
- */
-TEST_EACH(corrected_clock_step_costs_keys_only_the_time_that_the_store_followed, step, clock_steps)
+TEST_EACH(clock_step_and_its_correction_change_no_lifetime, step, clock_steps)
 {
-    const uint64_t lost_s = step->is_followed ? (uint64_t)step->by_s : 0;
     struct fixture f;
     open_store_at(&f, START_S);
     put_for_seconds(&f, "4 s", 4); /* less than any step */
@@ -131,10 +124,7 @@ TEST_EACH(corrected_clock_step_costs_keys_only_the_time_that_the_store_followed,
 
     /* The clock is wrong for one second, in which another key is put. */
     set_wall_clock(&f, START_S + (uint64_t)step->by_s);
-    if (step->is_followed)
-        expect_expired(&f, "4 s");
-    else
-        expect_seconds_left(&f, "4 s", 4);
+    expect_seconds_left(&f, "4 s", 4);
     put_for_seconds(&f, "10 s", 10);
     pass_seconds(&f, 1);
     uint64_t elapsed_s = 1;
@@ -142,13 +132,10 @@ TEST_EACH(corrected_clock_step_costs_keys_only_the_time_that_the_store_followed,
 
     /* The clock is corrected. */
     set_wall_clock(&f, START_S + elapsed_s);
-    if (step->is_followed)
-        expect_expired(&f, "4 s");
-    else
-        expect_seconds_left(&f, "4 s", 4 - elapsed_s);
-    expect_seconds_left(&f, "48 h", 48 * HOUR_S - elapsed_s - lost_s);
+    expect_seconds_left(&f, "4 s", 4 - elapsed_s);
+    expect_seconds_left(&f, "48 h", 48 * HOUR_S - elapsed_s);
     expect_seconds_left(&f, "10 s", 10 - elapsed_s);
-    ck_assert_int_eq(rig_stats(f.db).clock_offset_ms, (int64_t)lost_s * 1000);
+    ck_assert_int_eq(rig_stats(f.db).clock_offset_ms, 0);
     ck_assert_uint_eq(rig_stats(f.db).clock_steps, 2); /* the step and its correction */
     pass_2_seconds_and_expect_new_keys_to_expire(&f);
     elapsed_s += 2;
@@ -160,7 +147,7 @@ TEST_EACH(corrected_clock_step_costs_keys_only_the_time_that_the_store_followed,
         elapsed_s += 2;
         expect_expired(&f, "4 s");
         expect_seconds_left(&f, "10 s", 10 - elapsed_s);
-        expect_seconds_left(&f, "48 h", 48 * HOUR_S - elapsed_s - lost_s);
+        expect_seconds_left(&f, "48 h", 48 * HOUR_S - elapsed_s);
         pass_2_seconds_and_expect_new_keys_to_expire(&f);
         elapsed_s += 2;
     }
@@ -183,13 +170,54 @@ TEST_EACH(put_that_is_the_first_call_after_a_clock_step_gets_its_full_lifetime, 
     fixture_close_and_deinit(&f);
 }
 
-/* Store time follows a jump ahead, but never goes back. If it followed each of these jumps, a
- * flapping clock would expire every key. */
-TEST(clock_that_keeps_jumping_an_hour_ahead_and_back_costs_keys_one_hour)
+static void kill_idle_store(struct fixture *f)
+{
+    rig_run_idle_work(f->db);
+    fixture_kill(f);
+}
+
+static const struct ending {
+    const char *name;
+    void (*stop_store)(struct fixture *f);
+} endings[] = {{"close", fixture_close}, {"kill after housekeeping", kill_idle_store}};
+
+/* No request follows the step, so the store has to notice it by itself. */
+TEST_EACH(restart_counts_downtime_but_not_an_earlier_clock_step, ending, endings)
+{
+    const uint64_t lifetime_s = 60, downtime_s = 10;
+    struct fixture f;
+    open_store_at(&f, START_S);
+    put_for_seconds(&f, "k", lifetime_s);
+
+    set_wall_clock(&f, START_S + 2 * HOUR_S);
+    ending->stop_store(&f);
+    pass_seconds(&f, downtime_s);
+    fixture_open(&f);
+
+    expect_seconds_left(&f, "k", lifetime_s - downtime_s);
+    fixture_close_and_deinit(&f);
+}
+
+/* Each step is too small to count as one, but together they exceed the key's lifetime. */
+TEST(many_tiny_clock_steps_do_not_expire_a_key)
+{
+    const uint64_t step_ms = 50, steps = 100, lifetime_s = 1;
+    struct fixture f;
+    open_store_at(&f, START_S);
+    put_for_seconds(&f, "k", lifetime_s);
+
+    for (uint64_t i = 1; i <= steps; i++) {
+        crash_env_set_wall_ms(f.crash, START_S * 1000 + i * step_ms);
+        rig_expect_value(f.db, "k", "v");
+    }
+    fixture_close_and_deinit(&f);
+}
+
+TEST(clock_that_keeps_jumping_ahead_and_back_changes_no_lifetime)
 {
     struct fixture f;
     open_store_at(&f, START_S);
-    put_for_seconds(&f, "k", 2 * HOUR_S);
+    put_for_seconds(&f, "k", HOUR_S);
 
     for (unsigned i = 0; i < 100; i++) {
         set_wall_clock(&f, START_S + HOUR_S);
@@ -281,16 +309,16 @@ TEST(keys_expire_on_time_in_a_store_whose_saved_time_is_ten_years_ahead)
 TEST(key_seen_as_expired_stays_absent_after_a_crash_and_a_clock_correction)
 {
     struct fixture f;
-    const struct varve_snapshot *before_step = NULL;
+    const struct varve_snapshot *before_expiry = NULL;
     open_store_at(&f, START_S);
     put_for_seconds(&f, "k", 60);
-    ck_ok(varve_snapshot_acquire(f.db, &before_step));
-    set_wall_clock(&f, START_S + HOUR_S);
+    ck_ok(varve_snapshot_acquire(f.db, &before_expiry));
+    pass_seconds(&f, HOUR_S);
     expect_expired(&f, "k");
     struct varve_value value = {0};
-    ck_ok(varve_get(f.db, varve_slice_str("k"), before_step, &value)); /* it keeps its own time */
+    ck_ok(varve_get(f.db, varve_slice_str("k"), before_expiry, &value)); /* it keeps its own time */
     varve_value_release(&value);
-    varve_snapshot_release(f.db, before_step);
+    varve_snapshot_release(f.db, before_expiry);
     rig_run_idle_work(f.db);
 
     fixture_kill(&f);
@@ -382,7 +410,6 @@ TEST_EACH(store_time_neither_goes_back_nor_runs_away_in_concurrent_readers, wall
     struct readers readers = {.running = READERS};
     const struct log no_log = {0};
     store_clock_init(&readers.clock, env, &no_log);
-    const uint64_t began_ms = env_wall_ms(env);
 
     pthread_t threads[READERS];
     for (unsigned i = 0; i < READERS; i++)
@@ -394,12 +421,8 @@ TEST_EACH(store_time_neither_goes_back_nor_runs_away_in_concurrent_readers, wall
         must(pthread_join(threads[i], NULL) == 0);
     fault_env_set_wall_offset_ms(fault, 0);
 
-    /* Steps may put store time ahead by the largest one that it follows, but only once. The test's
-     * own duration is added as slack. */
-    const uint64_t ended_ms = env_wall_ms(env), duration_ms = ended_ms - began_ms;
-    const uint64_t lead_ms_max =
-        wall->keeps_stepping ? LARGEST_FOLLOWED_STEP_S * 1000 + duration_ms : 0;
-    ck_assert_uint_le(readers.latest_ms, ended_ms + lead_ms_max);
+    const uint64_t rounding_ms = 1;
+    ck_assert_uint_le(readers.latest_ms, env_wall_ms(env) + rounding_ms);
     store_clock_deinit(&readers.clock);
     fault_env_free(fault);
 }

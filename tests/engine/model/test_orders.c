@@ -242,7 +242,7 @@ static void step_do(struct world *world, const struct step *step)
         break;
     case STEP_ADVANCE:
         world->now.time_ms += ADVANCE_MS;
-        crash_env_set_wall_ms(world->crash, world->now.time_ms);
+        crash_env_pass_ms(world->crash, ADVANCE_MS);
         break;
     }
 }

@@ -20,20 +20,30 @@
 #define MS_AT(second) ((START_S + (uint64_t)(second)) * 1000)
 #define HOUR_MS UINT64_C(3600000)
 
+/* Lets time pass until the wall clock shows `wall_ms`, or sets that clock back to it. */
+static void move_clock_to(struct fixture *f, uint64_t wall_ms)
+{
+    const uint64_t now_ms = env_wall_ms(crash_env_env(f->crash));
+    if (wall_ms > now_ms)
+        crash_env_pass_ms(f->crash, wall_ms - now_ms);
+    else
+        crash_env_set_wall_ms(f->crash, wall_ms);
+}
+
 static void set_clock_to_second(struct fixture *f, uint64_t second)
 {
-    crash_env_set_wall_ms(f->crash, MS_AT(second));
+    move_clock_to(f, MS_AT(second));
 }
 
 static void set_clock_just_before_second(struct fixture *f, uint64_t second)
 {
-    crash_env_set_wall_ms(f->crash, MS_AT(second) - 1);
+    move_clock_to(f, MS_AT(second) - 1);
 }
 
 static void open_store_at_second_0(struct fixture *f)
 {
     fixture_prepare(f);
-    set_clock_to_second(f, 0);
+    crash_env_set_wall_ms(f->crash, MS_AT(0));
     fixture_open(f);
 }
 
@@ -540,7 +550,7 @@ TEST_EACH(expired_key_stays_absent_when_the_clock_is_set_back, setback, setbacks
     expect_on_disk(&f, (struct counts){.tables = 1, .entries = 2, .expiring = 1});
 
     /* When the wall clock has caught up with store time, the original expiry shows again. */
-    set_clock_to_second(&f, 11);
+    crash_env_set_wall_ms(f.crash, MS_AT(10 + skipped_s));
     expect_absent(&f, "expired");
     expect_until_second(&f, "living", "value", 20);
     fixture_close_and_deinit(&f);

@@ -340,8 +340,8 @@ TEST_EACH(store_time_does_not_go_back_with_the_wall_clock_across_restarts, endin
     struct fixture f;
     fixture_prepare(&f);
     fixture_add_faults(&f);
-    fixture_open(&f);
     fault_env_set_wall_offset_ms(f.fault, HOUR_MS);
+    fixture_open(&f);
     const uint64_t time_of_put = core_store_time_ms(&f.db->core);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
 

@@ -228,7 +228,7 @@ TEST(expired_key_is_absent_for_conditions)
     ck_ok(varve_write(db, batch, VARVE_SYNC_OFF, &revision));
     ck_status(put_if("k", VARVE_CHECK_IS, ABSENT, NULL), VARVE_CONFLICT);
 
-    crash_env_set_wall_ms(crash, expiring.expires_at_ms);
+    crash_env_pass_ms(crash, expiring.expires_at_ms - START_MS);
 
     ck_status(put_if("k", VARVE_CHECK_IS, revision, NULL), VARVE_CONFLICT);
     ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, NULL));

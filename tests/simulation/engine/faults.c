@@ -80,7 +80,7 @@ static void fail_allocations(void)
 
 static void set_wall_clock(void)
 {
-    /* The store treats jumps of over a day differently. */
+    /* An open treats jumps of over a day differently. */
     int64_t jump_ms = (int64_t)(one_in(4) ? random_magnitude(HOUR_MS, 100 * HOUR_MS)
                                           : random_magnitude(10, 5000));
     if (one_in(2))

@@ -8,8 +8,8 @@
 #include "engine/db_impl.h"
 #include "simulator.h"
 
-/* Store time may miss a small jump of the wall clock; see src/engine/core/README.md. */
-#define UNNOTICED_JUMP_MS 1100
+/* The clock offset may miss a small jump of the wall clock; see STEP_MS_MIN in store_clock.c. */
+#define UNNOTICED_JUMP_MS 200
 #define ROUNDING_MS 2
 
 static struct write writes[WRITES_MAX];
@@ -26,9 +26,10 @@ static struct {
 
 static struct {
     int64_t offset_min_ms, offset_max_ms; /* store time minus virtual time */
-    bool has_jumped;
-    uint64_t seen_expiry_ms; /* the latest expiry that a read has seen pass */
-    bool may_go_back;        /* at a restart */
+    int64_t unsaved_jumps_ms;             /* jumps ahead that the next open may take for downtime */
+    uint64_t seen_expiry_ms;              /* the latest expiry that a read has seen pass */
+    bool may_go_back;                     /* at a restart */
+    bool may_be_unsaved; /* true if a fault may keep the store from saving its time */
 } store_time;
 
 static struct varve_db *store;
@@ -209,7 +210,7 @@ static void check_renewal(const struct write *write)
 {
     const bool needs_key_alive = write->condition.revision != 0 && !write->condition.is_negated;
     const uint64_t took_ms = (sim_now() - write->began_at) / MILLISECOND + ROUNDING_MS;
-    if (!needs_key_alive || took_ms >= STORE_CLOCK_HOLD_MS || store_time.has_jumped)
+    if (!needs_key_alive || took_ms >= STORE_CLOCK_HOLD_MS)
         return;
 
     const struct write *value = model_commit_at(write->revision - 1)->values[write->condition.key];
@@ -307,15 +308,23 @@ void model_recover(uint64_t newest_revision, bool has_lost_power)
 
 void model_attach(struct varve_db *db)
 {
+    const bool is_restart = store != NULL;
     store = db;
     write_group = db->commit.env->write;
     db->commit.env->write = record_and_write_group;
 
-    const int64_t error_ms = store_time.has_jumped ? UNNOTICED_JUMP_MS : ROUNDING_MS;
     const uint64_t before_ms = sim_now() / MILLISECOND;
     const uint64_t time_ms = core_read_time_ms(&db->core);
-    store_time.offset_max_ms = (int64_t)(time_ms - before_ms) + error_ms;
-    store_time.offset_min_ms = (int64_t)(time_ms - sim_now() / MILLISECOND) - error_ms;
+    const int64_t offset_min_ms = (int64_t)(time_ms - sim_now() / MILLISECOND) - ROUNDING_MS;
+
+    /* An open that cannot tell how long the store was closed adds a lease, and so may an attempt
+     * that has failed. */
+    const int64_t gain_ms_max =
+        store_time.unsaved_jumps_ms + UNNOTICED_JUMP_MS + 2 * (int64_t)STORE_CLOCK_LEASE_MS;
+    CHECK(!is_restart || offset_min_ms <= store_time.offset_max_ms + gain_ms_max,
+          "a restart has cost the keys %" PRId64 " ms", offset_min_ms - store_time.offset_max_ms);
+    store_time.offset_min_ms = offset_min_ms;
+    store_time.offset_max_ms = (int64_t)(time_ms - before_ms) + ROUNDING_MS;
     CHECK(time_ms >= store_time.seen_expiry_ms || store_time.may_go_back,
           "a restart has revived a key that a read had found expired");
 }
@@ -323,20 +332,19 @@ void model_attach(struct varve_db *db)
 void model_expect_all_durable(void)
 {
     revisions.durable = revisions.written;
+    if (!store_time.may_be_unsaved)
+        store_time.unsaved_jumps_ms = 0;
 }
 
 void model_note_clock_jump(int64_t jump_ms)
 {
-    store_time.has_jumped = true;
-    store_time.offset_min_ms -= UNNOTICED_JUMP_MS;
-    store_time.offset_max_ms += UNNOTICED_JUMP_MS;
     if (jump_ms > 0)
-        store_time.offset_max_ms += jump_ms; /* the store may take it for a suspended machine */
+        store_time.unsaved_jumps_ms += jump_ms;
     else
-        model_allow_revived_keys(); /* a restart may seem quicker than it was */
+        store_time.may_go_back = true; /* a restart may seem quicker than it was */
 }
 
 void model_allow_revived_keys(void)
 {
-    store_time.may_go_back = true;
+    store_time.may_go_back = store_time.may_be_unsaved = true;
 }

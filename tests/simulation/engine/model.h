@@ -62,7 +62,7 @@ struct model_commit {
 void model_recover(uint64_t newest_revision, bool has_lost_power);
 /* Follows the commits of a store that has just been opened. */
 void model_attach(struct varve_db *db);
-/* Notes that all commits so far must survive a power outage. */
+/* Notes that all commits so far, and the clock offset, must survive a power outage. */
 void model_expect_all_durable(void);
 /* Call it before the wall clock is set. */
 void model_note_clock_jump(int64_t jump_ms);
