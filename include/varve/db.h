@@ -31,7 +31,9 @@ struct varve_snapshot;
  * (defaults). An open store keeps using its directory even if that is renamed. On a full disk an
  * existing store opens in VARVE_STATE_NO_SPACE and accepts writes again once there is space.
  * `ret_error` (may be NULL) explains a failure. Caller frees with varve_close.
- * VARVE_LOCKED: the store is open already.
+ * VARVE_LOCKED: the store is open already. If its last holder ran under another kernel and didn't
+ *     close it, finding that out takes up to three seconds. Such a holder loses the store if it is
+ *     frozen for that long: it becomes read-only, and new reads return VARVE_LOCKED.
  * VARVE_NOT_FOUND: there is no store, and create_if_missing is false. Or the parent of `path` does
  *     not exist.
  * VARVE_EXISTS: there is a store, and error_if_exists is set.

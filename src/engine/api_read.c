@@ -133,8 +133,7 @@ enum varve_status varve_get_with(struct varve_db *db, struct varve_slice key,
     uint64_t sequence = 0, time_ms = 0;
     struct put put;
 
-    if (core_is_forked(&db->core))
-        return status_raise(VARVE_CLOSED);
+    RETURN_UNLESS_OK(core_check_readable(&db->core));
     if (key.size == 0 || key.size > VARVE_KEY_BYTES_MAX ||
         (flags & ~(unsigned)(VARVE_GET_CACHED | VARVE_GET_NO_VALUE)) != 0)
         return status_raise(VARVE_INVALID);
@@ -240,8 +239,7 @@ void varve_value_release(struct varve_value *value)
 enum varve_status varve_snapshot_acquire(struct varve_db *db,
                                          const struct varve_snapshot **ret_snapshot)
 {
-    if (core_is_forked(&db->core))
-        return status_raise(VARVE_CLOSED);
+    RETURN_UNLESS_OK(core_check_readable(&db->core));
     return iterators_snapshot(&db->iterators, ret_snapshot);
 }
 
@@ -261,7 +259,6 @@ enum varve_status varve_iterator_new(struct varve_db *db,
                                      struct varve_iterator **ret_iterator)
 {
     const struct varve_iterator_options defaults = {.fill_cache = true};
-    if (core_is_forked(&db->core))
-        return status_raise(VARVE_CLOSED);
+    RETURN_UNLESS_OK(core_check_readable(&db->core));
     return iterators_open(&db->iterators, options != NULL ? options : &defaults, ret_iterator);
 }

@@ -55,6 +55,8 @@ struct env_file_info {
  * A status other than VARVE_OK stops the listing and is returned. */
 typedef enum varve_status (*env_list_fn)(void *context, const char *name);
 
+typedef void (*env_lock_lost_fn)(void *context);
+
 struct env_file_ops {
     /* Reads `size` bytes, fewer only at the end of the file. */
     enum varve_status (*read)(struct env_file *file, uint64_t offset, void *data, size_t size,
@@ -102,12 +104,23 @@ struct env_ops {
                                uint64_t *ret_total_bytes);
     /* Locks `path`, creating the file if it is missing. VARVE_LOCKED while this process or another
      * holds a lock on any file in the same directory. `path` may also be a directory, where the
-     * environment supports that; no file is created then. */
+     * environment supports that; no file is created then.
+     *
+     * A process that is frozen may lose a file's lock to one that the kernel's locks don't reach
+     * (lock_lease.h). If `env` holds a directory, all changes through `env` and its open files fail
+     * with VARVE_LOCKED from then on. */
     enum varve_status (*lock)(struct env *env, const char *path, struct env_lock **ret_lock);
+    /* Like lock, for a caller that changes nothing. It leaves the file as it is unless it has to ask
+     * a holder, so it only keeps out processes that the kernel's locks reach. If NULL, lock is
+     * used. */
+    enum varve_status (*lock_to_read)(struct env *env, const char *path,
+                                      struct env_lock **ret_lock);
     void (*unlock)(struct env *env, struct env_lock *lock); /* frees the lock */
-    uint64_t (*wall_ms)(struct env *env);                   /* since 1970, may jump */
-    uint64_t (*mono_us)(struct env *env);                   /* monotonic */
-    uint64_t (*uptime_us)(struct env *env);                 /* monotonic, includes suspend */
+    /* See env_watch_lock. May be NULL if no lock is ever lost. */
+    void (*watch_lock)(struct env_lock *lock, env_lock_lost_fn on_lost, void *context);
+    uint64_t (*wall_ms)(struct env *env);   /* since 1970, may jump */
+    uint64_t (*mono_us)(struct env *env);   /* monotonic */
+    uint64_t (*uptime_us)(struct env *env); /* monotonic, includes suspend */
     enum varve_status (*random)(struct env *env, void *data, size_t size);
     /* The bytes of memory that the process may use; UINT64_MAX: not known. May be NULL, as in a
      * simulation, which must not depend on the machine that runs it. */
@@ -211,9 +224,23 @@ ENV_CALL env_lock_file(struct env *env, const char *path, struct env_lock **ret_
 {
     return env_needed(env->ops->lock(env, path, ret_lock));
 }
+ENV_CALL env_lock_file_to_read(struct env *env, const char *path, struct env_lock **ret_lock)
+{
+    if (env->ops->lock_to_read == NULL)
+        return env_lock_file(env, path, ret_lock);
+    return env_needed(env->ops->lock_to_read(env, path, ret_lock));
+}
 static inline void env_unlock_file(struct env *env, struct env_lock *lock)
 {
     env->ops->unlock(env, lock);
+}
+/* Arranges for one call of `on_lost` if the lock is lost. It runs on another thread, before
+ * env_unlock_file returns. */
+static inline void env_watch_lock(struct env *env, struct env_lock *lock, env_lock_lost_fn on_lost,
+                                  void *context)
+{
+    if (env->ops->watch_lock != NULL)
+        env->ops->watch_lock(lock, on_lost, context);
 }
 static inline uint64_t env_wall_ms(struct env *env)
 {

@@ -26,6 +26,7 @@
 #include <unistd.h>
 
 #include "os/libc_compat.h"
+#include "os/lock_lease.h"
 #include "os/mmap_window.h"
 #include "os/process/fork_safety.h"
 #include "os/system_info.h"
@@ -40,6 +41,7 @@ struct posix_file {
     int fd;
     atomic_bool lacks_nowait;  /* its file system or the kernel has no non-blocking reads */
     struct mmap_window window; /* used by `store` */
+    struct lock_lease *lease;  /* guards changes of the file; may be NULL */
     enum { WAITS_UNTRIED, WAITS_WORK, WAITS_REFUSED } waits; /* used by `write_back` */
 };
 
@@ -50,6 +52,7 @@ struct posix_env {
     size_t path_size;
     int dir_fd;
     bool no_links;
+    struct lock_lease *lease; /* of the last file locked through this environment, or NULL */
 };
 
 static struct posix_env process_env;
@@ -73,6 +76,15 @@ struct posix_name posix_name_of(const struct env *env, const char *path)
         return (struct posix_name){held->dir_fd, *rest != '\0' ? rest : ".", held->no_links};
     }
     return (struct posix_name){.dir_fd = AT_FDCWD, .name = path};
+}
+
+/* Returns the lease that guards changes through `env`, or NULL if there is none. */
+static struct lock_lease *lease_of(const struct env *env)
+{
+    for (const struct posix_env *held = held_env(env); held != NULL; held = held_env(held->outer))
+        if (held->lease != NULL)
+            return held->lease;
+    return NULL;
 }
 
 /* Maps an errno value to a status. EINTR needs no case, because interrupted calls are repeated. */
@@ -208,9 +220,11 @@ static void file_will_read(struct env_file *file, uint64_t offset, uint64_t size
     posix_fadvise(posix_file(file)->fd, (off_t)offset, (off_t)size, POSIX_FADV_WILLNEED);
 }
 
-/* Writes all of `data` at `offset`, continuing after short and interrupted writes. */
+/* Writes all of `data` at `offset`, continuing after short and interrupted writes. Like a sync, it
+ * checks the lease again at the end: only then is it certain that a successor will see the data. */
 static enum varve_status file_write(struct env_file *file, uint64_t offset, struct varve_slice data)
 {
+    RETURN_UNLESS_OK(lock_lease_check(posix_file(file)->lease));
     size_t done = 0;
     while (done < data.size) {
         ssize_t n = pwrite(posix_file(file)->fd, data.data + done, data.size - done,
@@ -223,14 +237,17 @@ static enum varve_status file_write(struct env_file *file, uint64_t offset, stru
             return status_raise(VARVE_IO);
         done += (size_t)n;
     }
-    return VARVE_OK;
+    return lock_lease_check(posix_file(file)->lease);
 }
 
 static enum varve_status file_store(struct env_file *file, uint64_t offset, struct varve_slice data)
 {
     struct posix_file *posix = posix_file(file);
+    RETURN_UNLESS_OK(lock_lease_check(posix->lease));
     enum varve_status status = mmap_window_write(&posix->window, posix->fd, offset, data);
-    return status == VARVE_UNSUPPORTED ? file_write(file, offset, data) : status;
+    if (status == VARVE_UNSUPPORTED)
+        return file_write(file, offset, data);
+    return status == VARVE_OK ? lock_lease_check(posix->lease) : status;
 }
 
 /* Returns whether this errno of sync_file_range may mean that a sandbox or the file system refuses
@@ -279,7 +296,7 @@ static enum varve_status file_sync(struct env_file *file)
     do
         result = fdatasync(posix_file(file)->fd);
     while (result != 0 && errno == EINTR);
-    return status_of_result(result);
+    return result == 0 ? lock_lease_check(posix_file(file)->lease) : posix_status(errno);
 }
 
 static enum varve_status file_size(struct env_file *file, uint64_t *ret_bytes)
@@ -293,6 +310,7 @@ static enum varve_status file_size(struct env_file *file, uint64_t *ret_bytes)
 
 static enum varve_status file_truncate(struct env_file *file, uint64_t bytes)
 {
+    RETURN_UNLESS_OK(lock_lease_renew(posix_file(file)->lease));
     int result = -1;
     mmap_window_close(&posix_file(file)->window); /* truncation may remove mapped pages */
     do
@@ -307,6 +325,7 @@ static enum varve_status file_close(struct env_file *file)
     mmap_window_close(&posix_file(file)->window);
     int result = close(posix_file(file)->fd);
     enum varve_status status = result != 0 && errno != EINTR ? posix_status(errno) : VARVE_OK;
+    lock_lease_unref(posix_file(file)->lease);
     free(file);
     return status;
 }
@@ -334,6 +353,8 @@ static enum varve_status posix_open(struct env *env, const char *path, unsigned 
         open_flags |= O_EXCL;
     if ((flags & ENV_OPEN_TRUNCATE) != 0)
         open_flags |= O_TRUNC;
+    struct lock_lease *lease = open_flags != O_RDONLY ? lease_of(env) : NULL;
+    RETURN_UNLESS_OK(lock_lease_renew(lease));
     struct posix_file *file = calloc(1, sizeof *file);
     if (file == NULL)
         return status_raise(VARVE_NO_MEMORY);
@@ -347,6 +368,7 @@ static enum varve_status posix_open(struct env *env, const char *path, unsigned 
     }
     if ((flags & ENV_OPEN_RANDOM) != 0)
         posix_fadvise(file->fd, 0, 0, POSIX_FADV_RANDOM); /* only a hint, may fail */
+    file->lease = lock_lease_ref(lease);
     *ret_file = &file->base;
     return VARVE_OK;
 }
@@ -389,6 +411,7 @@ static int make_dir_at(const struct posix_name *at, int flags)
  * of root's data. */
 static enum varve_status posix_make_dir(struct env *env, const char *path)
 {
+    RETURN_UNLESS_OK(lock_lease_renew(lease_of(env)));
     const struct posix_name at = posix_name_of(env, path);
     if (at.dir_fd == AT_FDCWD)
         return status_of_result(make_dir_at(&at, 0));
@@ -404,6 +427,7 @@ static enum varve_status posix_make_dir(struct env *env, const char *path)
 
 static enum varve_status posix_remove_dir(struct env *env, const char *path)
 {
+    RETURN_UNLESS_OK(lock_lease_renew(lease_of(env)));
     const struct posix_name at = posix_name_of(env, path);
     return status_of_result(unlinkat(at.dir_fd, at.name, AT_REMOVEDIR));
 }
@@ -425,18 +449,21 @@ static enum varve_status posix_sync_dir(struct env *env, const char *path)
 
 static enum varve_status posix_rename(struct env *env, const char *from, const char *to)
 {
+    RETURN_UNLESS_OK(lock_lease_renew(lease_of(env)));
     const struct posix_name a = posix_name_of(env, from), b = posix_name_of(env, to);
     return status_of_result(posix_rename_at(&a, &b));
 }
 
 static enum varve_status posix_remove(struct env *env, const char *path)
 {
+    RETURN_UNLESS_OK(lock_lease_renew(lease_of(env)));
     const struct posix_name at = posix_name_of(env, path);
     return status_of_result(unlinkat(at.dir_fd, at.name, 0));
 }
 
 static enum varve_status posix_link(struct env *env, const char *from, const char *to)
 {
+    RETURN_UNLESS_OK(lock_lease_renew(lease_of(env)));
     const struct posix_name a = posix_name_of(env, from), b = posix_name_of(env, to);
     return status_of_result(linkat(a.dir_fd, a.name, b.dir_fd, b.name, 0));
 }
@@ -538,6 +565,7 @@ static void posix_release_dir(struct env *env)
     if (held == NULL)
         return;
     close(held->dir_fd);
+    lock_lease_unref(held->lease);
     free(held);
 }
 
@@ -586,6 +614,7 @@ static enum varve_status posix_hold_dir(struct env *env, const char *path, unsig
 struct env_lock {
     struct process_fd dir, file;
     bool dir_locked;
+    struct lock_lease *lease; /* NULL for a directory or a reader */
 };
 
 static int flock_retrying(int fd, int operation)
@@ -684,11 +713,24 @@ static enum varve_status take_locks(struct env_lock *lock, const struct posix_na
     return status_raise(VARVE_LOCKED);
 }
 
+/* Deals with a holder of the locked file `at` that the kernel's locks don't reach. */
+static enum varve_status take_lease(struct env_lock *lock, const struct posix_name *at,
+                                    bool only_reads)
+{
+    const char *slash = strrchr(at->name, '/');
+    const char *name = slash != NULL ? slash + 1 : at->name;
+    if (only_reads)
+        return lock_lease_probe(lock->dir.fd, name, lock->file.fd);
+    return lock_lease_begin(lock->dir.fd, name, lock->file.fd, &lock->lease);
+}
+
 static void posix_unlock(struct env *env, struct env_lock *lock)
 {
     (void)env;
     if (lock == NULL)
         return;
+    if (lock->lease != NULL)
+        lock_lease_end(lock->lease);
 
     /* Unlock explicitly: closing is not enough if a forked child has kept a copy. */
     if (lock->file.fd > 0)
@@ -700,8 +742,10 @@ static void posix_unlock(struct env *env, struct env_lock *lock)
     free(lock);
 }
 
-/* Locks the file or directory `path` without waiting. VARVE_LOCKED: somebody else has the lock. */
-static enum varve_status posix_lock(struct env *env, const char *path, struct env_lock **ret_lock)
+/* Locks the file or directory `path` without waiting for its holder to finish. Returns VARVE_LOCKED
+ * if somebody else has the lock. */
+static enum varve_status lock_path(struct env *env, const char *path, bool only_reads,
+                                   struct env_lock **ret_lock)
 {
     const struct posix_name at = posix_name_of(env, path);
     struct stat st;
@@ -709,13 +753,38 @@ static enum varve_status posix_lock(struct env *env, const char *path, struct en
     struct env_lock *lock = calloc(1, sizeof *lock);
     if (lock == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    const enum varve_status status = take_locks(lock, &at, is_dir);
+    enum varve_status status = take_locks(lock, &at, is_dir);
+    if (status == VARVE_OK && !is_dir)
+        status = take_lease(lock, &at, only_reads);
     if (status != VARVE_OK) {
         posix_unlock(env, lock);
         return status;
     }
+
+    struct posix_env *held = (struct posix_env *)held_env(env);
+    if (held != NULL && lock->lease != NULL) {
+        lock_lease_unref(held->lease);
+        held->lease = lock_lease_ref(lock->lease);
+    }
     *ret_lock = lock;
     return VARVE_OK;
+}
+
+static enum varve_status posix_lock(struct env *env, const char *path, struct env_lock **ret_lock)
+{
+    return lock_path(env, path, /* only_reads */ false, ret_lock);
+}
+
+static enum varve_status posix_lock_to_read(struct env *env, const char *path,
+                                            struct env_lock **ret_lock)
+{
+    return lock_path(env, path, /* only_reads */ true, ret_lock);
+}
+
+static void posix_watch_lock(struct env_lock *lock, env_lock_lost_fn on_lost, void *context)
+{
+    if (lock->lease != NULL)
+        lock_lease_watch(lock->lease, on_lost, context);
 }
 
 static uint64_t posix_memory_limit(struct env *env)
@@ -735,7 +804,9 @@ static const struct env_ops posix_ops = {
     .info = posix_info,
     .space = posix_space,
     .lock = posix_lock,
+    .lock_to_read = posix_lock_to_read,
     .unlock = posix_unlock,
+    .watch_lock = posix_watch_lock,
     .wall_ms = posix_wall_ms,
     .mono_us = posix_mono_us,
     .uptime_us = posix_uptime_us,

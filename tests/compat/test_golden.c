@@ -213,14 +213,15 @@ TEST_EACH(backup_of_a_released_format_is_restored_with_all_its_content, backup, 
     tmpdir_remove(&copy.to);
 }
 
-/* Compares a file of the copy with its original. An open may add the lock file, which is empty. */
+/* Compares a file of the copy with its original. An open may add the lock file, which has no data. */
 static enum varve_status expect_file_unchanged(void *context, const char *name)
 {
     struct copy *copy = context;
     char path[PATH_BYTES];
     struct buf original = {0}, now = {0};
-    if (strcmp(name, "LOCK") != 0)
-        ck_ok(env_read_file(env_posix(), join(path, copy->from, name), FILE_BYTES_MAX, &original));
+    if (strcmp(name, "LOCK") == 0)
+        return VARVE_OK;
+    ck_ok(env_read_file(env_posix(), join(path, copy->from, name), FILE_BYTES_MAX, &original));
     ck_ok(env_read_file(env_posix(), tmpdir_path(&copy->to, name), FILE_BYTES_MAX, &now));
     ck_assert_int_eq(varve_slice_compare(buf_slice(&original), buf_slice(&now)), 0);
     buf_deinit(&original);

@@ -11,7 +11,6 @@
 #include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -45,6 +44,7 @@ void etcd_dir_locate(struct etcd_dir *dir, const char *data_dir)
     snprintf(dir->path, sizeof dir->path, "%.*s-etcd", (int)size, data_dir);
     path_of(dir, "data", dir->data_path);
     dir->fd = -1;
+    dir->lock = NULL;
 }
 
 enum varve_status etcd_dir_open(struct etcd_dir *dir, struct varve_error *ret_error)
@@ -54,13 +54,20 @@ enum varve_status etcd_dir_open(struct etcd_dir *dir, struct varve_error *ret_er
     dir->fd = env_posix_open_dir(dir->path);
     if (dir->fd < 0)
         return fail_with_errno(dir->path, "open the folder for etcd", ret_error);
-    if (flock(dir->fd, LOCK_EX | LOCK_NB) != 0)
-        return error_set_path(ret_error, VARVE_LOCKED, dir->path,
-                              "another process uses the folder for etcd: %s", strerror(errno));
+
+    char lock_path[PATH_MAX];
+    enum varve_status status =
+        env_lock_file(env_posix(), path_of(dir, "LOCK", lock_path), &dir->lock);
+    if (status == VARVE_LOCKED)
+        return error_set_path(ret_error, status, dir->path,
+                              "another process uses the folder for etcd");
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, lock_path, "cannot lock: %s",
+                              status_reason(status));
 
     /* Sync the parent directory. etcd syncs what it creates, but not the entry of this folder. */
     char parent[PATH_MAX];
-    const enum varve_status status = env_sync_dir(env_posix(), path_of(dir, "..", parent));
+    status = env_sync_dir(env_posix(), path_of(dir, "..", parent));
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, parent, "cannot sync it: %s",
                               status_reason(status));
@@ -69,8 +76,11 @@ enum varve_status etcd_dir_open(struct etcd_dir *dir, struct varve_error *ret_er
 
 void etcd_dir_close(struct etcd_dir *dir)
 {
+    if (dir->lock != NULL)
+        env_unlock_file(env_posix(), dir->lock);
     if (dir->fd >= 0)
         close(dir->fd);
+    dir->lock = NULL;
     dir->fd = -1;
 }
 

@@ -4,6 +4,7 @@
  *
  *   data/          etcd's own files
  *   data.old-N/    those of earlier memberships; only the operator deletes them
+ *   LOCK           locked by the process that uses the folder
  *   members.json   what the node remembers of its membership
  *
  * For one thread at a time. Failures are those of the file system, and set `ret_error`.
@@ -17,7 +18,8 @@
 
 struct etcd_dir {
     char path[PATH_MAX - 32], data_path[PATH_MAX];
-    int fd; /* holds the lock; -1: the folder is not open */
+    int fd; /* -1 if the folder is not open */
+    struct env_lock *lock;
 };
 
 struct membership {

@@ -25,6 +25,13 @@
  * space as its input has, up to this limit. */
 #define WRITES_BESIDE_BYTES_MAX ((uint64_t)1 << 30)
 
+static void on_lock_lost(void *context)
+{
+    struct core *core = context;
+    atomic_store(&core->is_taken_over, true);
+    core_read_only(core, VARVE_LOCKED, "this process stalled and lost the store's lock");
+}
+
 enum varve_status core_init(struct core *core, const char *path,
                             const struct varve_options *options, struct env *env, bool stepped,
                             struct varve_error *ret_error)
@@ -53,15 +60,16 @@ enum varve_status core_init(struct core *core, const char *path,
     store_clock_init(&core->clock, env, &core->log);
     mutex_init(&core->state_mu.lock);
     mutex_init(&core->positions.mu.lock);
+    env_watch_lock(core->env, core->home.lock, on_lock_lost, core);
     return VARVE_OK;
 }
 
 void core_deinit(struct core *core)
 {
+    store_dir_close(&core->home); /* first, because on_lock_lost may be running */
     mutex_deinit(&core->positions.mu.lock);
     mutex_deinit(&core->state_mu.lock);
     store_clock_deinit(&core->clock);
-    store_dir_close(&core->home);
 }
 
 void core_no_space(struct core *core, enum core_no_space_cause cause, const char *what)

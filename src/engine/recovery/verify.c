@@ -286,7 +286,7 @@ enum varve_status store_lock_if_any(struct env *env, const char *dir, struct env
     if (status == VARVE_OK && info.is_directory)
         status = VARVE_NOT_FOUND; /* locking a directory named LOCK would not lock the store */
     if (status == VARVE_OK)
-        status = env_lock_file(env, path, &lock);
+        status = env_lock_file_to_read(env, path, &lock);
     /* LOCK was removed, or we may not write to it: lock the directory itself. */
     if (status != VARVE_OK && status != VARVE_LOCKED && env_info(env, dir, &info) == VARVE_OK &&
         info.is_directory)

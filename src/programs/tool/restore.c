@@ -327,6 +327,21 @@ static int restore_and_swap(struct restoration *job, struct held_store *held)
     return TOOL_OK;
 }
 
+/* Takes the store's lock file, which also keeps out a varved in another sandbox. If the store is too
+ * damaged for that, locks its directory. */
+static enum varve_status lock_store(struct env *env, const char *store, struct env_lock **ret_lock)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    if (filename_path(path, store, FILE_LOCK, 0) == VARVE_OK &&
+        env_info(env, path, &info) == VARVE_OK && !info.is_directory) {
+        const enum varve_status status = env_lock_file(env, path, ret_lock);
+        if (status == VARVE_OK || status == VARVE_LOCKED)
+            return status;
+    }
+    return env_lock_file(env, store, ret_lock);
+}
+
 /* For --replace: restores in place of the existing store, and holds that store's lock meanwhile, so
  * that no varved opens it. Opens `held`, which the caller closes. Returns the exit code. */
 static int replace_store(struct restoration *job, struct held_store *held)
@@ -344,7 +359,7 @@ static int replace_store(struct restoration *job, struct held_store *held)
         return tool_fail("cannot replace the store", error.status, &error);
 
     struct env_lock *lock = NULL;
-    const enum varve_status status = env_lock_file(held->env, job->store, &lock);
+    const enum varve_status status = lock_store(held->env, job->store, &lock);
     if (status != VARVE_OK) {
         const char *reason =
             status == VARVE_LOCKED ? "it is open; stop varved first" : status_reason(status);

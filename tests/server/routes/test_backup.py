@@ -147,7 +147,8 @@ class Backup(RouteCase):
 
         report = create_backup(self.daemon, "counted").json()
 
-        sizes = [file.stat().st_size for file in (self.backup_dir / "counted").iterdir()]
+        files = (self.backup_dir / "counted").iterdir()
+        sizes = [file.stat().st_size for file in files if file.name != "LOCK"]
         sizes = [size for size in sizes if size > 0]
         self.assertEqual(report["files"], len(sizes) - 1, sizes)  # one file is the list of the rest
         self.assertGreaterEqual(report["bytes"], len(value))

@@ -23,6 +23,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/statvfs.h>
@@ -56,6 +57,7 @@ enum kind {
 
     NO_TCP_COUNTERS, /* TCP_INFO shows only the state of a connection */
     FILE_SYNC_FAILS, /* like SYNC_FAILS, but syncs of directories succeed */
+    NO_LOCKS,        /* flock and F_OFD_SETLK succeed without locking anything */
     KINDS,
 };
 
@@ -152,6 +154,22 @@ int openat64(int dir, const char *path, int flags, ...)
     mode_t mode = creates ? va_arg(args, mode_t) : 0;
     va_end(args);
     return injects(OPEN_FAILS, NO_FD) ? fail(EMFILE) : next(dir, path, flags, mode);
+}
+
+int flock(int fd, int operation)
+{
+    NEXT(flock);
+    return injects(NO_LOCKS, fd) ? 0 : next(fd, operation);
+}
+
+int fcntl64(int fd, int command, ...)
+{
+    NEXT(fcntl64);
+    va_list args;
+    va_start(args, command);
+    void *argument = va_arg(args, void *);
+    va_end(args);
+    return command == F_OFD_SETLK && injects(NO_LOCKS, fd) ? 0 : next(fd, command, argument);
 }
 
 DIR *fdopendir(int fd)

@@ -46,6 +46,7 @@ SWITCHES = (
     "list_hangs",
     "no_tcp_counters",
     "file_sync_fails",
+    "no_locks",
 )
 ALWAYS = 1000000  # a rate, in faults per million calls
 SPARE_FILES = 4  # free descriptors during a shortage

@@ -1,8 +1,8 @@
 foreach name : ['arena', 'crash_cut', 'crash_env', 'crash_posix', 'env_posix', 'fault_env',
-    'mmap_window', 'log', 'model', 'mutex', 'thread_pool']
+    'lock_lease', 'mmap_window', 'log', 'model', 'mutex', 'thread_pool']
   test('unit-os-' + name,
     executable('test_os_' + name, 'test_' + name + '.c', dependencies: [testlib_dep]),
-    suite: (name in ['mutex', 'thread_pool', 'crash_env']
+    suite: (name in ['mutex', 'thread_pool', 'crash_env', 'lock_lease']
       ? ['unit', 'concurrent'] : 'unit'),
     env: test_env)
 endforeach

@@ -1,0 +1,121 @@
+"""Two processes open one store. "File locks" in src/os/README.md has the rules."""
+
+import os
+import pathlib
+import signal
+import subprocess
+import unittest
+
+import pytest
+
+from harness import RAW, Daemon, clean_env, require_built
+from nemesis import ALWAYS, Switches
+
+IN_USE = "another process has this store open"
+EXIT_IN_USE = 3
+
+
+class SecondOpenerCase(unittest.TestCase):
+    def setUp(self):
+        self.old = Daemon()
+        self.addCleanup(self.old.remove)
+        self.switches = Switches(self.old.dir)
+        self.old.env = self.switches.env()
+
+        self.new = Daemon(env=self.old.env)
+        self.addCleanup(self.new.remove)
+        self.new.data_dir = self.old.data_dir
+
+    def disable_locks(self):
+        """Every file lock succeeds from now on, as between two sandboxes."""
+        self.switches.set("no_locks", ALWAYS)
+
+    def put(self, daemon, key, query=""):
+        return daemon.request("PUT", "/kv/" + key + query, b"v", RAW).status
+
+    def get(self, daemon, key):
+        return daemon.request("GET", "/kv/" + key).status
+
+    def files(self):
+        return {path.name: path.read_bytes() for path in pathlib.Path(self.old.data_dir).iterdir()}
+
+    def assert_new_server_is_refused(self):
+        self.new.start(wait=False)
+        self.assertEqual(self.new.wait_for_exit(), EXIT_IN_USE, self.new.log())
+        self.assertIn(IN_USE, self.new.log())
+
+
+@pytest.mark.quick
+@pytest.mark.concurrent
+class FrozenHolder(SecondOpenerCase):
+    def test_frozen_holder_keeps_store_where_locks_work(self):
+        self.old.start()
+
+        self.old.signal(signal.SIGSTOP)
+        self.assert_new_server_is_refused()
+        self.old.signal(signal.SIGCONT)
+
+        self.assertEqual(self.put(self.old, "k"), 200)
+
+    def test_replaced_holder_acknowledges_and_changes_nothing(self):
+        self.disable_locks()
+        self.old.start()
+        self.assertEqual(self.put(self.old, "before"), 200)
+        self.old.signal(signal.SIGSTOP)
+        self.new.start()
+        self.assertEqual(self.put(self.new, "after"), 200)
+        self.new.stop()
+        files = self.files()
+
+        self.old.signal(signal.SIGCONT)
+
+        self.assertGreaterEqual(self.put(self.old, "unsynced", "?sync=false"), 500)
+        self.assertGreaterEqual(self.put(self.old, "synced"), 500)
+        self.old.until(lambda: self.get(self.old, "after") == 503, "outdated reads end")
+        self.assertEqual(self.old.request("GET", "/health").status, 503)
+        self.old.signal(signal.SIGTERM)
+        self.old.wait_for_exit()
+        self.assertTrue(self.files() == files, "the old server has changed a file")
+        self.new.start()
+        self.assertEqual([self.get(self.new, key) for key in ("before", "after")], [200, 200])
+
+
+@pytest.mark.races_timer
+class RunningHolder(SecondOpenerCase):
+    """The holder has to answer within a few seconds."""
+
+    def setUp(self):
+        super().setUp()
+        self.disable_locks()
+        self.old.start()
+
+    def run_tool(self, *args):
+        return subprocess.run(
+            [require_built("VARVE_TOOL"), *args],
+            env=clean_env(self.switches.env()),
+            capture_output=True,
+            text=True,
+        )
+
+    def test_second_server_is_refused_without_locks(self):
+        self.assert_new_server_is_refused()
+
+        self.assertEqual(self.put(self.old, "k"), 200)
+
+    def test_tools_are_refused_without_locks(self):
+        store, backup = self.old.data_dir, os.path.join(self.old.dir, "backup")
+        self.old.stop()
+        self.assertEqual(self.run_tool("backup", store, backup).returncode, 0)
+        self.old.start()
+
+        for args in (
+            ["verify", store],
+            ["repair", store],
+            ["restore", "--replace", backup, store],
+        ):
+            with self.subTest(args[0]):
+                result = self.run_tool(*args)
+
+                self.assertNotEqual(result.returncode, 0)
+                self.assertRegex(result.stderr, IN_USE + "|it is open")
+                self.assertEqual(self.put(self.old, "k"), 200)
