@@ -110,8 +110,8 @@ struct env_ops {
      * (lock_lease.h). If `env` holds a directory, all changes through `env` and its open files fail
      * with VARVE_LOCKED from then on. */
     enum varve_status (*lock)(struct env *env, const char *path, struct env_lock **ret_lock);
-    /* Like lock, for a caller that changes nothing. It leaves the file as it is unless it has to ask
-     * a holder, so it only keeps out processes that the kernel's locks reach. If NULL, lock is
+    /* Like lock, for a caller that changes nothing. It leaves the file as it is unless it has to
+     * ask a holder, so it only keeps out processes that the kernel's locks reach. If NULL, lock is
      * used. */
     enum varve_status (*lock_to_read)(struct env *env, const char *path,
                                       struct env_lock **ret_lock);

@@ -215,6 +215,7 @@ enum varve_status lock_lease_check(struct lock_lease *lease)
 static void *keep_renewing(void *context)
 {
     struct lock_lease *lease = context;
+    pthread_setname_np(pthread_self(), "varve-lock");
     mutex_lock(&lease->mu.lock);
     while (!lease->mu.has_ended) {
         (void)cond_wait_for(&lease->mu.ended, &lease->mu.lock, RENEW_EVERY_MS);

@@ -213,7 +213,8 @@ TEST_EACH(backup_of_a_released_format_is_restored_with_all_its_content, backup, 
     tmpdir_remove(&copy.to);
 }
 
-/* Compares a file of the copy with its original. An open may add the lock file, which has no data. */
+/* Compares a file of the copy with its original. An open may add the lock file, which has no
+ * data. */
 static enum varve_status expect_file_unchanged(void *context, const char *name)
 {
     struct copy *copy = context;

@@ -327,8 +327,8 @@ static int restore_and_swap(struct restoration *job, struct held_store *held)
     return TOOL_OK;
 }
 
-/* Takes the store's lock file, which also keeps out a varved in another sandbox. If the store is too
- * damaged for that, locks its directory. */
+/* Takes the store's lock file, which also keeps out a varved in another sandbox. If the store is
+ * too damaged for that, locks its directory. */
 static enum varve_status lock_store(struct env *env, const char *store, struct env_lock **ret_lock)
 {
     char path[FILENAME_BYTES_MAX];

@@ -95,6 +95,7 @@ class RunningHolder(SecondOpenerCase):
             env=clean_env(self.switches.env()),
             capture_output=True,
             text=True,
+            check=False,
         )
 
     def test_second_server_is_refused_without_locks(self):
