@@ -226,7 +226,7 @@ OWNED_CALLS = [
     (
         "service",
         r"\bvarve_(?:changes_(?:open\w*|next\w*|snapshot)|watch_(?:open|arm))\s*\(",
-        "src/service/transaction/transaction.c",
+        "src/service/transaction/transaction_follow.c",
         "keys are followed through a transaction",
     ),
     (

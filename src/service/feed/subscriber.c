@@ -12,6 +12,7 @@
 #include "base/minmax.h"
 #include "base/text/hex.h"
 #include "service/config/limits.h"
+#include "service/transaction/transaction_follow.h"
 #include "shards/move_page.h"
 #include "json/item_writer.h"
 

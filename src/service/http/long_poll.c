@@ -13,6 +13,7 @@
 #include "base/minmax.h"
 #include "os/clock.h"
 #include "service/config/limits.h"
+#include "service/transaction/transaction_follow.h"
 
 enum { AWAKE, ASLEEP, WOKEN };
 

@@ -162,27 +162,16 @@ MUST_CHECK enum varve_status transaction_finish_move(struct varve_db *db, struct
                                                      struct varve_iterator *iterator, bool reverse,
                                                      enum varve_status status);
 
-/* Following. The subscriber or watch may outlive the transaction. */
+/* Admission, for transaction_follow.c. */
 
-/* Checks that the request may read the keys of `options.interest`, and subscribes to their changes
- * like varve_changes_open_with, whose hooks explain `may_hold`.
- * VARVE_PAUSED: the request needs a barrier first, or a worker. */
-MUST_CHECK enum varve_status transaction_follow(struct transaction *transaction,
-                                                struct varve_changes_options options,
-                                                bool (*may_hold)(void *context, size_t bytes),
-                                                struct varve_changes **ret_changes);
-/* Like transaction_snapshot, for a transaction without one. Moves `changes` to its revision. */
-MUST_CHECK enum varve_status transaction_follow_snapshot(struct transaction *transaction,
-                                                         struct varve_changes *changes);
-/* Reads the next change like varve_changes_next, and charges the request for it. VARVE_PAUSED: that
- * would make the event loop wait for the disk. VARVE_CANCELLED: the request has been cancelled. */
-MUST_CHECK enum varve_status transaction_next_change(struct transaction *transaction,
-                                                     struct varve_changes *changes,
-                                                     struct varve_change *ret_change);
-/* Arms `*watch`, or opens it with varve_watch_open if it is NULL. */
-MUST_CHECK enum varve_status transaction_watch(struct transaction *transaction,
-                                               const struct varve_interest *interest,
-                                               struct varve_watch **watch);
+/* Checks that the request may read the keys of `interest`. Fails like transaction_admit, and with
+ * VARVE_MOVED if the slot map gives them to another group. */
+MUST_CHECK enum varve_status transaction_admit_interest(struct transaction *transaction,
+                                                        const struct varve_interest *interest);
+
+/* Checks after a read that the slot map has not changed since the keys were admitted. Returns
+ * VARVE_MOVED if it has, because the keys may now belong to another group. */
+MUST_CHECK enum varve_status transaction_confirm_map(struct transaction *transaction);
 
 /* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY.
  * VARVE_DENIED also if the token lacks the scope write. */

@@ -7,6 +7,7 @@
 #include "forced.h"
 #include "service/scheduler/scheduler.h"
 #include "service/state/node.h"
+#include "service/transaction/transaction_follow.h"
 
 /*
  * The disk.
