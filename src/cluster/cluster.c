@@ -23,6 +23,7 @@
 #include "cluster/supervision/members.h"
 #include "cluster/transfer/snapshot_transfer.h"
 #include "engine/core/options.h"
+#include "engine/core/server_hooks.h"
 #include "format/format_version.h"
 #include "os/clock.h"
 #include "os/mutex.h"
@@ -450,9 +451,11 @@ static enum varve_status prepare_request(struct cluster *cluster,
         return status_raise(VARVE_NO_QUORUM);
     if (request->batch == NULL)
         return VARVE_OK;
-    enum varve_status status =
-        varve_batch_encode(atomic_load(&cluster->db), request->batch, &proposal);
+    struct varve_db *db = atomic_load(&cluster->db);
+    const enum varve_status status = varve_batch_encode(db, request->batch, &proposal);
     proposals_prepare(request, &proposal);
+    if (status == VARVE_OK && varve_batch_is_superseded(db, request->batch))
+        return status_raise(VARVE_BUSY);
     return status;
 }
 

@@ -21,6 +21,7 @@
 #include "engine/write/batch.h"
 #include "engine/write/commit.h"
 #include "engine/write/conditions.h"
+#include "engine/write/later_writes.h"
 #include "format/format_version.h"
 
 /*
@@ -259,6 +260,35 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
     const struct backup_kind kind = {.salvage = (flags & VARVE_BACKUP_SALVAGE) != 0,
                                      .links_only = (flags & VARVE_BACKUP_LINKS_ONLY) != 0};
     return backup_create(&db->copies, path, kind, ret_info, ret_error);
+}
+
+/*
+ * Later writes.
+ */
+
+uint64_t varve_next_revision(struct varve_db *db)
+{
+    return atomic_load(&db->versions.read_state.visible) + 1;
+}
+
+bool varve_key_may_be_written_since(struct varve_db *db, struct varve_slice key, uint64_t revision)
+{
+    struct recent_writes recent = {.pending = &(struct key_index){0}};
+    recent.read_state = read_state_slot_acquire(&db->versions.read_state, &recent.last_sequence);
+    const bool may_be_written = key_may_be_written_since(recent, key, revision);
+    read_state_unref(recent.read_state);
+    return may_be_written;
+}
+
+bool varve_batch_is_superseded(struct varve_db *db, const struct varve_batch *batch)
+{
+    if (!batch_is_held_back(batch))
+        return false;
+    struct recent_writes recent = {.pending = &(struct key_index){0}};
+    recent.read_state = read_state_slot_acquire(&db->versions.read_state, &recent.last_sequence);
+    const bool is_superseded = batch_is_superseded(batch, recent);
+    read_state_unref(recent.read_state);
+    return is_superseded;
 }
 
 /*

@@ -17,7 +17,8 @@
 
 /* Like varve_batch_check, but saves varve_write_async_list a lookup. Unless `read_since` is 0, the
  * caller asserts that it has read the key at this revision of the store or later, and that the key
- * then had the revision revisions[0] and no expiry. */
+ * then had the revision revisions[0] and no expiry. If the key was absent, the condition then also
+ * fails if it may have been written since. */
 MUST_CHECK enum varve_status varve_batch_check_since(struct varve_batch *batch,
                                                      const struct varve_check *check,
                                                      uint64_t read_since);
@@ -30,6 +31,33 @@ MUST_CHECK enum varve_status varve_batch_check_since(struct varve_batch *batch,
  * or call varve_batch_clear. */
 typedef enum varve_status (*varve_check_fn)(void *context, size_t bytes);
 void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn check_fn, void *context);
+
+/* Returns the lowest revision that a commit can have if no read has seen it yet. Takes no lock. */
+uint64_t varve_next_revision(struct varve_db *db);
+
+/* Returns whether the key may have been put or deleted at `revision` or later, even if it is absent
+ * again. That is also true if the store can no longer tell, because one of those commits has been
+ * flushed. Reads only memory. */
+bool varve_key_may_be_written_since(struct varve_db *db, struct varve_slice key, uint64_t revision);
+
+/* Stands for the client that has sent a write. If it gives up while the write is held back, its
+ * next write may be committed first, and the old one must not undo that. */
+struct varve_sender {
+    /* Returns whether the client may have given up. It may run on any thread, must be quick and
+     * must not call the store. */
+    bool (*may_have_left)(struct varve_sender *sender);
+    /* varve_next_revision at the time when the write was first held back, or 0 if it wasn't. The
+     * store sets it when it delays the write, and the caller for its own waits. */
+    uint64_t held_at;
+};
+
+/* Makes the commit fail with VARVE_BUSY if the batch is superseded by then. `sender` is borrowed
+ * until varve_batch_clear. */
+void varve_batch_set_sender(struct varve_batch *batch, struct varve_sender *sender);
+
+/* Returns whether the batch has been held back, its sender may have left, and one of its keys may
+ * have been written in the meantime. The batch must have passed varve_batch_encode. */
+bool varve_batch_is_superseded(struct varve_db *db, const struct varve_batch *batch);
 
 /* A request's *tries* are 0 for a batch without conditions, and otherwise 1 plus the number of
  * conflicts after which the caller has rebuilt it. The nodes of a cluster use them to give priority

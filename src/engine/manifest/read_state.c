@@ -55,6 +55,21 @@ size_t read_state_range_count(const struct read_state *read_state)
     return count;
 }
 
+uint64_t read_state_oldest_sequence(const struct read_state *read_state, uint64_t last_sequence)
+{
+    /* An empty memtable reports 0. */
+    uint64_t oldest = last_sequence + 1, first = 0, last = 0;
+    for (size_t i = 0; i < read_state->waiting_count; i++) {
+        memtable_sequences(read_state->waiting[i], &first, &last);
+        if (first != 0 && first < oldest)
+            oldest = first;
+    }
+    memtable_sequences(read_state->active, &first, &last);
+    if (first != 0 && first < oldest)
+        oldest = first;
+    return oldest;
+}
+
 uint64_t read_state_logged_range(const struct read_state *read_state, uint64_t sequence)
 {
     struct tombstone_view view = read_state_ranges(read_state, sequence);

@@ -57,6 +57,9 @@ static inline struct tombstone_view read_state_ranges(const struct read_state *r
 }
 
 size_t read_state_range_count(const struct read_state *read_state);
+/* Returns the sequence from which on the memtables have all writes. `last_sequence` is the store's
+ * newest. */
+uint64_t read_state_oldest_sequence(const struct read_state *read_state, uint64_t last_sequence);
 /* Returns the newest sequence, up to `sequence`, of a range tombstone that has not been flushed; 0:
  * none. */
 uint64_t read_state_logged_range(const struct read_state *read_state, uint64_t sequence);

@@ -59,6 +59,12 @@ void varve_batch_clear(struct varve_batch *batch)
     batch->metadata.required = 0;
     buf_clear(&batch->metadata.bytes);
     batch->increment.is_set = false;
+    batch->sender = NULL;
+}
+
+void varve_batch_set_sender(struct varve_batch *batch, struct varve_sender *sender)
+{
+    batch->sender = sender;
 }
 
 size_t varve_batch_count(const struct varve_batch *batch)

@@ -44,7 +44,8 @@ struct varve_batch {
         int64_t amount;
         struct varve_increment_result result;
     } increment;
-    struct buf scratch; /* space for batch_seal and varve_batch_encode, kept for reuse */
+    struct varve_sender *sender; /* borrowed; may be NULL */
+    struct buf scratch;          /* space for batch_seal and varve_batch_encode, kept for reuse */
 };
 
 /* What the log and the memtable need to know of a sealed batch. */

@@ -9,6 +9,7 @@
 
 #include "engine/core/core.h"
 #include "engine/write/conditions.h"
+#include "engine/write/later_writes.h"
 #include "engine/write/stall.h"
 
 void commit_group_count(struct commit_group *group, struct varve_write_request *request,
@@ -17,7 +18,7 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
     struct pending *pending = pending_of(request);
     struct write_size *size = &group->size;
     pending->decision = COMMIT_ACCEPTED;
-    group->conditional = group->conditional || request->batch->conditions.count > 0;
+    group->conditional = group->conditional || batch_needs_validation(request->batch);
     group->has_delayed = group->has_delayed || pending->was_delayed;
     size->count++;
     size->bytes += pending->sealed.bytes.size;
@@ -65,6 +66,11 @@ struct validation {
     struct key_index pending; /* the writes of the members that have been accepted so far */
 };
 
+static struct recent_writes recent_writes_of(const struct validation *state)
+{
+    return (struct recent_writes){state->read_state, state->last_sequence, &state->pending};
+}
+
 /* Validates the conditions of one request. Its decision becomes COMMIT_ACCEPTED,
  * COMMIT_CONFLICT, or COMMIT_AGAIN if it has to read its condition keys again. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
@@ -86,12 +92,14 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
     bool hold = false;
     RETURN_UNLESS_OK(
         conditions_validate(batch, state->read_state, &state->pending, state->time_ms, &hold));
+    hold = hold && !absent_key_may_be_written(batch, recent_writes_of(state));
     pending->decision = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
     return VARVE_OK;
 }
 
 /* Decides whether a request joins the members that `group->size` counts so far, and records that in
- * the request. Refuses it with VARVE_BUSY if the store would have too many range tombstones. */
+ * the request. Refuses it with VARVE_BUSY if it is superseded, or if the store would have too many
+ * range tombstones. */
 static void member_decide_locked(struct commit_env *env, struct commit_group *group,
                                  struct varve_write_request *request, struct validation *state)
     REQUIRES(env->lock)
@@ -101,10 +109,10 @@ static void member_decide_locked(struct commit_env *env, struct commit_group *gr
     const size_t ranges = group->size.ranges + pending->sealed.ranges;
     enum varve_status status = VARVE_OK;
 
-    /* Other writes have passed a delayed one, perhaps the next write of a client that has given up
-     * on it. So its caller may cancel it. */
     if (pending->was_delayed && batch->conditions.check_fn != NULL)
         status = batch->conditions.check_fn(batch->conditions.context, /* bytes */ 0);
+    if (status == VARVE_OK && batch_is_superseded(batch, recent_writes_of(state)))
+        status = status_raise(VARVE_BUSY);
 
     if (status == VARVE_OK && pending->sealed.ranges > 0 &&
         read_state_range_count(state->read_state) + ranges > RANGE_TOMBSTONES_MAX)

@@ -399,17 +399,7 @@ bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms)
 bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
                             uint64_t last_sequence)
 {
-    /* Find the oldest sequence in the memtables. An empty memtable reports 0. */
-    uint64_t oldest = last_sequence + 1, first = 0, last = 0;
-    for (size_t i = 0; i < read_state->waiting_count; i++) {
-        memtable_sequences(read_state->waiting[i], &first, &last);
-        if (first != 0 && first < oldest)
-            oldest = first;
-    }
-    memtable_sequences(read_state->active, &first, &last);
-    if (first != 0 && first < oldest)
-        oldest = first;
-    return batch->conditions.sequence + 1 >= oldest;
+    return batch->conditions.sequence + 1 >= read_state_oldest_sequence(read_state, last_sequence);
 }
 
 /* Finds the state that the condition's key has just before its batch is committed. Reads only

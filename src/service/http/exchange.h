@@ -139,6 +139,7 @@ struct exchange {
 
     struct event_loop *loop;
     struct connection *peer;          /* NULL after the connection has closed */
+    int client_fd;                    /* `peer`'s socket, for other threads */
     union connection_address address; /* of `peer`, once that is NULL or a commit has begun */
     struct exchange *next_spare;      /* link in the loop's list of unused exchanges */
     enum exchange_phase phase;

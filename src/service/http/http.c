@@ -93,6 +93,7 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
     if (exchange == NULL)
         return NULL;
     exchange->peer = &client->peer;
+    exchange->client_fd = client->peer.fd;
     exchange->wait.connection = connection;
     exchange->started_us = precise_now_us(loop);
     exchange->raw_target_at = target;

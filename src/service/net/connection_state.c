@@ -384,6 +384,12 @@ enum connection_action connection_check(struct connection *connection,
     return CONNECTION_STAYS;
 }
 
+bool socket_input_has_ended(int fd)
+{
+    struct pollfd polled = {.fd = fd, .events = POLLRDHUP};
+    return poll(&polled, 1, 0) > 0;
+}
+
 /* Returns whether the client has disconnected while its request waits. Nobody reads from the socket
  * then, so this polls it. A client that has only closed its sending side counts as gone after
  * HALF_CLOSED_WORK_MS, or at once during a scan. */

@@ -170,6 +170,10 @@ bool connection_has_unread(const struct connection *connection);
 /* Shuts the socket down. The protocol sees that as an event, and closes the connection. */
 void connection_shut(struct connection *connection);
 
+/* Returns whether the client has disconnected or closed its sending side, which look the same until
+ * something is sent to it. Thread safe. */
+bool socket_input_has_ended(int fd);
+
 /*
  * Returns whether the connection is idle: no request is in progress and there is no unread data. A
  * client that has just connected does not count as idle, because a request is expected soon.

@@ -31,6 +31,24 @@
 #define ATTEMPTS_PER_OWN_COMMIT 8u
 #define PART_CONDITIONS 16u /* a part grows until it has at least this many conditions */
 
+static bool any_member_may_have_left(struct varve_sender *sender)
+{
+    const struct command_part *part = container_of(sender, struct command_part, scheduler.sender);
+    struct session *session = part->first_member;
+    for (size_t i = 0; i < part->member_count; i++, session = session->next_waiting)
+        if (session->scheduler.sender.may_have_left(&session->scheduler.sender))
+            return true;
+    return false;
+}
+
+/* Notes that the writes of `to` have been held back for at least as long as those of `from`. */
+static void inherit_hold(struct scheduler *to, const struct scheduler *from)
+{
+    if (from->sender.held_at != 0 &&
+        (to->sender.held_at == 0 || from->sender.held_at < to->sender.held_at))
+        to->sender.held_at = from->sender.held_at;
+}
+
 void pipelines_init(struct pipelines *pipelines, struct event_loop *loop,
                     struct session_list *ready)
 {
@@ -209,7 +227,10 @@ void pipelines_add(struct pipelines *pipelines, struct session *session,
 
     session_list_add_waiting(&pipelines->members, session);
     pipelines->part_count++;
+    part->first_member = session;
     part->member_count = 1;
+    part->scheduler.sender =
+        (struct varve_sender){any_member_may_have_left, session->scheduler.sender.held_at};
     part->conflicts = session->scheduler.conflicts;
     part->scheduler.token_generation = session->scheduler.token_generation;
 
@@ -219,6 +240,7 @@ void pipelines_add(struct pipelines *pipelines, struct session *session,
          part--, pipelines->part_count--) {
         part[-1].end = part->end;
         part[-1].member_count += part->member_count;
+        inherit_hold(&part[-1].scheduler, &part->scheduler);
         part[-1].conflicts = (unsigned)max_u64(part[-1].conflicts, part->conflicts);
     }
 }
@@ -234,7 +256,10 @@ static void end_all_pipelines(struct pipelines *pipelines)
 
     for (size_t i = 0; i < pipelines->part_count; i++) {
         const struct command_part *part = &pipelines->parts[i];
+        for (struct session *s = pipelines->waiting.first; s != NULL; s = s->next_waiting)
+            inherit_hold(&s->scheduler, &part->scheduler);
         for (size_t member = 0; member < part->member_count; member++) {
+            inherit_hold(&session->scheduler, &part->scheduler);
             end_pipeline(pipelines, session, &part->scheduler.write, part->member_count > 1);
             session_list_add_ready(pipelines->ready, session);
             session = session->next_waiting;
@@ -258,6 +283,7 @@ static void submit_part(struct pipelines *pipelines, struct command_part *part)
         transaction_fill(&pipelines->transaction, part->begin, part->end, &write->batch);
     if (write->status != VARVE_OK)
         return;
+    varve_batch_set_sender(write->batch, &part->scheduler.sender);
 
     /* A cluster uses the tries to let a batch win that keeps losing conflicts. Only a batch with
      * conditions can lose one. */

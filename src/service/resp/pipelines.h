@@ -22,6 +22,7 @@
 struct command_part {
     struct scheduler scheduler; /* only commits; owns the batch of its `write`, which may be NULL */
     struct transaction_mark begin, end;
+    struct session *first_member; /* the others follow it in the list of members */
     size_t member_count;
     unsigned conflicts; /* the most that one of its members has lost */
 };

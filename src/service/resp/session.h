@@ -44,11 +44,17 @@ struct session_queue {
     struct buf bytes;        /* owned */
     struct buf watched;      /* owned: an array of struct session_watch */
     struct buf watched_keys; /* owned */
+    bool watches_absent_key;
     /* The session's name at MULTI. It is restored if EXEC fails or has to run again. */
     struct buf name; /* owned */
 };
 struct session_watch {
     size_t at, size; /* position of the key in watched_keys */
+    enum {
+        WATCH_PRESENT, /* the key must still have `revision` */
+        WATCH_ABSENT,  /* the key must not have been written at `revision` or later */
+        WATCH_WRITTEN, /* a queued command writes the key; see watch_written_keys */
+    } kind;
     uint64_t revision;
 };
 
@@ -131,6 +137,7 @@ struct session {
     /* the current pipeline */
     bool in_pipeline;      /* a pipeline is open; its writes are in a transaction */
     bool pipeline_is_exec; /* the pipeline is an EXEC */
+    bool replaces_values;  /* true if an uncommitted command does more than add to a counter */
     /* The number of its range deletions, and the name of the command that has made them. */
     size_t deleted_ranges;
     const char *deleting_command;

@@ -377,6 +377,7 @@ void scheduler_plan_commit(struct scheduler *scheduler, struct transaction *tran
 {
     scheduler->write.batch = transaction->batch;
     scheduler->write.sync = sync;
+    varve_batch_set_sender(transaction->batch, &scheduler->sender);
     if (work_is_rerun(transaction->work)) { /* it is inside its commit already */
         scheduler->write.status = transaction_join_turn(transaction);
         return;
@@ -537,11 +538,18 @@ void scheduler_hand_over(struct scheduler *scheduler)
     struct service *service = scheduler->service;
 
     /* These waits may be long, so a write gives its permit to others meanwhile. */
-    if (scheduler->destination == SCHEDULER_TO_CACHE ||
-        scheduler->destination == SCHEDULER_TO_SLOT ||
-        scheduler->destination == SCHEDULER_TO_TIMER ||
-        scheduler->destination == SCHEDULER_TO_WAIT_QUEUE)
+    const bool may_wait_long = scheduler->destination == SCHEDULER_TO_CACHE ||
+                               scheduler->destination == SCHEDULER_TO_SLOT ||
+                               scheduler->destination == SCHEDULER_TO_TIMER ||
+                               scheduler->destination == SCHEDULER_TO_WAIT_QUEUE;
+    if (may_wait_long)
         work_release(scheduler->work, RESOURCE_WRITES);
+
+    /* Later writes can pass a request during such a wait, or while it waits for a worker. */
+    struct varve_db *db = service_db(service);
+    if ((may_wait_long || scheduler->destination == SCHEDULER_TO_WORKER) && db != NULL &&
+        scheduler->sender.held_at == 0)
+        scheduler->sender.held_at = varve_next_revision(db);
 
     switch (scheduler->destination) {
     case SCHEDULER_TO_NOBODY: /* the request sleeps until somebody calls scheduler_deliver */

@@ -23,6 +23,7 @@
 
 #include <varve/async.h>
 
+#include "engine/core/server_hooks.h"
 #include "os/thread_pool.h"
 #include "service/scheduler/mailbox.h"
 #include "service/state/service.h"
@@ -72,6 +73,8 @@ struct scheduler {
     /* Set by the protocol for each attempt: the generation of a list of tokens in which the
      * request's token is valid. */
     uint64_t token_generation;
+
+    struct varve_sender sender; /* the protocol sets `may_have_left` */
 
     enum retry_reason reason; /* of the last action */
     enum scheduler_destination destination;

@@ -4,6 +4,7 @@
 #include <arpa/inet.h>
 #include <check.h>
 #include <jansson.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,6 +20,7 @@
 #include "service/config/current_settings.h"
 #include "service/http/http.h"
 #include "service/proxy/proxy.h"
+#include "service/resp/resp.h"
 #include "service/routes/routes.h"
 #include "sizes.h"
 #include "tmpdir.h"
@@ -33,6 +35,8 @@ size_t block_bytes;
 
 static struct tmpdir dir;
 static struct http_client other;
+static struct event_loop *resp_loop; /* NULL until the first redis_client_open */
+static char resp_address[ADDRESS_BYTES];
 static struct service_config config;
 static struct logger logger;
 static atomic_bool disk_is_blocked, disk_call_hangs;
@@ -103,12 +107,19 @@ void service_stop(void)
     http_client_close(&other);
     while (try_run_any_job()) {
     }
+    if (resp_loop != NULL) {
+        const uint64_t long_ago_ms = 1; /* 0 would mean no shutdown */
+        event_loop_drain(resp_loop, long_ago_ms, long_ago_ms);
+        event_loop_join(resp_loop);
+    }
     if (loop_runs)
         loop_stop();
     thread_pool_free(service.workers);
     thread_pool_free(service.scanners);
     ck_assert_int_eq(varve_close(service_db(&service)), VARVE_OK);
-    event_loop_free(loop);
+    event_loop_free(loop); /* only now, since the commit thread may still be waking it */
+    event_loop_free(resp_loop);
+    resp_loop = NULL;
     service_deinit(&service);
     fault_env_free(cache);
     fault_env_free(disk);
@@ -232,6 +243,16 @@ void client_open(struct http_client *client, const char *address)
     must(setsockopt(client->fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout) == 0);
 }
 
+void redis_client_open(struct http_client *client)
+{
+    if (resp_loop == NULL) {
+        const int listen_fd = listen_anywhere(resp_address);
+        must_ok(event_loop_new(&resp_protocol, &service, 0, listen_fd, &resp_loop));
+        must_ok(event_loop_start(resp_loop));
+    }
+    client_open(client, resp_address);
+}
+
 void reset_connection(struct http_client *client)
 {
     const struct linger no_linger_time = {.l_onoff = 1, .l_linger = 0};
@@ -312,4 +333,11 @@ void run_scanner_job(void)
 void run_any_job(void)
 {
     wait_for_job_and_run_it(try_run_any_job);
+}
+
+void run_jobs_until_readable(int fd)
+{
+    while (poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, /* timeout */ 0) == 0)
+        if (!try_run_any_job())
+            sleep_us(POLL_US);
 }

@@ -94,6 +94,8 @@ void unblock_disk(void);
 /* Returns a socket that listens on a free port of the loopback address. */
 int listen_anywhere(char ret_address[ADDRESS_BYTES]);
 void client_open(struct http_client *client, const char *address);
+/* Connects to a second loop, for the Redis protocol. The first call starts it. */
+void redis_client_open(struct http_client *client);
 /* Closes the client's connection with a TCP reset. */
 void reset_connection(struct http_client *client);
 
@@ -119,5 +121,8 @@ void run_any_job(void);
 bool try_run_worker_job(void);
 bool try_run_scanner_job(void);
 bool try_run_any_job(void);
+
+/* Runs all jobs that are queued until the socket has something to read. */
+void run_jobs_until_readable(int fd);
 
 #endif

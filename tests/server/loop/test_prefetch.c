@@ -2,7 +2,6 @@
  * Requests with many keys that are not in memory let their disk reads overlap, on both ports
  * (service/transaction/upcoming_keys.h). The tests count the round trips of a simulated disk.
  */
-#include <poll.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -10,7 +9,6 @@
 #include "must.h"
 #include "one_loop.h"
 #include "os/clock.h"
-#include "service/resp/resp.h"
 #include "suite.h"
 
 #define KEYS 1000u
@@ -42,29 +40,6 @@ static void set_up(void)
     must_ok(varve_compact(db, true));
     must_ok(varve_get_with(db, varve_slice_str("cold"), NULL, VARVE_GET_NO_VALUE, &found));
     fault_env_empty_page_cache(disk);
-}
-
-static struct event_loop *resp_loop; /* NULL unless the test has started it */
-
-/* Stops the loop here, so that a test that has failed leaves no thread behind. It is freed only
- * after the store, whose commit thread may still be waking it. */
-static void tear_down(void)
-{
-    const uint64_t long_ago_ms = 1; /* 0 would mean no shutdown */
-    if (resp_loop != NULL) {
-        event_loop_drain(resp_loop, long_ago_ms, long_ago_ms);
-        event_loop_join(resp_loop);
-    }
-    service_stop();
-    event_loop_free(resp_loop);
-    resp_loop = NULL;
-}
-
-static void run_jobs_until_readable(int fd)
-{
-    while (poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, /* timeout */ 0) == 0)
-        if (!try_run_any_job())
-            sleep_us(POLL_US);
 }
 
 /* Sends a batch with one operation for each of the first `count` keys, and then `last`. */
@@ -145,12 +120,10 @@ static const struct command_case {
 
 TEST_EACH(redis_command_reads_its_keys_from_the_disk_together, command, command_cases)
 {
-    char address[ADDRESS_BYTES], reply_type = 0;
+    char reply_type = 0;
     struct http_client client;
     struct text request = {0};
-    must_ok(event_loop_new(&resp_protocol, &service, 0, listen_anywhere(address), &resp_loop));
-    must_ok(event_loop_start(resp_loop));
-    client_open(&client, address);
+    redis_client_open(&client);
     text_format(&request, "*%u\r\n$%zu\r\n%s\r\n", KEYS + 1, strlen(command->name), command->name);
     for (unsigned n = 0; n < KEYS; n++)
         text_format(&request, "$5\r\n%s\r\n", key_of(n));
@@ -170,5 +143,5 @@ TEST_EACH(redis_command_reads_its_keys_from_the_disk_together, command, command_
 
 int main(void)
 {
-    return suite_run(set_up, tear_down);
+    return suite_run(set_up, service_stop);
 }

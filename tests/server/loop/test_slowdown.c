@@ -3,8 +3,10 @@
  * 20 ms. src/engine/write/slowdown.c has the rules.
  */
 #include <string.h>
+#include <sys/socket.h>
 
 #include "engine/db_impl.h"
+#include "must.h"
 #include "one_loop.h"
 #include "os/clock.h"
 #include "os/mutex.h"
@@ -40,19 +42,53 @@ static struct varve_stats store_stats(void)
     return stats;
 }
 
-/* Sends a PUT of a large value, and returns once the store has delayed it. The store's
- * clock stands still, so the delay lasts until end_delays. */
+/* Sends the request and frees it. Returns once the store has delayed it. The store's clock stands
+ * still, so the delay lasts until end_delays. */
+static void send_until_delayed(struct http_client *client, struct text *request)
+{
+    fault_env_set_clock(cache, monotonic_us());
+    set_full_debt();
+    ck_assert(http_client_send(client, request->data, request->bytes));
+    while (store_stats().slowdowns == 0)
+        (void)try_run_worker_job();
+    text_deinit(request);
+}
+
+/* Connects, and sends a PUT of a large value with send_until_delayed. */
 static void begin_upload(struct http_client *uploader, const char *target)
 {
     struct text upload = {0};
     text_append_request(&upload, "PUT", target, NULL, large_value(), LARGE_BYTES);
-    fault_env_set_clock(cache, monotonic_us());
-    set_full_debt();
     client_open(uploader, loop_address);
-    ck_assert(http_client_send(uploader, upload.data, upload.bytes));
-    while (store_stats().slowdowns == 0)
-        (void)try_run_worker_job();
-    text_deinit(&upload);
+    send_until_delayed(uploader, &upload);
+}
+
+/* Connects to the Redis port, and sends a SET of a large value with send_until_delayed. */
+static void begin_set(struct http_client *client, const char *key)
+{
+    struct text command = {0};
+    text_format(&command, "*3\r\n$3\r\nSET\r\n$%zu\r\n%s\r\n$%u\r\n%s\r\n", strlen(key), key,
+                LARGE_BYTES, large_value());
+    redis_client_open(client);
+    send_until_delayed(client, &command);
+}
+
+/* Sends an inline command and closes the sending side, as `printf ... | nc` does. */
+static void send_like_netcat(struct http_client *client, const char *command)
+{
+    redis_client_open(client);
+    ck_assert(http_client_send(client, command, strlen(command)));
+    ck_assert_int_eq(shutdown(client->fd, SHUT_WR), 0);
+}
+
+/* Checks that the Redis client's reply begins with `start`, and closes its connection. */
+static void expect_last_reply(struct http_client *client, const char *start)
+{
+    char reply[200] = "";
+    run_jobs_until_readable(client->fd);
+    ck_assert_int_gt(recv(client->fd, reply, sizeof reply - 1, 0), 0);
+    ck_assert_msg(strncmp(reply, start, strlen(start)) == 0, "the reply is %s", reply);
+    http_client_close(client);
 }
 
 static void end_delays(void)
@@ -89,6 +125,105 @@ TEST(delayed_upload_of_a_client_that_has_given_up_does_not_overwrite_its_next_wr
 
     while (store_stats().memory_queue_bytes > 0)
         sleep_us(POLL_US);
+    ck_assert(is_stored("file", "newer"));
+}
+
+static const struct later_write {
+    const char *name;
+    const char *method, *target, *body;
+    int status;
+    bool is_flushed; /* true if the write has left the memtables before the delay ends */
+} later_writes[] = {
+    {"put", "PUT", "/raw/file", "newer", 200, false},
+    {"delete", "DELETE", "/raw/file", NULL, 200, false},
+    {"delete of a prefix", "DELETE", "/kv?prefix=fi", NULL, 204, false},
+    {"flushed delete", "DELETE", "/raw/file", NULL, 200, true},
+};
+
+/* Makes the write, then ends the delays and waits until the delayed write has left the store. */
+static void write_during_delay(const struct later_write *write)
+{
+    send_request(write->method, write->target, "", write->body);
+    run_jobs_until_readable(asker.fd);
+    expect_response(write->status, "");
+    if (write->is_flushed)
+        must_ok(varve_flush(service_db(&service), /* wait */ true));
+
+    end_delays();
+    while (store_stats().memory_queue_bytes > 0)
+        sleep_us(POLL_US);
+    store_put("after", "the delayed write's group");
+}
+
+/* Unlike a reset, an orderly close looks like a client that still waits for its response. */
+TEST_EACH(abandoned_upload_does_not_undo_later_write, write, later_writes)
+{
+    struct http_client uploader;
+    begin_upload(&uploader, "/raw/file");
+
+    http_client_close(&uploader);
+    write_during_delay(write);
+
+    ck_assert(!is_stored("file", large_value()));
+    ck_assert(write->body == NULL || is_stored("file", write->body));
+}
+
+TEST_EACH(abandoned_redis_set_does_not_undo_later_write, write, later_writes)
+{
+    struct http_client client;
+    begin_set(&client, "file");
+
+    ck_assert_int_eq(shutdown(client.fd, SHUT_WR), 0);
+    write_during_delay(write);
+
+    expect_last_reply(&client, "-");
+    ck_assert(!is_stored("file", large_value()));
+    ck_assert(write->body == NULL || is_stored("file", write->body));
+}
+
+/* The other write is concurrent with this one, so either may come last. */
+TEST(delayed_set_of_connected_client_replaces_other_write)
+{
+    struct http_client client;
+    begin_set(&client, "file");
+
+    write_during_delay(&later_writes[0]);
+
+    expect_last_reply(&client, "+OK");
+    ck_assert(is_stored("file", large_value()));
+}
+
+TEST(delayed_set_of_half_closed_client_commits_if_key_is_untouched)
+{
+    struct http_client client;
+    begin_set(&client, "untouched");
+
+    ck_assert_int_eq(shutdown(client.fd, SHUT_WR), 0);
+    write_during_delay(&later_writes[0]);
+
+    expect_last_reply(&client, "+OK");
+    ck_assert(is_stored("untouched", large_value()));
+}
+
+/* A loop's small writes wait for its delayed batch, and then share the next one. */
+TEST(writes_behind_delayed_set_are_dropped_only_if_superseded)
+{
+    struct http_client uploader, superseded, untouched, counter;
+    begin_set(&uploader, "upload");
+    send_like_netcat(&superseded, "SET file older\r\n");
+    send_like_netcat(&untouched, "SET untouched mine\r\n");
+    send_like_netcat(&counter, "INCR n\r\n");
+    struct http_client later;
+    send_like_netcat(&later, "PING\r\n"); /* its reply shows that the loop has seen the others */
+    expect_last_reply(&later, "+PONG");
+
+    store_put("n", "41");
+    write_during_delay(&later_writes[0]);
+
+    expect_last_reply(&uploader, "+OK");
+    expect_last_reply(&superseded, "-");
+    expect_last_reply(&untouched, "+OK");
+    expect_last_reply(&counter, ":42");
     ck_assert(is_stored("file", "newer"));
 }
 
