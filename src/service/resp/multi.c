@@ -8,6 +8,9 @@
 #include <assert.h>
 #include <string.h>
 
+#include "engine/core/server_hooks.h"
+#include "service/state/node.h"
+
 /* Commands that describe the server, such as INFO, in a transaction that writes. So many took 35 ms
  * on a small machine. */
 #define REPORTS_MAX 100u
@@ -24,6 +27,28 @@ static enum varve_status queue_arguments(struct session_queue *queue, const stru
         RETURN_UNLESS_OK(append_size(&queue->bytes, call->arguments[i].size));
         RETURN_UNLESS_OK(buf_append_slice(&queue->bytes, call->arguments[i]));
     }
+    return VARVE_OK;
+}
+
+static enum varve_status append_watch(struct session_queue *queue, struct varve_slice key,
+                                      struct session_watch watch)
+{
+    watch.at = queue->watched_keys.size;
+    watch.size = key.size;
+    RETURN_UNLESS_OK(buf_append_slice(&queue->watched_keys, key));
+    return buf_append(&queue->watched, &watch, sizeof watch);
+}
+
+/* Makes EXEC read the keys that a queued command writes. A condition in the replicated log can only
+ * say that a watched key is absent, not that it has been all along. But if another client sets it,
+ * writes one of these keys, and deletes it again before the commit, EXEC now gets a conflict, and
+ * its next attempt notices the watched key's change. */
+static enum varve_status watch_written_keys(struct call *call, const struct command *command)
+{
+    const size_t last = command_last_key(command, call->count);
+    for (size_t at = (size_t)command->first_key; at <= last; at += (size_t)command->key_step)
+        RETURN_UNLESS_OK(append_watch(&call->session->queue, call_argument(call, at),
+                                      (struct session_watch){.kind = WATCH_WRITTEN}));
     return VARVE_OK;
 }
 
@@ -54,11 +79,18 @@ enum varve_status multi_queue(struct call *call, const struct command *command)
     const bool grows = size > queue->bytes.capacity - before;
     RETURN_UNLESS_OK(work_check_copy(&call->session->work, size + (grows ? before : 0)));
 
-    enum varve_status status = session_queue_reserve(call->session, size);
+    const bool watches_keys = queue->watches_absent_key && command->first_key > 0 &&
+                              (command->flags & COMMAND_WRITES) != 0 &&
+                              service_is_node(call->session->loop->service);
+    const size_t watch_bytes =
+        watches_keys ? call->session->input.at + call->count * sizeof(struct session_watch) : 0;
+    enum varve_status status = session_queue_reserve(call->session, size + watch_bytes);
     if (status == VARVE_PAUSED)
         return status;
     if (status == VARVE_OK)
         status = queue_arguments(queue, call);
+    if (status == VARVE_OK && watches_keys)
+        status = watch_written_keys(call, command);
 
     if (status == VARVE_OK) {
         work_charge(&call->session->work, queue->bytes.size - before);
@@ -117,15 +149,18 @@ static enum varve_status read_revision(struct call *call, struct varve_slice key
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* Records the key at argument `at` and its present revision, which is 0 if it is absent. */
+/* Records the key at argument `at`, and what EXEC needs to notice its change. */
 static enum varve_status watch_key(struct call *call, size_t at)
 {
     struct session_queue *queue = &call->session->queue;
-    struct varve_slice key = call_argument(call, at);
-    struct session_watch watch = {.at = queue->watched_keys.size, .size = key.size};
+    const struct varve_slice key = call_argument(call, at);
+    const uint64_t next_revision = varve_next_revision(call->db);
+    struct session_watch watch = {.kind = WATCH_PRESENT};
     RETURN_UNLESS_OK(read_revision(call, key, &watch.revision));
-    RETURN_UNLESS_OK(buf_append_slice(&queue->watched_keys, key));
-    RETURN_UNLESS_OK(buf_append(&queue->watched, &watch, sizeof watch));
+    if (watch.revision == 0)
+        watch = (struct session_watch){.kind = WATCH_ABSENT, .revision = next_revision};
+    RETURN_UNLESS_OK(append_watch(queue, key, watch));
+    queue->watches_absent_key |= watch.kind == WATCH_ABSENT;
     call->session->progress.count++;
     return VARVE_OK;
 }
@@ -162,21 +197,31 @@ enum varve_status multi_watch(struct call *call)
     return status;
 }
 
-/* Checks that all watched keys still have their revisions. VARVE_CONFLICT: one has changed. After
- * VARVE_PAUSED, the next step continues with the same key. */
+static enum varve_status check_watch(struct call *call, const struct session_watch *watch)
+{
+    const uint8_t *keys = call->session->queue.watched_keys.data;
+    const struct varve_slice key = varve_slice_of(keys + watch->at, watch->size);
+    uint64_t revision = 0;
+    RETURN_UNLESS_OK(read_revision(call, key, &revision));
+    if (watch->kind == WATCH_WRITTEN)
+        return VARVE_OK;
+    if (watch->kind == WATCH_ABSENT && revision == 0)
+        return transaction_check_unwritten(call->transaction, key, watch->revision);
+    return watch->kind == WATCH_PRESENT && revision == watch->revision ? VARVE_OK : VARVE_CONFLICT;
+}
+
+/* Checks that no watched key has changed. Returns VARVE_CONFLICT if one has. After VARVE_PAUSED,
+ * the next step continues with the same key. It goes from last to first, because the keys that EXEC
+ * writes must be read before the absent ones are checked. */
 static enum varve_status check_watched(struct call *call)
 {
     const struct session_queue *queue = &call->session->queue;
     const struct session_watch *watches = (const void *)queue->watched.data;
+    const size_t count = queue->watched.size / sizeof *watches;
     size_t *done = &call->session->progress.exec.watched;
-    for (; *done < queue->watched.size / sizeof *watches; ++*done) {
-        const struct session_watch *watch = &watches[*done];
-        struct varve_slice key = varve_slice_of(queue->watched_keys.data + watch->at, watch->size);
-        uint64_t revision = 0;
+    for (; *done < count; ++*done) {
         RETURN_UNLESS_OK(work_check(&call->session->work));
-        RETURN_UNLESS_OK(read_revision(call, key, &revision));
-        if (revision != watch->revision)
-            return VARVE_CONFLICT;
+        RETURN_UNLESS_OK(check_watch(call, &watches[count - 1 - *done]));
     }
     return VARVE_OK;
 }

@@ -640,6 +640,19 @@ enum varve_status transaction_read_metadata(struct transaction *transaction, str
     return read_key(transaction, key, VARVE_GET_NO_VALUE, ret_value);
 }
 
+enum varve_status transaction_check_unwritten(struct transaction *transaction,
+                                              struct varve_slice key, uint64_t revision)
+{
+    /* Other clients' writes may precede this one in its transaction, or in its turn. */
+    struct work *work = transaction->work;
+    struct transaction *earlier = work_is_rerun(work) ? &work->turn->earlier : transaction;
+    size_t position = 0;
+    RETURN_UNLESS_OK(find_last_write(earlier, work, key, &position));
+    if (position != 0 || varve_key_may_be_written_since(transaction->db, key, revision))
+        return VARVE_CONFLICT;
+    return VARVE_OK;
+}
+
 enum varve_status transaction_iterate(struct transaction *transaction,
                                       const struct varve_iterator_options *options,
                                       struct varve_iterator **ret_iterator)

@@ -142,6 +142,12 @@ MUST_CHECK enum varve_status transaction_read_metadata(struct transaction *trans
                                                        struct varve_slice key,
                                                        struct varve_value *ret_value);
 
+/* Returns VARVE_CONFLICT if the key, which the transaction has just read as absent, may have been
+ * written at `revision` or later. On a single server, the read's condition continues that check
+ * until the commit. */
+MUST_CHECK enum varve_status transaction_check_unwritten(struct transaction *transaction,
+                                                         struct varve_slice key, uint64_t revision);
+
 /* Like transaction_read, but does not see the transaction's own writes. */
 MUST_CHECK enum varve_status transaction_read_committed(struct transaction *transaction,
                                                         struct varve_slice key,

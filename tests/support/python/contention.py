@@ -57,3 +57,35 @@ def count_under_lock(daemons, path, rounds):
     with concurrent.futures.ThreadPoolExecutor(len(daemons)) as pool:
         list(pool.map(count, range(len(daemons)), daemons))
     return int(daemons[0].request("GET", path).body)
+
+
+def assert_watch_of_free_lock_is_enough(case, conns, rounds):
+    """Each Redis connection raises one number `rounds` times. All but the first take a lock for
+    that. The first only watches the lock while it is free, which must keep updates from being lost.
+    """
+    lock, number = "free lock", "guarded number"
+
+    def add_under_lock(conn):
+        if conn.call("set", lock, 1, "nx") is None:
+            return False
+        conn.call("set", number, int(conn.call("get", number)) + 1)
+        conn.call("del", lock)
+        return True
+
+    def add_while_lock_is_free(conn):
+        _, holder, old = conn.pipeline([("watch", lock), ("get", lock), ("get", number)])
+        if holder is not None:
+            conn.call("unwatch")
+            return False
+        return conn.pipeline([("multi",), ("set", number, int(old) + 1), ("exec",)])[-1] is not None
+
+    def count(conn):
+        add = add_while_lock_is_free if conn is conns[0] else add_under_lock
+        for _ in range(rounds):
+            while not add(conn):
+                pass
+
+    conns[0].call("set", number, 0)
+    with concurrent.futures.ThreadPoolExecutor(len(conns)) as pool:
+        list(pool.map(count, conns))
+    case.assertEqual(int(conns[0].call("get", number)), rounds * len(conns))
