@@ -113,6 +113,20 @@ class Rules(unittest.TestCase):
             [seen_expired, remove_expiry(AROUND_EXPIRY, 2)], "a touch revives an expired key"
         )
 
+    def test_touch_may_extend_new_version_with_same_expiry(self):
+        """An add keeps the version that was seen expired, whereas a put makes a new one."""
+        seen_expired, touch = read(AROUND_EXPIRY, 1, ABSENT), remove_expiry(AROUND_EXPIRY, 3)
+        began = AROUND_EXPIRY[0]
+        touch[1].changes[0]["modified_at_ms"] = began
+        put = {"op": "put", "key": "k", "value": "5", "ttl_ms": EXPIRY - began}
+        new_version = {"value": "5", "modified_at_ms": began, "expires_at_ms": EXPIRY}
+
+        self.assert_broken_rules([seen_expired, write(AROUND_EXPIRY, 2, put, {}, new_version), touch])
+        touch[1].changes[0]["value"] = "6"
+        self.assert_broken_rules(
+            [seen_expired, add_one(AROUND_EXPIRY, 2, 6), touch], "a touch revives an expired key"
+        )
+
     def test_a_get_whose_response_was_lost_is_not_taken_to_have_seen_an_expired_key(self):
         later = (EXPIRY + 20, EXPIRY + 30)
         put = {"op": "put", "key": "k", "value": "6"}

@@ -319,5 +319,18 @@ class Replay:
                     self.report("an expired key is seen again", pair, witness, request)
                 elif pair in execution.extended and witness.revision < execution.commit.revision:
                     # Readers do not hold their time back for a commit that takes longer.
-                    if request.received - request.sent < LAG_MS:
+                    is_quick = request.received - request.sent < LAG_MS
+                    if is_quick and not self.was_replaced(pair, witness.revision, request.revision):
                         self.report("a touch revives an expired key", pair, witness, request)
+
+    def was_replaced(self, pair, after, before):
+        """Whether a commit between two revisions wrote the key without relying on this version.
+        A later version that expires in the same millisecond is then another one."""
+        key, _ = pair
+        return any(
+            after < execution.commit.revision < before
+            and execution.state.get(key) is not execution.before.get(key)
+            and pair not in execution.seen_alive
+            for execution in self.executions.values()
+            if execution.commit is not NO_COMMIT
+        )
