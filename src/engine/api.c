@@ -262,6 +262,11 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
     return backup_create(&db->copies, path, kind, ret_info, ret_error);
 }
 
+bool varve_is_taken_over(struct varve_db *db)
+{
+    return atomic_load(&db->core.is_taken_over);
+}
+
 /*
  * Later writes.
  */

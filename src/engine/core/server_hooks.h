@@ -32,6 +32,9 @@ MUST_CHECK enum varve_status varve_batch_check_since(struct varve_batch *batch,
 typedef enum varve_status (*varve_check_fn)(void *context, size_t bytes);
 void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn check_fn, void *context);
 
+/* Returns whether another process has taken the store over, so that even reads fail. */
+bool varve_is_taken_over(struct varve_db *db);
+
 /* Returns the lowest revision that a commit can have if no read has seen it yet. Takes no lock. */
 uint64_t varve_next_revision(struct varve_db *db);
 

@@ -8,6 +8,7 @@
 
 #include "base/minmax.h"
 #include "cluster/cluster.h"
+#include "engine/core/server_hooks.h"
 #include "os/thread_pool.h"
 #include "service/config/limits.h"
 #include "service/metrics/metrics_export.h"
@@ -101,7 +102,7 @@ static void report_storage_faults(struct service *service, const struct varve_st
         health_set(health, HEALTH_NO_SPACE, reason);
 
     const bool are_reads_stalled = report_stalled_reads(service, health);
-    health->serves_reads = !are_reads_stalled;
+    health->serves_reads = !are_reads_stalled && !varve_is_taken_over(service_db(service));
 }
 
 void health_read(struct service *service, const struct varve_stats *stats,

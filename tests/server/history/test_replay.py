@@ -121,7 +121,9 @@ class Rules(unittest.TestCase):
         put = {"op": "put", "key": "k", "value": "5", "ttl_ms": EXPIRY - began}
         new_version = {"value": "5", "modified_at_ms": began, "expires_at_ms": EXPIRY}
 
-        self.assert_broken_rules([seen_expired, write(AROUND_EXPIRY, 2, put, {}, new_version), touch])
+        self.assert_broken_rules(
+            [seen_expired, write(AROUND_EXPIRY, 2, put, {}, new_version), touch]
+        )
         touch[1].changes[0]["value"] = "6"
         self.assert_broken_rules(
             [seen_expired, add_one(AROUND_EXPIRY, 2, 6), touch], "a touch revives an expired key"

@@ -72,7 +72,8 @@ class FrozenHolder(SecondOpenerCase):
         self.assertGreaterEqual(self.put(self.old, "unsynced", "?sync=false"), 500)
         self.assertGreaterEqual(self.put(self.old, "synced"), 500)
         self.old.until(lambda: self.get(self.old, "after") == 503, "outdated reads end")
-        self.assertEqual(self.old.request("GET", "/health").status, 503)
+        for route in "/health", "/health/ready":
+            self.assertEqual(self.old.request("GET", route).status, 503, route)
         self.old.signal(signal.SIGTERM)
         self.old.wait_for_exit()
         self.assertTrue(self.files() == files, "the old server has changed a file")
