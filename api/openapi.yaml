@@ -3018,7 +3018,9 @@ components:
           description: Present while this group's move of slots waits for a continuous backup.
         lost_map:
           type: string
-          description: Present while another group expects a slot map here, and there is none.
+          description: >-
+            Present while another group expects a slot map here and there is none, or if the map
+            doesn't list this cluster.
       additionalProperties: false
     Etcd:
       description: The etcd cluster, as this node sees it.

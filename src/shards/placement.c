@@ -158,9 +158,33 @@ static bool is_map_expected(const struct placements *placements)
     return until_ms != 0 && monotonic_ms() < until_ms;
 }
 
+/* Returns whether there is a map, and it doesn't list this cluster. */
+static bool placement_is_foreign(const struct placement *placement)
+{
+    return placement != NULL && placement->self < 0;
+}
+
+/* Returns whether the store's current map is foreign. One that cannot be read fails each request
+ * instead. */
+static bool has_foreign_map(struct placements *placements, struct varve_db *db)
+{
+    struct placement *placement = NULL;
+    const enum varve_status status = placement_follow(placements, db, &placement);
+    const bool is_foreign = status == VARVE_OK && placement_is_foreign(placement);
+    placement_unref(placement);
+    return is_foreign;
+}
+
 bool placements_describe_loss(struct placements *placements, struct varve_db *db,
                               char ret_text[PLACEMENT_LOSS_BYTES])
 {
+    if (db != NULL && has_foreign_map(placements, db)) {
+        snprintf(ret_text, PLACEMENT_LOSS_BYTES,
+                 "the store's map of slots has no group named %s; give this cluster the name of "
+                 "the group that the store is from, or open the store with a single server",
+                 placements->group);
+        return true;
+    }
     if (!is_map_expected(placements) || varve_metadata_revision(db) != 0)
         return false;
     mutex_lock(&placements->mu.lock);
@@ -315,7 +339,8 @@ enum varve_status placement_propose(const struct placement *current, const char 
 
 static enum varve_status refuse(struct routing *routing, enum refusal refusal)
 {
-    routing->refusal = refusal;
+    /* A copy under another name must not send its clients to the real store's groups. */
+    routing->refusal = placement_is_foreign(routing->placement) ? REFUSAL_MAP_LOST : refusal;
     return status_raise(VARVE_MOVED);
 }
 

@@ -54,7 +54,7 @@ void placements_expect_map(struct placements *placements, struct varve_slice pee
 
 #define PLACEMENT_LOSS_BYTES 240u
 #define PLACEMENT_LOSS_TEXT "this cluster has no map of slots"
-/* Returns whether the store has lost its map. If so, `ret_text` says that, and names the peer. */
+/* Returns whether the store has lost its map, or has a foreign one. If so, `ret_text` says that. */
 bool placements_describe_loss(struct placements *placements, struct varve_db *db,
                               char ret_text[PLACEMENT_LOSS_BYTES]);
 
@@ -89,7 +89,7 @@ enum refusal {
     REFUSAL_FROZEN,        /* `slot` takes no writes, or nobody knows whose it is */
     REFUSAL_RANGE_IN_MOVE, /* it deletes a range that may have keys of moving slots */
     REFUSAL_UNCONFIRMED,   /* its range would lack the keys of unconfirmed slots */
-    REFUSAL_MAP_LOST,      /* it writes, and the keys may belong to any other group */
+    REFUSAL_MAP_LOST,      /* it writes without a map, or the map is foreign */
 };
 
 /* A zeroed struct belongs to a single node, which serves every key. */

@@ -155,6 +155,32 @@ class Addresses(StoreCase):
         until(lambda: "unconfirmed" not in read_map(copy), "it has talked to a")
         self.assertEqual(read_map(self.a)["groups"]["b"][0]["url"], self.b.url)
 
+    def test_copy_under_another_name_sends_nobody_to_real_store(self):
+        self.shard_and_rebalance()
+        node = self.new_cluster("test").nodes[0]
+        os.makedirs(node.data_dir, exist_ok=True)
+        node_tool(node, "init", "--again", "--from", self.back_up(self.a))
+        node.creates_cluster = False
+        node.start(wait=False)
+        until(lambda: node.state() == "ready")
+        conn = node.resp()
+        self.addCleanup(conn.close)
+
+        answers = [
+            node.request("PUT", "/raw/" + KEY_OF_B, b"from the copy", RAW),
+            node.request("DELETE", "/kv?prefix=k"),
+            node.request("DELETE", "/kv?prefix=k&group=b"),
+            node.request("GET", "/health"),
+        ]
+        replies = conn.pipeline([("cluster", "slots"), ("set", KEY_OF_B, "from the copy")])
+
+        for answer in answers:
+            self.assertEqual(answer.status, 503, answer)
+            self.assertIn("no group named test", answer.body.decode())
+        for reply in replies:
+            self.assertRegex(str(reply), "CLUSTERDOWN.*no group named test")
+        self.assertEqual(self.b.nodes[0].request("GET", "/raw/" + KEY_OF_B).body, b"v")
+
     def test_a_restored_copy_at_a_listed_address_does_not_displace_the_real_group(self):
         self.shard_and_rebalance()
         copy = self.new_cluster("b-copy")

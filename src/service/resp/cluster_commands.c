@@ -319,6 +319,13 @@ enum varve_status slots_cluster(struct call *call)
     if (!slots_are_enabled(call))
         return call_refuse(call, "ERR This instance has cluster support disabled");
 
+    /* A foreign map would send the client to the groups of the real store. */
+    char reason[PLACEMENT_LOSS_BYTES];
+    if (service_describe_lost_map(call->session->loop->service, reason)) {
+        reply_error(call->reply, "CLUSTERDOWN %s", reason);
+        return VARVE_OK;
+    }
+
     for (size_t i = 0; call->count == 2 && i < ARRAY_COUNT(subcommands); i++) {
         if (call_is(call, 1, subcommands[i].name))
             return run_report(call, subcommands[i].run);
