@@ -85,6 +85,8 @@ import { watch } from "./watch.js";
  */
 
 const PAGE_ITEMS = 1000;
+/** After an update's function has taken this long, the key's expiry is read again. */
+const SLOW_UPDATE_MS = 100;
 const COUNT_WAIT_MS = 3_600_000; // a count takes as long as its range is large
 
 /**
@@ -215,15 +217,21 @@ export class Client {
     const limits = { deadline: performance.now() + this.#chooseTimeout(options.timeoutMs), signal };
     const key64 = encodeKey(key);
 
-    /** @param {Attempt} attempt */
-    async function replaceValue(attempt) {
-      const item = await attempt.get(key64);
-      const expiry =
-        ttlMs === undefined ? { expires_at_ms: item?.expiresAt?.getTime() } : encodeTtl(ttlMs);
+    const replaceValue = async (/** @type {Attempt} */ attempt) => {
+      let item = await attempt.get(key64);
+      const readAt = performance.now();
+      const value = encodeValue(await fn(item));
+      if (ttlMs !== undefined) return attempt.write({ key64, value, ...encodeTtl(ttlMs) });
+
+      // If the server's clock is set in the meantime, the expiry moves, but the revision stays.
+      if (item?.expiresAt && performance.now() > readAt + SLOW_UPDATE_MS) {
+        const document = await this.#transport.readKey(key64, limits);
+        if (document) item = new Item(document);
+      }
 
       // A line without "op" is a put, in the only form that takes a point in time.
-      attempt.write({ key64, value: encodeValue(await fn(item)), ...expiry });
-    }
+      attempt.write({ key64, value, expires_at_ms: item?.expiresAt?.getTime() });
+    };
 
     // Of the callers that read the same revision, only one can win. So they take turns.
     const run = () => this.#runTransaction(replaceValue, limits);

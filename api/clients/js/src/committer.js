@@ -4,6 +4,7 @@
 // conflicts with itself, and must not be retried. api/clients/README.md explains the design.
 
 import { batchRequest } from "./batch.js";
+import { startStopwatch } from "./clock.js";
 import { encodeKey, encodeValue } from "./encoding.js";
 import { IS_BROWSER, randomId } from "./environment.js";
 import { ConflictError, OutcomeUnknownError } from "./errors.js";
@@ -77,7 +78,7 @@ export class Committer {
   async #sendWithReceipt(checks, writes, key64) {
     this.#commitCount++;
     const value = encodeValue(String(this.#commitCount));
-    const sentAt = Date.now(); // unlike performance.now, it continues while the machine sleeps
+    const ageMs = startStopwatch();
 
     // A conflict names the first check that has failed, so that of the receipt comes first.
     let outcome;
@@ -98,7 +99,7 @@ export class Committer {
 
     const hasReceipt = encodeKey(outcome.keyBytes) === key64;
     if (!hasReceipt) {
-      const mayHaveExpired = Date.now() - sentAt > RECEIPT_TTL_MS / 2;
+      const mayHaveExpired = ageMs() > RECEIPT_TTL_MS / 2;
       if (mayHaveExpired) throw unknownOutcomeOf(outcome);
       return outcome;
     }

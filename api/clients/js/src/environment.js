@@ -131,6 +131,17 @@ export async function nextTask() {
   port1.close();
 }
 
+/**
+ * Returns how long the system has been up, including sleep. Returns undefined in a browser, in Node
+ * before 20.16, and in Deno without the permission.
+ * @returns {number | undefined}
+ */
+export function systemUptimeMs() {
+  if (!isPermitted({ name: "sys", kind: "osUptime" })) return undefined;
+  const os = process?.getBuiltinModule?.("node:os");
+  return os && os.uptime() * 1000;
+}
+
 /** Returns host and process, for the value of a lock. */
 export async function describeProcess() {
   if (IS_BROWSER) return `${globalThis.location?.hostname}:browser`;

@@ -21,9 +21,9 @@ export class Item {
     this.value = decodeValue(document.value);
     /** That of the commit that wrote the key. @readonly @type {number} */
     this.revision = document.revision;
-    /** @readonly */
+    /** By the server's clock. @readonly */
     this.modifiedAt = new Date(document.modified_at_ms);
-    /** @readonly */
+    /** By the server's clock, which may differ from this machine's. @readonly */
     this.expiresAt = expiresAtMs ? new Date(expiresAtMs) : null;
   }
 

@@ -1,6 +1,7 @@
 // Locks, by "The lock protocol" of varve's tour. The other clients follow the same rules.
 
 import { Batch } from "./batch.js";
+import { startStopwatch } from "./clock.js";
 import { checkOptions, encodeKey, encodeTtl, toBytes } from "./encoding.js";
 import { describeProcess, IS_BROWSER, randomId } from "./environment.js";
 import {
@@ -28,16 +29,6 @@ import { backoff, ignoreNotFound, sleep } from "./transport.js";
  */
 
 const DELETE_TRIES = 3;
-
-/**
- * Returns a function that tells the milliseconds since this call. The monotonic clock may stand
- * still while the machine is suspended, and the wall clock may be set back, so the faster counts.
- */
-function startStopwatch() {
-  const monotonic = performance.now();
-  const wall = Date.now();
-  return () => Math.max(performance.now() - monotonic, Date.now() - wall);
-}
 
 /**
  * Returns a function for `catch` that throws all errors again but those of these classes.

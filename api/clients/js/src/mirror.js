@@ -1,5 +1,6 @@
 // A copy of a prefix in memory, which follows the change feed.
 
+import { ServerClock, startStopwatch } from "./clock.js";
 import { checkOptions, toBinary } from "./encoding.js";
 import { RefusedError } from "./errors.js";
 import { backoff, sleep } from "./transport.js";
@@ -20,20 +21,26 @@ import { HEARTBEAT_S, subscribe } from "./watch.js";
 
 const EXPIRY_CHECK_MS = 1000;
 
-/** @param {Item} item */
-function hasExpired({ expiresAt }) {
-  return expiresAt !== null && expiresAt.getTime() <= Date.now();
+/**
+ * @param {Item} item
+ * @param {ServerClock} clock
+ */
+function hasExpired({ expiresAt }, clock) {
+  return expiresAt !== null && expiresAt.getTime() <= clock.now();
 }
 
 /**
  * The items with a prefix, by their whole keys, like a `Map` that cannot be written. Get one from
- * `Client.mirror`. A key disappears when this machine's clock reaches its expiry.
+ * `Client.mirror`. A key disappears when it expires on the server.
  */
 export class Mirror {
   /** By `toBinary` of the key. @type {Map<string, Item>} */
   #items = new Map();
   #closing = new AbortController();
-  #currentAt = 0;
+  /** The clock that the items' expiries refer to. */
+  #clock = new ServerClock(null);
+  /** Since the latest commit; undefined before the first. @type {(() => number) | undefined} */
+  #silenceMs;
   /** @type {MirrorOptions["onChange"]} */
   #onChange;
   /** That of the store when the copy was last known to be current. */
@@ -63,7 +70,7 @@ export class Mirror {
    * then, and catches up by itself.
    */
   get stale() {
-    const isSilent = Date.now() > this.#currentAt + 2 * HEARTBEAT_S * 1000;
+    const isSilent = (this.#silenceMs?.() ?? Infinity) > 2 * HEARTBEAT_S * 1000;
     return this.#closing.signal.aborted || this.error !== undefined || isSilent;
   }
 
@@ -74,7 +81,7 @@ export class Mirror {
   /** @param {Data} key */
   get(key) {
     const item = this.#items.get(toBinary(key));
-    return item && !hasExpired(item) ? item : undefined;
+    return item && !hasExpired(item, this.#clock) ? item : undefined;
   }
 
   /** @param {Data} key */
@@ -112,7 +119,7 @@ export class Mirror {
   }
 
   #unexpiredEntries() {
-    return [...this.#items].filter(([, item]) => !hasExpired(item));
+    return [...this.#items].filter(([, item]) => !hasExpired(item, this.#clock));
   }
 
   /**
@@ -127,13 +134,17 @@ export class Mirror {
     while (!signal.aborted) {
       try {
         // Each connection loads all keys: one that resumes does not say when it has caught up.
-        for await (const commit of subscribe(transport, prefix, { initial: true, signal })) {
+        const subscription = await subscribe(transport, prefix, { initial: true, signal });
+        for await (const commit of subscription) {
+          // Setting the server's clock moves all expiries, so they have to be loaded again.
+          if (await subscription.isClockOff()) break;
+          this.#clock = subscription.clock;
           this.#apply(commit);
           onLoad(undefined);
           nextPauseMs = backoff();
         }
       } catch (error) {
-        if (this.#currentAt === 0) {
+        if (!this.#silenceMs) {
           this.close();
           return onFailure(error);
         }
@@ -142,6 +153,7 @@ export class Mirror {
       }
       await sleep(nextPauseMs(), signal);
     }
+    if (!this.#silenceMs) onFailure(signal.reason);
   }
 
   /**
@@ -166,7 +178,7 @@ export class Mirror {
 
     this.revision = revision;
     this.error = undefined;
-    this.#currentAt = Date.now();
+    this.#silenceMs = startStopwatch();
     if (reset || changes.length > 0) this.#notify();
   }
 
@@ -174,7 +186,7 @@ export class Mirror {
   async #dropExpired() {
     while (!this.#closing.signal.aborted) {
       const before = this.#items.size;
-      this.#drop(hasExpired);
+      this.#drop((item) => hasExpired(item, this.#clock));
       if (this.#items.size < before) this.#notify();
       await sleep(EXPIRY_CHECK_MS, this.#closing.signal);
     }

@@ -94,6 +94,8 @@ export class Attempt {
   #checks = [];
   /** The last operation on each key. @type {Map<string, Record<string, any>>} */
   #writes = new Map();
+  /** How many calls of `get` are waiting for the server's time. */
+  #clockReads = 0;
   #hasEnded = false;
   #wasUsedAfterEnd = false;
 
@@ -130,7 +132,7 @@ export class Attempt {
   async get(key64) {
     this.#requireOpen();
     const write = this.#writes.get(key64);
-    if (write) return itemAfter(write);
+    if (write) return write.op === "delete" ? null : this.#itemAfter(write);
 
     if (!this.#fetches.has(key64)) this.#fetches.set(key64, this.#fetch(key64));
     const document = await this.#fetches.get(key64);
@@ -156,7 +158,7 @@ export class Attempt {
     }
 
     this.#hasEnded = true;
-    const isFetching = this.#checks.length < this.#fetches.size;
+    const isFetching = this.#checks.length < this.#fetches.size || this.#clockReads > 0;
     await nextTask(); // a helper that nobody awaits shows itself by its next use of the transaction
     if (isFetching || this.#wasUsedAfterEnd) {
       throw new TypeError("The transaction's function returned without awaiting all its work");
@@ -192,6 +194,18 @@ export class Attempt {
     if (conflict) return conflict;
     const outcome = await this.#commit();
     return outcome instanceof ConflictError ? outcome : { result, revision: outcome };
+  }
+
+  /**
+   * Resolves to what a put will leave. The revision is 0, as it is not known yet.
+   * @param {Record<string, any>} put
+   */
+  async #itemAfter(put) {
+    const { transport, limits } = this.#context;
+    this.#clockReads++;
+    const nowMs = await transport.readTime(this.beganAt, limits).finally(() => this.#clockReads--);
+    const expiresAtMs = "ttl_ms" in put ? nowMs + put.ttl_ms : 0;
+    return new Item({ ...put, revision: 0, modified_at_ms: nowMs, expires_at_ms: expiresAtMs });
   }
 
   /** @param {string} key64 */
@@ -240,17 +254,6 @@ export class Attempt {
     this.#wasUsedAfterEnd = true;
     throw new TypeError("A transaction cannot be used after its function has returned");
   }
-}
-
-/**
- * Returns what a put or a delete will leave. The revision is 0, as it is not known yet.
- * @param {Record<string, any>} op
- */
-function itemAfter(op) {
-  if (op.op === "delete") return null;
-  const nowMs = Date.now();
-  const expiresAtMs = "ttl_ms" in op ? nowMs + op.ttl_ms : 0;
-  return new Item({ ...op, revision: 0, modified_at_ms: nowMs, expires_at_ms: expiresAtMs });
 }
 
 /**

@@ -1,5 +1,6 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
+import { ServerClock } from "./clock.js";
 import { decodeKey, encodeQuery, toText } from "./encoding.js";
 import {
   bypassCache,
@@ -39,6 +40,7 @@ import {
  * @typedef {object} Reply
  * @property {number} revision
  * @property {any} document The parsed body; of a stream, an async generator of its parsed lines.
+ * @property {ServerClock} clock
  */
 
 const MAX_CONNECTIONS = 32;
@@ -185,6 +187,8 @@ export class Transport {
   #respondedAt = new Map();
   #servedAt = 0;
   #slots;
+  /** From the latest response. */
+  #clock = new ServerClock(null);
 
   /**
    * @param {readonly string[]} urls
@@ -242,6 +246,17 @@ export class Transport {
       ...limits,
     }).catch(ignoreNotFound);
     return reply && reply.document;
+  }
+
+  /**
+   * Resolves to the server's time in Unix milliseconds. Asks for it unless a response has arrived
+   * since `since`, which is by `performance.now`.
+   * @param {number} since
+   * @param {Pick<Request, "deadline" | "signal">} limits
+   */
+  async readTime(since, limits) {
+    if (this.#clock.readAt <= since) await this.send({ ...PROBE, ...limits }).catch(ignoreRefusal);
+    return this.#clock.now();
   }
 
   /** Until a request has been served, a failure may well be a wrong URL. */
@@ -358,12 +373,7 @@ export class Transport {
     if (this.#urls.length === 1 || IS_BROWSER) return;
     if (performance.now() < (this.#respondedAt.get(url) ?? -Infinity) + IDLE_MS) return;
 
-    try {
-      await this.#exchange(url, { ...PROBE, signal }, timeoutMs);
-    } catch (error) {
-      // A refusal is a response too, such as that of a proxy which passes only /kv.
-      if (!(error instanceof RefusedError && error.status)) throw error;
-    }
+    await this.#exchange(url, { ...PROBE, signal }, timeoutMs).catch(ignoreRefusal);
   }
 
   /**
@@ -379,7 +389,7 @@ export class Transport {
     const guard = new Guard(timeoutMs + (request.waitMs ?? 0), signal);
     const headers = { ...request.headers };
     if (this.#token !== undefined) headers.Authorization = `Bearer ${this.#token}`;
-    let response, document;
+    let response, document, clock;
     try {
       const init = /** @type {RequestInit} */ ({
         method: request.method,
@@ -394,11 +404,12 @@ export class Transport {
       const sendingMs = (request.body?.length ?? 0) / SLOW_LINK_BYTES_PER_MS;
       response = await guard.limit(this.#fetch(`${url}${request.path}?${query}`, init), sendingMs);
       this.#respondedAt.set(url, performance.now());
+      this.#clock = clock = new ServerClock(response.headers.get("Date"));
       if (response.status < 500 && !response.headers.has("Retry-After")) {
         this.#servedAt = performance.now();
       }
       if (request.isStream && response.ok && response.body) {
-        return { revision: 0, document: this.#readLines(url, response.body, guard) };
+        return { revision: 0, document: this.#readLines(url, response.body, guard), clock };
       }
       document = parseBody(response, await guard.readText(response.body));
     } catch (cause) {
@@ -410,7 +421,7 @@ export class Transport {
     guard.release();
     if (!response.ok && response.status !== 304) throw errorOf(request, response, document);
     const revision = Number(response.headers.get("X-Varve-Revision"));
-    return { revision, document };
+    return { revision, document, clock };
   }
 
   /**
@@ -527,6 +538,15 @@ function conflictOf({ params, body }, problem) {
   const key = toText(keyBytes);
   const message = `The condition on the key "${key}" does not hold; nothing was written`;
   return Object.assign(new ConflictError(message, { status: 412, problem }), { keyBytes });
+}
+
+/**
+ * For `catch` after a probe. A refusal is a response too, such as that of a proxy which passes only
+ * /kv.
+ * @param {unknown} error
+ */
+function ignoreRefusal(error) {
+  if (!(error instanceof RefusedError && error.status)) throw error;
 }
 
 /**

@@ -436,8 +436,8 @@ class Mirror(MirrorBase):
     It follows the store until `close` or the end of a `with` block, even if nothing refers to it
     any more. It does not keep the process from exiting.
 
-    Reading sends no request, and is safe in any thread. A key disappears when this machine's clock
-    reaches its expiry. `items()` and `values()` are snapshots, which never show half of a batch.
+    Reading sends no request, and is safe in any thread. A key disappears when it expires on the
+    server. `items()` and `values()` are snapshots, which never show half of a batch.
 
     Attributes:
         revision: That of the store when the copy was last known to be current.

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
 from abc import abstractmethod
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
-from datetime import datetime, timezone
 
 from ._errors import Refused, VarveError
 from ._models import Commit, Deleted, DeletedRange, Item, Key, to_bytes, uptime
@@ -16,7 +16,6 @@ from ._watch import HEARTBEAT, Subscription
 _log = logging.getLogger("varve")
 
 _EXPIRY_CHECK_SECONDS = 0.5
-_NEVER = datetime.max.replace(tzinfo=timezone.utc)
 
 
 class MirrorBase(Mapping[str, Item]):
@@ -30,9 +29,10 @@ class MirrorBase(Mapping[str, Item]):
         self.error: VarveError | None = None
         self._transport, self._prefix = transport, prefix
         self._subscription = self._subscribe()
-        self._mutex = threading.Lock()  # guards _items and _next_expiry
+        self._mutex = threading.Lock()  # guards _items, _clock and _next_expiry
         self._items: dict[str, Item] = {}
-        self._next_expiry = _NEVER  # no item expires earlier
+        self._clock = self._subscription.clock  # the expiries of the items refer to it
+        self._next_expiry = math.inf  # no item expires earlier
         self._current_at = uptime()
         self._is_stopped = False
 
@@ -48,8 +48,8 @@ class MirrorBase(Mapping[str, Item]):
         self._before_read()
         with self._mutex:
             item = self._items[to_bytes(key).decode(errors="surrogateescape")]
-        if _expiry_of(item) <= _now():
-            raise KeyError(key)
+            if item.expires_at and _expiry_of(item) <= self._clock.now():
+                raise KeyError(key)
         return item
 
     def __iter__(self) -> Iterator[str]:
@@ -88,7 +88,12 @@ class MirrorBase(Mapping[str, Item]):
     def _snapshot(self) -> dict[str, Item]:
         self._before_read()
         with self._mutex:
-            return _unexpired(self._items)
+            return self._unexpired_items()
+
+    def _unexpired_items(self) -> dict[str, Item]:
+        """The caller holds the mutex."""
+        now = self._clock.now()
+        return {key: item for key, item in self._items.items() if _expiry_of(item) > now}
 
     def _sorted_snapshot(self) -> dict[str, Item]:
         items = self._snapshot()
@@ -103,6 +108,12 @@ class MirrorBase(Mapping[str, Item]):
         a connection has all keys."""
         try:
             commit = await self._subscription.next_commit()
+
+            # Setting the server's clock moves all expiries, so they have to be loaded again.
+            while await self._subscription.is_clock_off():
+                self._subscription.close()
+                self._subscription = self._subscribe()
+                commit = await self._subscription.next_commit()
         except BaseException:
             self._subscription.close()
             raise
@@ -151,10 +162,10 @@ class MirrorBase(Mapping[str, Item]):
 
     def _remove_expired_items(self) -> bool:
         with self._mutex:
-            if _now() < self._next_expiry:
+            if self._clock.now() < self._next_expiry:
                 return False
-            before, self._items = len(self._items), _unexpired(self._items)
-            self._next_expiry = min(map(_expiry_of, self._items.values()), default=_NEVER)
+            before, self._items = len(self._items), self._unexpired_items()
+            self._next_expiry = min(map(_expiry_of, self._items.values()), default=math.inf)
             return len(self._items) < before
 
     def _stop(self) -> None:
@@ -173,18 +184,9 @@ class MirrorBase(Mapping[str, Item]):
                         items.pop(change.key, None)
                     case DeletedRange():
                         items = {key: item for key, item in items.items() if key not in change}
-            self._items = items
+            self._items, self._clock = items, self._subscription.clock
         self.revision, self.error, self._current_at = commit.revision, None, uptime()
 
 
-def _now() -> datetime:
-    return datetime.now(timezone.utc)
-
-
-def _expiry_of(item: Item) -> datetime:
-    return item.expires_at or _NEVER
-
-
-def _unexpired(items: dict[str, Item]) -> dict[str, Item]:
-    now = _now()
-    return {key: item for key, item in items.items() if _expiry_of(item) > now}
+def _expiry_of(item: Item) -> float:
+    return item.expires_at.timestamp() if item.expires_at else math.inf

@@ -27,7 +27,10 @@ _LAST_MS = 253_402_300_799_999  # of the year 9999, where datetime ends
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """A key with its value. `revision` is that of the commit that wrote it."""
+    """A key with its value. `revision` is that of the commit that wrote it.
+
+    The times are by the server's clock, which may differ from this machine's.
+    """
 
     key: str
     value: bytes

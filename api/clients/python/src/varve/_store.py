@@ -90,7 +90,7 @@ class Store:
         async def replace_value(tx: TransactionBase) -> None:
             value = await change(await tx._get(key))
             if ttl is None:
-                tx._put_keeping_expiry(key, value)
+                await tx._put_keeping_expiry(key, value)
             else:
                 tx.put(key, value, ttl=ttl)
 

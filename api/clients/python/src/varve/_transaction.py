@@ -30,6 +30,7 @@ from ._models import (
     expiry_ms,
     to_bytes,
     to_json,
+    uptime,
 )
 from ._transport import T, Transport, backoff
 
@@ -37,6 +38,7 @@ Tx = TypeVar("Tx", bound="TransactionBase")
 
 _ATTEMPTS_PER_TURN = 2  # the first may lose against a commit that was already in flight
 _TURN_SLACK_SECONDS = 1  # a turn lasts this much longer than its attempts are expected to
+_SLOW_UPDATE_SECONDS = 0.1  # an attempt that has taken this long reads the key's expiry again
 
 
 class TransactionBase:
@@ -47,7 +49,7 @@ class TransactionBase:
         self._reads: dict[bytes, Any] = {}  # the server's document, or None for an absent key
         self._writes: dict[bytes, dict[str, Any]] = {}  # the last operation on each key
         self._prefetched: dict[bytes, Any] = {}  # documents as in _reads, all from one snapshot
-        self._began_at = time.monotonic()
+        self._began_at = uptime()
         self._has_ended = False
         self._was_used_after_end = False
 
@@ -63,9 +65,14 @@ class TransactionBase:
         """Delete a key at the commit, if it is there."""
         self._write(key, op="delete")
 
-    def _put_keeping_expiry(self, key: Key, value: Value) -> None:
+    async def _put_keeping_expiry(self, key: Key, value: Value) -> None:
         """Writes a key that this attempt has read. `get` must not be called for it afterwards."""
         expires_at_ms = expiry_ms(self._reads[to_bytes(key)] or {})
+
+        # If the server's clock is set in the meantime, the expiry moves, but the revision stays.
+        if expires_at_ms and uptime() > self._began_at + _SLOW_UPDATE_SECONDS:
+            document = await self._transport.read_key(key, self._deadline)
+            expires_at_ms = expiry_ms(document) if document else expires_at_ms
         expiry = {"expires_at_ms": expires_at_ms} if expires_at_ms else {}
 
         # A line without "op" is a put, in the only form that takes a point in time.
@@ -79,7 +86,7 @@ class TransactionBase:
         self._require_open()
         key = to_bytes(key)
         if key in self._writes:
-            return _item_after(self._writes[key])
+            return await self._item_after(self._writes[key])
 
         # Threads or tasks that get the same key take turns, so that only the first fetches it.
         async with self._transport.network.turns().take([(self, key)], math.inf):
@@ -88,6 +95,14 @@ class TransactionBase:
             elif key not in self._reads:
                 self._reads[key] = await self._transport.read_key(key, self._deadline)
         return None if self._reads[key] is None else decode_item(self._reads[key])
+
+    async def _item_after(self, op: dict[str, Any]) -> Item | None:
+        """Returns what a put or a delete will leave. The revision is 0, as it is not known yet."""
+        if op["op"] == "delete":
+            return None
+        now_ms = int(await self._transport.read_time(self._began_at, self._deadline) * 1000)
+        expires_at_ms = now_ms + op["ttl_ms"] if "ttl_ms" in op else 0
+        return decode_item(dict(op, revision=0, modified_at_ms=now_ms, expires_at_ms=expires_at_ms))
 
     async def _prefetch(self, keys: list[bytes]) -> None:
         """Fetches the keys that the function will probably read, in one request."""
@@ -137,15 +152,6 @@ class TransactionBase:
             raise RuntimeError("a transaction cannot be used after its function has returned")
 
 
-def _item_after(op: dict[str, Any]) -> Item | None:
-    """Returns what a put or a delete will leave. The revision is 0, as it is not known yet."""
-    if op["op"] == "delete":
-        return None
-    now_ms = int(time.time() * 1000)
-    expires_at_ms = now_ms + op["ttl_ms"] if "ttl_ms" in op else 0
-    return decode_item(dict(op, revision=0, modified_at_ms=now_ms, expires_at_ms=expires_at_ms))
-
-
 async def run_transaction(
     kind: type[Tx], transport: Transport, fn: Callable[[Tx], Awaitable[T]], deadline: float
 ) -> tuple[T, int]:
@@ -158,7 +164,7 @@ async def run_transaction(
     conflict, conflicts, pauses = outcome, 1, backoff()
     keys, pause = tx._contended_keys(), 0.0
     while time.monotonic() + pause < deadline:
-        turn_seconds = _ATTEMPTS_PER_TURN * (time.monotonic() - tx._began_at) + _TURN_SLACK_SECONDS
+        turn_seconds = _ATTEMPTS_PER_TURN * (uptime() - tx._began_at) + _TURN_SLACK_SECONDS
         await transport.network.sleep(pause)
         async with transport.network.turns().take(keys, deadline, lapses_after=turn_seconds):
             for _ in range(_ATTEMPTS_PER_TURN):

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 from urllib.parse import urlencode
 
+from ._clock import ServerClock
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
 from ._models import Key, decode_key, encode_key
 from ._settings import Settings, read_token
@@ -101,6 +102,7 @@ class Response:
     url: str
     revision: int
     document: Any  # the parsed body, or the Stream
+    clock: ServerClock
 
 
 class NotSent(Exception):
@@ -151,6 +153,7 @@ class Transport:
         self._token, self._token_file = settings.token, settings.token_file
         self._failed_at = dict.fromkeys(settings.urls, 0.0)
         self._served_at = 0.0
+        self._clock = ServerClock("")  # from the latest response
 
     @property
     def has_served(self) -> bool:
@@ -182,6 +185,18 @@ class Transport:
             if error.code == "not_found":
                 return None
             raise
+
+    async def read_time(self, since: float, deadline: float) -> float:
+        """Returns the server's time in Unix seconds. Asks for it unless a response has arrived
+        since `since`, which is by `uptime`."""
+        if self._clock.read_at <= since:
+            try:
+                await self.send(Request("GET", "/health/live", deadline=deadline))
+            except Refused as error:
+                # A refusal has the time too, such as that of a proxy which passes only /kv.
+                if error.status is None:
+                    raise
+        return self._clock.now()
 
     async def _retry(self, request: Request, timeout: float, deadline: float) -> Response:
         # A dead connection or node shows only by its silence. So the first round leaves time for
@@ -254,11 +269,12 @@ class Transport:
             kind = OutcomeUnknown if request.is_write else Unavailable
             raise kind(f"no response from {url}: {error}") from error
 
+        self._clock = clock = ServerClock(reply.headers.get("Date", ""))
         if reply.status < 500 and "Retry-After" not in reply.headers:
             self._served_at = time.monotonic()
         if reply.status >= 300 and reply.status != 304:
             raise _error_of(request, reply, document or {})
-        return Response(url, int(reply.headers.get("X-Varve-Revision", 0)), document)
+        return Response(url, int(reply.headers.get("X-Varve-Revision", 0)), document, clock)
 
 
 def _read_new_token(file: Path, refused_token: str | None, refusal: Refused) -> str:

@@ -6,6 +6,7 @@ import json
 from collections import deque
 from typing import Any
 
+from ._clock import RESOLUTION, ServerClock
 from ._errors import Refused, Unavailable
 from ._models import (
     Change,
@@ -16,10 +17,12 @@ from ._models import (
     decode_item,
     decode_key,
     encode_bounds,
+    uptime,
 )
 from ._transport import NoResponse, Request, Stream, Transport, backoff
 
 HEARTBEAT = 5
+_CLOCK_CHECK_SECONDS = 60  # clocks also drift apart, which no commit may show
 
 
 class Subscription:
@@ -31,12 +34,21 @@ class Subscription:
         self._request = Request(
             "GET", "/changes", params, wait=HEARTBEAT, is_stream=True, is_limited=False
         )
+        self._poll = Request(
+            "GET", "/changes", {**encode_bounds(prefix), "wait": 0}, is_limited=False
+        )
         self._transport = transport
         self._is_reset = since is None
         self._history = self._url = ""
         self._stream: Stream | None = None
         self._lines: deque[bytearray] = deque()
         self._partial_line = bytearray()
+
+        self.clock = ServerClock("")  # the expiries of this connection refer to it
+        self._has_expiries = False
+        self._commit_time: float | None = None  # the server's; a heartbeat has none
+        self._checked_at = 0.0  # when the clock was last checked
+        self._checked_lag = 0.0  # how old the latest commit seemed to be then
 
     def interrupt(self) -> None:
         if self._stream is not None:
@@ -56,6 +68,7 @@ class Subscription:
                     self._history = line["history"]
                 case "put":
                     changes.append(decode_item(line))
+                    self._has_expiries |= "expires_at" in line
                 case "delete":
                     changes.append(Deleted(decode_key(line)))
                 case "delete_range":
@@ -64,8 +77,28 @@ class Subscription:
 
             if "revision" in line and not line.get("more"):
                 reset, self._is_reset = self._is_reset, False
+                if not reset:
+                    self._commit_time = line["time_ms"] / 1000 if "time_ms" in line else None
                 position = f"{self._history}.{line['revision']}"
                 return Commit(tuple(changes), line["revision"], position, reset)
+
+    async def is_clock_off(self) -> bool:
+        """Returns whether `clock` has become too wrong for the expiries up to the latest commit."""
+        if not self._has_expiries:
+            return False
+
+        earliest = self.clock.now()
+        lag = self._checked_lag if self._commit_time is None else earliest - self._commit_time
+        has_jumped = abs(lag - self._checked_lag) > RESOLUTION
+        if not has_jumped and uptime() < self._checked_at + _CLOCK_CHECK_SECONDS:
+            return False
+
+        # A commit that arrives late looks like a clock that was set back, so ask the server.
+        clock = (await self._transport.send(self._poll)).clock
+        self._checked_at, self._checked_lag = uptime(), lag
+
+        slack = 2 * RESOLUTION  # each of the two readings may be off
+        return not earliest - slack <= clock.now() <= self.clock.now() + slack
 
     async def _next_line(self) -> Any:
         while not self._lines:
@@ -80,7 +113,8 @@ class Subscription:
         if self._stream is None:
             response = await self._transport.send(self._request)
             stream: Stream = response.document
-            self._stream, self._url = stream, response.url
+            self._stream, self._url, self.clock = stream, response.url, response.clock
+            self._commit_time, self._checked_at = self.clock.now(), uptime()
 
         try:
             data = await self._stream.read()
