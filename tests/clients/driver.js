@@ -26,6 +26,7 @@ function translate(options, each = (one) => one) {
 function invoke(target, name, args, options) {
   const isBounds = ["range", "keys", "count", "delete_range"].includes(name);
   if (isBounds && args.length > 0) return invoke(target, name, [], { prefix: args[0], ...options });
+  if (name === "touch" && options.ttl === null) options = { ttl: Infinity };
   const isOmitted = Object.keys(options).length === 0 && !isBounds;
   const rest = isOmitted ? [] : [translate(options, convert)];
   return target[camel(name)](...args.map(convert), ...rest);
@@ -71,6 +72,8 @@ const commands = {
     calls.catch(() => {}); // await_calls reports it
   },
   await_calls: () => calls,
+  /** Runs the body of an async function that sees the client as `db`. */
+  evaluate: ([body]) => new Function("db", `return (async () => { ${body} })()`)(db),
   increment_by_update: ([key], options) =>
     db.update(key, (item) => String((item?.json() ?? 0) + 1), translate(options)),
   update_to: ([key, value]) => db.update(key, () => value),

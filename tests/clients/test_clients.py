@@ -49,20 +49,19 @@ class Scenarios(KeyScenarios, TransactionScenarios, FeedScenarios, LockScenarios
         self.call("connect", [url_without_server(), self.owner_url], token=self.token)
 
         if self.Driver is ChromiumDriver:  # fetch does not tell a page why it has failed
-            self.assert_fails("OutcomeUnknown", "add", counter, 1)
+            self.assert_fails("OutcomeUnknown", "put", counter, "10")
         self.assertEqual(self.call("add", counter, 1), 1)
 
     def test_a_write_without_a_response_is_not_repeated_at_the_next_node(self):
         counter = self.prefix + "k"
         proxy = self.connect_through_proxy()
         self.connect([proxy.url, self.owner_url])
-        proxy.lose_next(b"POST /kv/batch", count=EVERY_TRY)
+        proxy.lose_next(b'"add"', count=EVERY_TRY)
 
         self.assert_fails("OutcomeUnknown", "add", counter, 1)
 
-        # Each request whose response was lost has added 1, and no other has.
-        self.assertEqual(self.value_of(counter), str(proxy.lost))
-        if self.Driver is not ChromiumDriver:  # it sends again by itself, as the README warns
+        self.assertEqual(self.value_of(counter), "1")
+        if self.Driver is not ChromiumDriver:  # it sends again by itself
             self.assertEqual(proxy.lost, 1)
 
     def test_a_read_without_a_response_is_repeated(self):

@@ -181,7 +181,7 @@ class TransactionScenarios(Scenario):
         self.assert_fails("OutcomeUnknown", "transaction", [op("get", key), op("put", key, "v")])
 
         self.assertEqual((self.call("attempts"), self.value_of(key)), (1, "v"))
-        if not is_browser:  # it sends again by itself, as the README warns
+        if not is_browser:  # it sends again by itself
             self.assertEqual(proxy.lost, 1)
 
     def test_an_unknown_outcome_inside_the_function_is_reported_despite_a_conflict(self):

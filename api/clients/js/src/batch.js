@@ -7,9 +7,14 @@ import {
   encodeTtl,
   encodeValue,
 } from "./encoding.js";
+import { stringifyJson } from "./json.js";
 
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Reply, Request, Transport } from "./transport.js" */
+
+/** @typedef {Record<string, any>} Op A line of a batch. */
+/** @typedef {Pick<Reply, "revision" | "document">} Committed The response to a batch. */
+/** @typedef {(ops: Op[]) => Promise<Committed>} SendOps */
 
 /**
  * A counter's value. It is a bigint only beyond ±(2^53 - 1), where a number would be rounded.
@@ -28,18 +33,14 @@ import {
  */
 export class Batch {
   #send;
-  #sync;
-  /** @type {string[]} */
-  #lines = [];
+  /** @type {Op[]} */
+  #ops = [];
+  /** Also true while a commit is in flight. */
   #isCommitted = false;
 
-  /**
-   * @param {(request: Request) => Promise<Reply>} send
-   * @param {boolean} [sync]
-   */
-  constructor(send, sync) {
+  /** @param {SendOps} send */
+  constructor(send) {
     this.#send = send;
-    this.#sync = sync;
   }
 
   /**
@@ -60,7 +61,7 @@ export class Batch {
    * @param {{ ttlMs?: number }} [options]
    */
   putJson(key, value, options) {
-    return this.put(key, JSON.stringify(value), options);
+    return this.put(key, stringifyJson(value), options);
   }
 
   /**
@@ -78,34 +79,35 @@ export class Batch {
    */
   deleteRange(bounds) {
     checkOptions(bounds, ...BOUNDS);
-    return this.#appendLine(JSON.stringify({ op: "delete_range", ...encodeBounds(bounds) }));
+    return this.#appendOp({ op: "delete_range", ...encodeBounds(bounds) });
   }
 
   /**
    * Adds to a decimal value. An absent key counts as 0, and only then does `ttlMs` apply.
    * @param {Data} key
-   * @param {number | bigint} [by]
+   * @param {number | bigint} [by] 1 if it is omitted. Passing undefined is an error.
    * @param {{ ttlMs?: number }} [options]
    */
-  add(key, by = 1, options = {}) {
+  add(key, by, options = {}) {
     const { ttlMs } = checkOptions(options, "ttlMs");
+    if (arguments.length < 2) by = 1;
     if (typeof by !== "bigint" && !Number.isSafeInteger(by)) {
       throw new TypeError("The amount to add must be an integer or a bigint");
     }
-
-    // JSON.stringify cannot write a bigint.
-    const others = JSON.stringify({ op: "add", key64: encodeKey(key), ...encodeTtl(ttlMs) });
-    return this.#appendLine(`{"by":${BigInt(by)},${others.slice(1)}`);
+    return this.#append("add", key, { by, ...encodeTtl(ttlMs) });
   }
 
   /**
-   * Gives a key a new time to live, or without `ttlMs` none. An absent key fails like a check.
+   * Gives a key a new time to live. `Infinity` removes its expiry. An absent key fails like a check.
    * @param {Data} key
-   * @param {{ ttlMs?: number }} options
+   * @param {{ ttlMs: number }} options
    */
   touch(key, options) {
     const { ttlMs } = checkOptions(options, "ttlMs");
-    return this.#append("touch", key, encodeTtl(ttlMs));
+    if (ttlMs === undefined) {
+      throw new TypeError("touch() needs a ttlMs; pass Infinity to remove the expiry");
+    }
+    return this.#append("touch", key, ttlMs === Infinity ? {} : encodeTtl(ttlMs));
   }
 
   /**
@@ -127,13 +129,13 @@ export class Batch {
    */
   async commit() {
     this.#requireOpen();
-    if (this.#lines.length === 0) {
-      this.#isCommitted = true;
-      return { revision: 0, sums: [] };
-    }
-
-    const { revision, document } = await this.#send(batchRequest(this.#lines, this.#sync));
     this.#isCommitted = true;
+    if (this.#ops.length === 0) return { revision: 0, sums: [] };
+
+    const { revision, document } = await this.#send(this.#ops).catch((error) => {
+      this.#isCommitted = false; // the caller may try again
+      throw error;
+    });
 
     /** @type {{ op: string, value: string }[]} */
     const results = document.results;
@@ -147,13 +149,13 @@ export class Batch {
    * @param {object} members
    */
   #append(op, key, members) {
-    return this.#appendLine(JSON.stringify({ op, key64: encodeKey(key), ...members }));
+    return this.#appendOp({ op, key64: encodeKey(key), ...members });
   }
 
-  /** @param {string} line */
-  #appendLine(line) {
+  /** @param {Op} op */
+  #appendOp(op) {
     this.#requireOpen();
-    this.#lines.push(line);
+    this.#ops.push(op);
     return this;
   }
 
@@ -170,14 +172,23 @@ function decodeSum(digits) {
   return Number.isSafeInteger(Number(digits)) ? Number(digits) : BigInt(digits);
 }
 
+/** @param {Op} op */
+function encodeOp(op) {
+  if (typeof op.by !== "bigint") return JSON.stringify(op);
+
+  // JSON.stringify cannot write a bigint.
+  return `{"by":${op.by},${JSON.stringify({ ...op, by: undefined }).slice(1)}`;
+}
+
 /**
- * @param {string[]} lines The operations, as JSON.
+ * @param {Op[]} ops
  * @param {boolean} [sync]
  * @returns {Request}
  */
-export function batchRequest(lines, sync) {
+export function batchRequest(ops, sync) {
   const headers = { "Content-Type": "application/x-ndjson" };
-  return { method: "POST", path: "/kv/batch", params: { sync }, headers, body: lines.join("\n") };
+  const body = ops.map(encodeOp).join("\n");
+  return { method: "POST", path: "/kv/batch", params: { sync }, headers, body };
 }
 
 /**
@@ -187,7 +198,7 @@ export function batchRequest(lines, sync) {
  * @param {Pick<Request, "deadline" | "signal">} limits
  */
 export async function readSnapshot(transport, keys, limits) {
-  const request = batchRequest(keys.map((key64) => JSON.stringify({ op: "get", key64 })));
+  const request = batchRequest(keys.map((key64) => ({ op: "get", key64 })));
   const { results } = (await transport.send({ ...request, isReadOnly: true, ...limits })).document;
   return keys.map((key64, at) => (results[at].found ? { key64, ...results[at] } : null));
 }

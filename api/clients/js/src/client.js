@@ -1,5 +1,5 @@
 import { Batch, readSnapshot } from "./batch.js";
-import { Committer } from "./committer.js";
+import { Committer, sendBatch } from "./committer.js";
 import {
   BOUNDS,
   checkOptions,
@@ -13,9 +13,10 @@ import {
   toBytes,
   toExactText,
 } from "./encoding.js";
-import { checkToken, env, findToken, requireUsableCa } from "./environment.js";
+import { checkToken, env, findToken, IS_BROWSER, requireUsableCa } from "./environment.js";
 import { RefusedError } from "./errors.js";
 import { Folder, Item } from "./item.js";
+import { stringifyJson } from "./json.js";
 import { acquire, hold } from "./lock.js";
 import { Mirror } from "./mirror.js";
 import { runTransaction } from "./transaction.js";
@@ -23,7 +24,7 @@ import { Transport } from "./transport.js";
 import { Turns } from "./turns.js";
 import { watch } from "./watch.js";
 
-/** @import { Sum } from "./batch.js" */
+/** @import { SendOps, Sum } from "./batch.js" */
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Lock, LockOptions } from "./lock.js" */
 /** @import { MirrorOptions } from "./mirror.js" */
@@ -46,7 +47,8 @@ import { watch } from "./watch.js";
  * @property {string} [receiptPrefix] Each `update`, and each `transaction` that writes, also
  *   creates a key with this prefix, which expires after ten minutes. It shows that a commit was
  *   applied although its response was lost. It also tells a commit that a browser has sent twice
- *   from a real conflict, which can then be retried.
+ *   from a real conflict, which can then be retried. In a browser, `add` and writes with a
+ *   condition create such a key too.
  */
 
 /**
@@ -123,8 +125,7 @@ export class Client {
   #transport;
   #updateTurns = new Turns();
   #retryTurns = new Turns();
-  #commitTurns = new Turns();
-  #receiptPrefix;
+  #commitOptions;
 
   /**
    * @param {Transport} transport
@@ -132,7 +133,7 @@ export class Client {
    */
   constructor(transport, receiptPrefix) {
     this.#transport = transport;
-    this.#receiptPrefix = receiptPrefix;
+    this.#commitOptions = { turns: new Turns(), receiptPrefix };
   }
 
   /**
@@ -181,24 +182,32 @@ export class Client {
    */
   async put(key, value, options = {}) {
     const { ttlMs, sync } = checkOptions(options, "ttlMs", "ifAbsent", "ifRevision", "sync");
+    const expected = expectedRevisionOf(options);
+    if (IS_BROWSER && expected !== undefined) {
+      const batch = this.batch({ sync }).check(key, { revision: expected });
+      return (await batch.put(key, value, { ttlMs }).commit()).revision;
+    }
+
     const { revision } = await this.#transport.send({
       method: "PUT",
       path: "/kv",
       params: { key64: encodeKey(key), ...encodeTtl(ttlMs), sync },
-      headers: { "Content-Type": "application/octet-stream", ...conditionOf(options) },
-      body: toBytes(value),
+      headers: { "Content-Type": "application/octet-stream", ...conditionOf(expected) },
+      // The caller may reuse its array before the request is sent.
+      body: value instanceof Uint8Array ? new Uint8Array(value) : toBytes(value),
     });
     return revision;
   }
 
   /**
-   * Like `put`, with the value written as JSON. `Item.json` reads it.
+   * Like `put`, with the value written as JSON. `Item.json` reads it. Rejects with a `TypeError`
+   * if JSON cannot represent a part of the value, such as a promise, a `Map`, or NaN.
    * @param {Data} key
    * @param {unknown} value
    * @param {PutOptions} [options]
    */
   async putJson(key, value, options) {
-    return this.put(key, JSON.stringify(value), options);
+    return this.put(key, stringifyJson(value), options);
   }
 
   /**
@@ -282,11 +291,17 @@ export class Client {
    */
   async delete(key, options = {}) {
     const { sync } = checkOptions(options, "ifRevision", "sync");
+    const expected = expectedRevisionOf(options);
+    if (IS_BROWSER && expected !== undefined) {
+      const batch = this.batch({ sync }).check(key, { revision: expected });
+      return (await batch.delete(key).commit()).revision;
+    }
+
     const { revision } = await this.#transport.send({
       method: "DELETE",
       path: "/kv",
       params: { key64: encodeKey(key), sync },
-      headers: conditionOf(options),
+      headers: conditionOf(expected),
     });
     return revision;
   }
@@ -304,18 +319,21 @@ export class Client {
    * Adds to a counter of 64 bits, and resolves to the sum: a number, or a bigint if a number would
    * be rounded. `ttlMs` applies only to a new counter.
    * @param {Data} key
-   * @param {number | bigint} [by]
+   * @param {number | bigint} [by] 1 if it is omitted. Passing undefined is an error.
    * @param {{ ttlMs?: number }} [options]
    */
   async add(key, by, options) {
-    const { sums } = await this.batch().add(key, by, options).commit();
+    const { sums } = await this.batch()
+      .add(key, arguments.length < 2 ? 1 : by, options)
+      .commit();
     return /** @type {Sum} */ (sums[0]);
   }
 
   /**
-   * Gives a key a new time to live, or none. Rejects with a `ConflictError` if it is absent.
+   * Gives a key a new time to live. `Infinity` removes its expiry. Rejects with a `ConflictError` if
+   * the key is absent.
    * @param {Data} key
-   * @param {{ ttlMs?: number }} options
+   * @param {{ ttlMs: number }} options
    */
   async touch(key, options) {
     return (await this.batch().touch(key, options).commit()).revision;
@@ -327,7 +345,7 @@ export class Client {
    */
   batch(options = {}) {
     const { sync } = checkOptions(options, "sync");
-    return new Batch((request) => this.#transport.send(request), sync);
+    return new Batch(this.#makeSender(sync));
   }
 
   /**
@@ -439,8 +457,16 @@ export class Client {
     if (typeof key !== "string" || rest.length > 1) {
       throw new TypeError("Expected lock(key, options) or lock(key, work, options)");
     }
-    const lock = await acquire(this, this.#transport, key, rest[0]);
+    const lock = await acquire(this, this.#transport, this.#makeSender(), key, rest[0]);
     return work ? hold(lock, work) : lock;
+  }
+
+  /**
+   * @param {boolean} [sync]
+   * @returns {SendOps}
+   */
+  #makeSender(sync) {
+    return (ops) => sendBatch(this.#transport, ops, { ...this.#commitOptions, sync });
   }
 
   /**
@@ -450,7 +476,7 @@ export class Client {
    */
   #runTransaction(fn, limits) {
     const transport = this.#transport;
-    const committer = new Committer(transport, limits, this.#commitTurns, this.#receiptPrefix);
+    const committer = new Committer(transport, limits, this.#commitOptions);
     return runTransaction(fn, { transport, limits, committer, turns: this.#retryTurns });
   }
 
@@ -503,16 +529,23 @@ export class Client {
 }
 
 /**
+ * Returns the revision that the key must have (0: is absent), or undefined if any will do.
  * @param {PutOptions} options
- * @returns {Record<string, string>}
  */
-function conditionOf(options) {
+function expectedRevisionOf(options) {
   if ("ifAbsent" in options && typeof options.ifAbsent !== "boolean") {
     throw new TypeError("ifAbsent must be true or false");
   }
-  if (!("ifRevision" in options)) return options.ifAbsent ? { "If-None-Match": "*" } : {};
+  if (!("ifRevision" in options)) return options.ifAbsent ? 0 : undefined;
   if (options.ifAbsent) throw new TypeError("ifAbsent and ifRevision cannot be combined");
+  return checkRevision(options.ifRevision);
+}
 
-  const revision = checkRevision(options.ifRevision);
+/**
+ * @param {number | undefined} revision
+ * @returns {Record<string, string>}
+ */
+function conditionOf(revision) {
+  if (revision === undefined) return {};
   return revision === 0 ? { "If-None-Match": "*" } : { "If-Match": `"${revision}"` };
 }

@@ -1,7 +1,7 @@
 // How keys and values look on the wire.
 
 /**
- * A key or a value. A string stands for its UTF-8.
+ * A key or a value. A string stands for its UTF-8, so it must not contain a lone surrogate.
  * @typedef {string | Uint8Array} Data
  */
 
@@ -13,8 +13,10 @@
 export const BOUNDS = ["prefix", "start", "end"];
 
 const encoder = new TextEncoder();
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const exactDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
+
+/** `TextEncoder` would write the same replacement character for each of these. */
+const LONE_SURROGATE = /\p{Surrogate}/u;
 
 /** The most arguments that one call of `String.fromCharCode` gets. */
 const CHUNK_BYTES = 8192;
@@ -24,24 +26,37 @@ const CHUNK_BYTES = 8192;
  * @returns {Uint8Array}
  */
 export function toBytes(data) {
-  if (typeof data === "string") return encoder.encode(data);
   if (data instanceof Uint8Array) return data;
-  throw new TypeError("A key or value must be a string or a Uint8Array");
-}
-
-/** @param {Uint8Array} bytes */
-export function toText(bytes) {
-  return decoder.decode(bytes);
+  if (typeof data !== "string") {
+    throw new TypeError("A key or value must be a string or a Uint8Array");
+  }
+  if (LONE_SURROGATE.test(data)) {
+    throw new TypeError(
+      "A key or value must not contain a lone surrogate; for a key that is not UTF-8, use keyBytes",
+    );
+  }
+  return encoder.encode(data);
 }
 
 /**
- * Throws a `TypeError` if the key is not UTF-8, because its text would name another key.
+ * Returns a key as a string. If the key is not UTF-8, each byte above 127 becomes a lone surrogate.
+ * Different keys then still have different strings, and `toBytes` rejects them.
+ * @param {Uint8Array} key
+ */
+export function keyToText(key) {
+  const escapeByte = (/** @type {string} */ byte) =>
+    String.fromCharCode(0xdc00 + byte.charCodeAt(0));
+  return toTextIfExact(key) ?? toBinary(key).replace(/[\x80-\xff]/g, escapeByte);
+}
+
+/**
+ * Throws a `TypeError` if the key is not UTF-8, because no call would accept its text.
  * @param {Uint8Array} key
  */
 export function toExactText(key) {
   const text = toTextIfExact(key);
   if (text !== undefined) return text;
-  throw new TypeError(`The key "${toText(key)}" is not UTF-8; use range and keyBytes`);
+  throw new TypeError(`The key "${keyToText(key)}" is not UTF-8; use range and keyBytes`);
 }
 
 /**

@@ -1,6 +1,6 @@
 // Each class says what has happened to a write.
 
-import { toText } from "./encoding.js";
+import { keyToText } from "./encoding.js";
 
 /** The base of all errors of this package. */
 export class VarveError extends Error {
@@ -48,7 +48,7 @@ export class ConflictError extends VarveError {
 
   /** That key as text. */
   get key() {
-    return toText(this.keyBytes);
+    return keyToText(this.keyBytes);
   }
 
   /**

@@ -3,9 +3,10 @@ import {
   decodeValue,
   encodeValue,
   keyToJson,
-  toText,
+  keyToText,
   toTextIfExact,
 } from "./encoding.js";
+import { parseJson } from "./json.js";
 
 /** A key with its value. */
 export class Item {
@@ -16,7 +17,7 @@ export class Item {
     /** The exact key, for keys that are not UTF-8. @readonly */
     this.keyBytes = decodeKey(document);
     /** @readonly */
-    this.key = toText(this.keyBytes);
+    this.key = keyToText(this.keyBytes);
     /** @readonly */
     this.value = decodeValue(document.value);
     /** That of the commit that wrote the key. @readonly @type {number} */
@@ -27,14 +28,19 @@ export class Item {
     this.expiresAt = expiresAtMs ? new Date(expiresAtMs) : null;
   }
 
-  /** Returns the value, decoded as UTF-8. */
+  /** Returns the value, decoded as UTF-8. Throws a `TypeError` if it is not UTF-8. */
   text() {
-    return toText(this.value);
+    const text = toTextIfExact(this.value);
+    if (text !== undefined) return text;
+    throw new TypeError(`The value of "${this.key}" is not UTF-8; use its bytes in value`);
   }
 
-  /** Returns the value, parsed as JSON. */
+  /**
+   * Returns the value, parsed as JSON. Throws a `RangeError` if that would round a number, such as
+   * a 64-bit ID.
+   */
   json() {
-    return JSON.parse(this.text());
+    return parseJson(this.text());
   }
 
   /**
@@ -59,7 +65,7 @@ export class Folder {
     /** The exact key, for keys that are not UTF-8. @readonly */
     this.keyBytes = keyBytes;
     /** @readonly */
-    this.key = toText(keyBytes);
+    this.key = keyToText(keyBytes);
   }
 
   /** Gives `JSON.stringify` the key, as `Item.toJSON` does. */

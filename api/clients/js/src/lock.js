@@ -2,6 +2,7 @@
 
 import { Batch } from "./batch.js";
 import { startStopwatch } from "./clock.js";
+import { sendBatch } from "./committer.js";
 import { checkOptions, encodeKey, encodeTtl, toBytes } from "./encoding.js";
 import { describeProcess, IS_BROWSER, randomId } from "./environment.js";
 import {
@@ -15,6 +16,7 @@ import {
 } from "./errors.js";
 import { backoff, ignoreNotFound, sleep } from "./transport.js";
 
+/** @import { SendOps } from "./batch.js" */
 /** @import { Client } from "./client.js" */
 /** @import { Request, Transport } from "./transport.js" */
 
@@ -50,7 +52,7 @@ function ignore(...kinds) {
 function urgentBatch(transport, ttlMs, limits) {
   const timeoutMs = Math.min(transport.timeoutMs, ttlMs / 4);
   const urgent = { ...limits, timeoutMs, isUnlimited: true };
-  return new Batch((request) => transport.send({ ...request, ...urgent }), true);
+  return new Batch((ops) => sendBatch(transport, ops, { sync: true }, urgent));
 }
 
 /**
@@ -151,14 +153,17 @@ class Lease {
 export class Lock {
   #lease;
   #waiter;
+  #sendOps;
   /** @type {Promise<unknown> | undefined} */
   #releasing;
 
   /**
    * @param {Lease} lease
    * @param {Waiter} waiter
+   * @param {SendOps} sendOps Sends the batches of `batch`.
    */
-  constructor(lease, waiter) {
+  constructor(lease, waiter, sendOps) {
+    this.#sendOps = sendOps;
     this.#waiter = waiter;
     this.#lease = lease;
     /** @readonly */
@@ -180,8 +185,8 @@ export class Lock {
    * with a `LockLostError` otherwise.
    */
   batch() {
-    const batch = new Batch((request) =>
-      this.#lease.transport.send(request).catch((error) => {
+    const batch = new Batch((ops) =>
+      this.#sendOps(ops).catch((error) => {
         // A later operation is one of the caller's own checks.
         if (error.problem?.failed_ops?.[0].index !== 0) throw error;
         this.#lease.lose();
@@ -380,10 +385,11 @@ class Waiter {
  * Waits for a lock. If it rejects, it has removed what it wrote, as far as it could.
  * @param {Client} client
  * @param {Transport} transport
+ * @param {SendOps} sendOps Sends the batches of `Lock.batch`.
  * @param {string} key
  * @param {LockOptions} [options]
  */
-export async function acquire(client, transport, key, options = {}) {
+export async function acquire(client, transport, sendOps, key, options = {}) {
   const {
     ttlMs = 15_000,
     timeoutMs = Infinity,
@@ -402,7 +408,7 @@ export async function acquire(client, transport, key, options = {}) {
     }
     void lease.keepRenewing();
     void lease.watchDeadline();
-    return new Lock(lease, waiter);
+    return new Lock(lease, waiter, sendOps);
   } catch (error) {
     // After an abort or a failure, an outage is not waited out: the keys expire.
     await waiter.leaveQueue(error instanceof LockTimeoutError);

@@ -11,6 +11,7 @@ import { checkOptions, decodeKey, encodeKey, encodeTtl, encodeValue } from "./en
 import { allowManyListeners, nextTask } from "./environment.js";
 import { ConflictError, OutcomeUnknownError, RefusedError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
+import { stringifyJson } from "./json.js";
 import { backoff, sleep } from "./transport.js";
 
 /** @import { Committer } from "./committer.js" */
@@ -69,7 +70,7 @@ export class Transaction {
    * @param {{ ttlMs?: number }} [options]
    */
   putJson(key, value, options) {
-    this.put(key, JSON.stringify(value), options);
+    this.put(key, stringifyJson(value), options);
   }
 
   /**

@@ -1,7 +1,7 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
 import { ServerClock } from "./clock.js";
-import { decodeKey, encodeQuery, toText } from "./encoding.js";
+import { decodeKey, encodeQuery, keyToText } from "./encoding.js";
 import {
   bypassCache,
   CA_VARIABLE,
@@ -282,7 +282,13 @@ export class Transport {
       } catch (error) {
         const pauseMs = nextPauseMs();
         if (!(error instanceof UnavailableError)) throw error;
-        if (performance.now() + pauseMs >= Math.min(deadline, ownDeadline)) throw error;
+        if (performance.now() + pauseMs >= Math.min(deadline, ownDeadline)) {
+          if (!IS_BROWSER || !isWrite(request)) throw error;
+
+          // The server may have rejected only the browser's second copy of the request.
+          const message = `The browser may have sent this write twice: ${error.message}`;
+          throw new OutcomeUnknownError(message, { cause: error });
+        }
         await sleep(pauseMs, request.signal);
       }
       shareMs = Math.max(deadline - performance.now(), timeoutMs / 10) / this.#urls.length;
@@ -535,7 +541,7 @@ function conflictOf({ params, body }, problem) {
   const line = problem.failed_ops && String(body).split("\n")[problem.failed_ops[0].index];
   const keyBytes = decodeKey(line ? JSON.parse(line) : params);
 
-  const key = toText(keyBytes);
+  const key = keyToText(keyBytes);
   const message = `The condition on the key "${key}" does not hold; nothing was written`;
   return Object.assign(new ConflictError(message, { status: 412, problem }), { keyBytes });
 }

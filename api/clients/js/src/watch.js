@@ -1,7 +1,7 @@
 // The change feed, as whole commits.
 
 import { RESOLUTION_MS, startStopwatch } from "./clock.js";
-import { checkOptions, decodeKey, encodeKey, keyToJson, toBinary, toText } from "./encoding.js";
+import { checkOptions, decodeKey, encodeKey, keyToJson, toBinary, keyToText } from "./encoding.js";
 import { RefusedError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
 import { backoff, sleep } from "./transport.js";
@@ -182,7 +182,7 @@ function decodeChange(line) {
     }
     case "delete": {
       const keyBytes = decodeKey(line);
-      const change = { type: /** @type {const} */ ("delete"), key: toText(keyBytes), keyBytes };
+      const change = { type: /** @type {const} */ ("delete"), key: keyToText(keyBytes), keyBytes };
 
       // JSON.stringify would write the bytes as an object with a member for each.
       const toJSON = () => ({ type: "delete", ...keyToJson(keyBytes) });
@@ -193,8 +193,8 @@ function decodeChange(line) {
       const end = decodeKey(line, "end");
       return {
         type: "deleteRange",
-        start: toText(start) || null,
-        end: toText(end) || null,
+        start: keyToText(start) || null,
+        end: keyToText(end) || null,
         has: (key) =>
           toBinary(key) >= toBinary(start) && (end.length === 0 || toBinary(key) < toBinary(end)),
       };

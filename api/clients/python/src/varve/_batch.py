@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
+from ._json import to_json
 from ._models import (
     Duration,
     Key,
@@ -16,7 +17,6 @@ from ._models import (
     encode_key,
     encode_ttl,
     encode_value,
-    to_json,
 )
 from ._transport import Request, Response, Transport
 
@@ -41,6 +41,8 @@ class BatchBase:
         self._sync = sync
         self._ops: list[dict[str, Any]] = []
         self._result: BatchResult | None = None
+        self._is_in_flight = False
+        self._was_sent = False  # then the end of a `with` block must not send it again
 
     @property
     def result(self) -> BatchResult:
@@ -87,11 +89,16 @@ class BatchBase:
 
     async def _commit(self) -> BatchResult:
         self._require_open()
+        self._was_sent = True
         if not self._ops:
             self._result = BatchResult(0, ())
             return self._result
 
-        response = await self._send(batch_request(self._ops, self._sync))
+        self._is_in_flight = True
+        try:
+            response = await self._send(batch_request(self._ops, self._sync))
+        finally:
+            self._is_in_flight = False
         sums = (int(one["value"]) for one in response.document["results"] if one["op"] == "add")
         self._result = BatchResult(response.revision, tuple(sums))
         return self._result
@@ -102,7 +109,7 @@ class BatchBase:
         return self
 
     def _require_open(self) -> None:
-        if self._result is not None:
+        if self._result is not None or self._is_in_flight:
             raise RuntimeError("the batch has already been committed")
 
 

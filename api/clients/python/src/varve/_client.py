@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 
 from ._batch import BatchBase, BatchResult
 from ._errors import VarveError
+from ._json import to_json
 from ._lock import Lease, Waiter
 from ._mirror import MirrorBase
 from ._models import (
@@ -26,7 +27,6 @@ from ._models import (
     decode_listed,
     decode_listed_key,
     encode_bounds,
-    to_json,
     uptime,
 )
 from ._settings import Settings
@@ -124,7 +124,11 @@ class Client:
         if_revision: int = NO_CONDITION,
         sync: bool | None = None,
     ) -> int:
-        """Like `put`, with the value written as JSON. `Item.json` reads it."""
+        """Like `put`, with the value written as JSON. `Item.json` reads it.
+
+        Raises TypeError or ValueError if JSON cannot represent a part of the value, such as a set,
+        NaN, or a dict key that is not a str.
+        """
         return run(self._store.put(key, to_json(value), ttl, if_absent, if_revision, sync))
 
     def update(
@@ -345,7 +349,7 @@ class Batch(BatchBase):
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if error_type is None and self._result is None:
+        if error_type is None and not self._was_sent:
             self.commit()
 
     def commit(self) -> BatchResult:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 import math
 import sys
 import time
@@ -11,6 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from typing import Any, TypeAlias
+
+from ._json import parse_json
 
 Key: TypeAlias = str | bytes
 """A key comes back as str. Bytes that are not UTF-8 are escaped as in `os.fsdecode`."""
@@ -44,8 +45,8 @@ class Item:
         return self.value.decode()
 
     def json(self) -> Any:
-        """The value, parsed as JSON."""
-        return json.loads(self.value)
+        """The value, parsed as JSON. Raises ValueError if a float would round one of its numbers."""
+        return parse_json(self.value)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,16 +96,24 @@ class Commit:
     reset: bool
 
 
-def to_bytes(data: Value) -> bytes:
-    if isinstance(data, str):
-        return data.encode(errors="surrogateescape")
-    if not isinstance(data, (bytes, bytearray, memoryview)):
-        raise TypeError(f"a key or value must be str or bytes, not {type(data).__name__}")
-    return bytes(data)
+def to_bytes(key: Key) -> bytes:
+    """Returns a key's bytes. Raises ValueError for a str that no key comes back as."""
+    try:
+        return value_to_bytes(key)
+    except UnicodeEncodeError as error:
+        data = error.object.encode(errors="surrogateescape")
+        if data.decode(errors="surrogateescape") != key:
+            raise ValueError(f"the surrogates in {key!r} would name another key") from None
+        return data
 
 
-def to_json(value: object) -> str:
-    return json.dumps(value, allow_nan=False, separators=(",", ":"))
+def value_to_bytes(value: Value) -> bytes:
+    """Raises UnicodeEncodeError for a str with a lone surrogate, which UTF-8 cannot represent."""
+    if isinstance(value, str):
+        return value.encode()
+    if not isinstance(value, (bytes, bytearray, memoryview)):
+        raise TypeError(f"a key or value must be str or bytes, not {type(value).__name__}")
+    return bytes(value)
 
 
 def check_revision(revision: int) -> None:
@@ -128,7 +137,7 @@ def encode_ttl(ttl: Duration | None) -> dict[str, int]:
 
 
 def encode_value(value: Value) -> str:
-    return base64.b64encode(to_bytes(value)).decode()
+    return base64.b64encode(value_to_bytes(value)).decode()
 
 
 def encode_key(key: Key, name: str = "key") -> dict[str, str]:

@@ -22,6 +22,7 @@ from ._models import (
     encode_ttl,
     to_bytes,
     to_seconds,
+    value_to_bytes,
 )
 from ._transaction import TransactionBase, Tx, run_transaction
 from ._transport import Request, T, Transport
@@ -191,7 +192,7 @@ def put_request(
     params: dict[str, Any] = {**encode_key(key), **encode_ttl(ttl), "sync": sync}
     headers = _condition(0 if if_absent else if_revision)
     headers["Content-Type"] = "application/octet-stream"
-    return Request("PUT", "/kv", params, headers, to_bytes(value))
+    return Request("PUT", "/kv", params, headers, value_to_bytes(value))
 
 
 def _condition(revision: int) -> dict[str, str]:

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 from ._batch import batch_request, read_snapshot
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable
+from ._json import to_json
 from ._models import (
     Duration,
     Item,
@@ -29,7 +30,6 @@ from ._models import (
     encode_value,
     expiry_ms,
     to_bytes,
-    to_json,
     uptime,
 )
 from ._transport import T, Transport, backoff

@@ -28,6 +28,7 @@ from typing import Any, TypeVar, overload
 
 from ._aiohttp import AsyncNetwork, stop_tasks
 from ._batch import BatchBase, BatchResult
+from ._json import to_json
 from ._lock import Lease, Waiter
 from ._mirror import MirrorBase
 from ._models import (
@@ -40,7 +41,6 @@ from ._models import (
     decode_listed,
     decode_listed_key,
     encode_bounds,
-    to_json,
 )
 from ._settings import Settings
 from ._store import NO_CONDITION, Scan, Store
@@ -392,7 +392,7 @@ class Batch(BatchBase):
         return self
 
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if error_type is None and self._result is None:
+        if error_type is None and not self._was_sent:
             await self.commit()
 
     async def commit(self) -> BatchResult:

@@ -1,0 +1,98 @@
+// JSON that either keeps a value or throws. `JSON.stringify` and `JSON.parse` do neither.
+
+/** A double keeps any number of up to 15 digits, unless its exponent is extreme. */
+const LONG_NUMBER = /\d[\d.]{15}|\d[eE][+-]?\d{3}/;
+/** It needs text from which the escapes have been removed. */
+const STRING_OR_NUMBER = /"[^"]*"|\d[\d.eE+-]*/g;
+
+/**
+ * Like `JSON.stringify`, but throws a `TypeError` if the text would lose or change a part of the
+ * value. A property that is undefined is omitted, since it reads back as undefined.
+ * @param {unknown} value
+ */
+export function stringifyJson(value) {
+  const text = JSON.stringify(value); // first, because it rejects cycles
+  requireJson(value, "");
+  return text;
+}
+
+/**
+ * @param {any} original
+ * @param {string | number} name Of the property or element.
+ */
+function requireJson(original, name) {
+  const type = typeof original;
+  if (type === "string" || type === "boolean" || original === null) return;
+  if (Number.isFinite(original)) return;
+
+  const value = typeof original?.toJSON === "function" ? original.toJSON(String(name)) : original;
+  if (Array.isArray(value)) {
+    for (let at = 0; at < value.length; at++) requireJson(value[at], at);
+  } else if (typeof value === "object" && value !== null && isRecord(value)) {
+    for (const key of Object.keys(value)) {
+      if (value[key] !== undefined) requireJson(value[key], key);
+    }
+  } else if (typeof value !== "string" && typeof value !== "boolean" && !Number.isFinite(value)) {
+    // That includes null from `toJSON`, which is what an invalid Date gives.
+    const isObject = Object(original) === original;
+    const what = isObject ? `this ${original.constructor?.name}` : String(original);
+    const place = name === "" ? "" : ` at "${name}"`;
+    throw new TypeError(`Cannot store ${what}${place} as JSON; await or convert it first`);
+  }
+}
+
+/**
+ * Returns whether an object keeps its data in its own properties, as far as that can be seen. An
+ * instance of a class that has getters, or no properties at all, keeps it elsewhere.
+ * @param {any} value
+ */
+function isRecord(value) {
+  let parent = Object.getPrototypeOf(value);
+  if (parent === Object.prototype || parent === null) return true;
+  if (Object.prototype.toString.call(value) !== "[object Object]") return false;
+  if (Symbol.iterator in value || typeof value.then === "function") return false;
+
+  // The last prototype is an `Object.prototype`, which may be that of another frame.
+  for (; Object.getPrototypeOf(parent) !== null; parent = Object.getPrototypeOf(parent)) {
+    const inherited = Object.values(Object.getOwnPropertyDescriptors(parent));
+    if (inherited.some((property) => typeof property.value !== "function")) return false;
+    if (Object.keys(value).length === 0) return false;
+  }
+  return true;
+}
+
+/**
+ * Like `JSON.parse`, but throws a `RangeError` if a number would change when it is written back.
+ * @param {string} text
+ * @returns {any}
+ */
+export function parseJson(text) {
+  const value = JSON.parse(text);
+  if (!LONG_NUMBER.test(text)) return value;
+
+  for (const token of text.replace(/\\./g, "").match(STRING_OR_NUMBER) ?? []) {
+    if (token[0] === '"' || !LONG_NUMBER.test(token)) continue;
+    const written = String(Number(token));
+    if (written !== token && normalize(written) !== normalize(token)) {
+      throw new RangeError(
+        `The number ${token} would become ${written}; store it as a string, or parse text() yourself`,
+      );
+    }
+  }
+  return value;
+}
+
+/**
+ * Returns the same string for all spellings of a number, such as 1500, 1.5e3, and 1500.0.
+ * @param {string} number Without a sign.
+ */
+function normalize(number) {
+  const [mantissa = "", exponent = 0] = number.split(/e/i);
+  const [whole = "", fraction = ""] = mantissa.split(".");
+  const digits = (whole + fraction).replace(/^0+/, "");
+  if (digits === "") return "0";
+
+  let end = digits.length;
+  while (digits[end - 1] === "0") end--;
+  return `0.${digits.slice(0, end)}e${Number(exponent) + digits.length - fraction.length}`;
+}

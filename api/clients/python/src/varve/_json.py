@@ -1,0 +1,49 @@
+"""JSON that either keeps a value or raises."""
+
+from __future__ import annotations
+
+import json
+from decimal import Decimal
+from typing import Any
+
+_EXACT_FLOAT_DIGITS = 15  # a float keeps any number of this length, unless its exponent is extreme
+_CONTAINERS = (dict, list, tuple)
+_encoder = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
+
+
+def to_json(value: object) -> str:
+    """Raises TypeError or ValueError if the text would lose or change a part of the value."""
+    text = _encoder.encode(value)  # first, because it rejects cycles
+
+    # json writes the key 1 as "1", where a lookup of 1 doesn't find it.
+    containers: list[Any] = [[value]]
+    for container in containers:
+        if isinstance(container, dict):
+            for name in container:
+                if not isinstance(name, str):
+                    raise TypeError(f"cannot store the dict key {name!r} as JSON; use a str")
+            container = container.values()
+        for child in container:
+            if isinstance(child, _CONTAINERS):
+                containers.append(child)
+    return text
+
+
+def parse_json(data: bytes) -> Any:
+    """Raises ValueError if a number would change when it is written back."""
+    return _decoder.decode(data.decode(json.detect_encoding(data)))
+
+
+def _parse_float(text: str) -> float:
+    number = float(text)
+    if len(text) <= _EXACT_FLOAT_DIGITS and "e" not in text and "E" not in text:
+        return number
+
+    written = repr(number)
+    if written != text and Decimal(written) != Decimal(text):
+        advice = "use json.loads(item.value, parse_float=decimal.Decimal)"
+        raise ValueError(f"the number {text} would become {written}; {advice}")
+    return number
+
+
+_decoder = json.JSONDecoder(parse_float=_parse_float)
