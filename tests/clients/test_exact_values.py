@@ -80,8 +80,8 @@ class JavaScript(Case):
     def test_put_json_takes_records_dates_and_optional_properties(self):
         stored = self.evaluate("""
             class User { name = "Ada"; greet() {} }
-            const value = [new User(), new Date(0), { absent: undefined }, Object.create(null), null];
-            await db.putJson(key, value);
+            const records = [{ absent: undefined }, Object.create(null)];
+            await db.putJson(key, [new User(), new Date(0), ...records, null]);
             return (await db.get(key)).text();""")
 
         self.assertEqual(stored, '[{"name":"Ada"},"1970-01-01T00:00:00.000Z",{},{},null]')

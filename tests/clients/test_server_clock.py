@@ -23,6 +23,7 @@ class ClockProxy(LossyProxy):
     server's clock: all absolute times move, and keys keep their remaining time to live."""
 
     ahead_s = 0
+    lag_s = 0  # commits seem to have been on their way for this long
 
     def _send(self, to, data):
         shift_s = self.ahead_s if to in self.clients else -self.ahead_s
@@ -32,7 +33,8 @@ class ClockProxy(LossyProxy):
             return email.utils.formatdate(date + shift_s, usegmt=True).encode()
 
         def shift_field(match):
-            return b"%s%d" % (match[1], int(match[3]) + shift_s * (1000 if match[2] else 1))
+            by_s = shift_s - self.lag_s if match[1].startswith(b'"time') else shift_s
+            return b"%s%d" % (match[1], int(match[3]) + by_s * (1000 if match[2] else 1))
 
         data = re.sub(rb"(?<=\r\nDate: )[^\r]+", shift_date, data)
         data = re.sub(rb'("(?:expires_at|modified_at|time)(_ms)?": ?)(\d+)', shift_field, data)
@@ -89,6 +91,15 @@ class ServerClock(Scenario):
                 proxy.ahead_s = ahead_s
 
                 self.assert_mirror_drops_only_expired_keys()
+
+    def test_late_commit_is_not_taken_for_a_clock_step(self):
+        proxy = self.connect_to_clock(0)
+        self.call("put", self.prefix + "old", "", ttl=LONG_TTL_S)
+        self.call("mirror", self.prefix)
+
+        proxy.lag_s = DAY_S
+
+        self.assert_mirror_drops_only_expired_keys()
 
     def test_transaction_sees_its_own_write_with_the_servers_time(self):
         self.connect_to_clock(DAY_S)

@@ -98,7 +98,7 @@ export class Batch {
   }
 
   /**
-   * Gives a key a new time to live. `Infinity` removes its expiry. An absent key fails like a check.
+   * Gives a key a new time to live, or with `Infinity` none. An absent key fails like a check.
    * @param {Data} key
    * @param {{ ttlMs: number }} options
    */

@@ -330,8 +330,8 @@ export class Client {
   }
 
   /**
-   * Gives a key a new time to live. `Infinity` removes its expiry. Rejects with a `ConflictError` if
-   * the key is absent.
+   * Gives a key a new time to live. `Infinity` removes its expiry. Rejects with a `ConflictError`
+   * if the key is absent.
    * @param {Data} key
    * @param {{ ttlMs: number }} options
    */

@@ -155,7 +155,8 @@ export class Committer {
   }
 
   /**
-   * Sends only the batch's checks. Resolves to the revisions of the keys that it adds to or touches.
+   * Sends only the batch's checks. Resolves to the revisions of the keys that it adds to or
+   * touches.
    * @param {Op[]} ops
    */
   async #checkAndReadRevisions(ops) {

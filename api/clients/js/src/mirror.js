@@ -1,6 +1,6 @@
 // A copy of a prefix in memory, which follows the change feed.
 
-import { ServerClock, startStopwatch } from "./clock.js";
+import { FeedClock, ServerClock, startStopwatch } from "./clock.js";
 import { checkOptions, toBinary } from "./encoding.js";
 import { RefusedError } from "./errors.js";
 import { backoff, sleep } from "./transport.js";
@@ -134,11 +134,12 @@ export class Mirror {
     while (!signal.aborted) {
       try {
         // Each connection loads all keys: one that resumes does not say when it has caught up.
-        const subscription = await subscribe(transport, prefix, { initial: true, signal });
-        for await (const commit of subscription) {
+        const options = { initial: true, signal };
+        const feedClock = new FeedClock(transport, prefix, signal);
+        for await (const commit of subscribe(transport, prefix, options, feedClock)) {
           // Setting the server's clock moves all expiries, so they have to be loaded again.
-          if (await subscription.isClockOff()) break;
-          this.#clock = subscription.clock;
+          if (!commit.reset && (await feedClock.isOff())) break;
+          this.#clock = feedClock.clock;
           this.#apply(commit);
           onLoad(undefined);
           nextPauseMs = backoff();

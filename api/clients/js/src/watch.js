@@ -1,14 +1,13 @@
 // The change feed, as whole commits.
 
-import { RESOLUTION_MS, startStopwatch } from "./clock.js";
-import { checkOptions, decodeKey, encodeKey, keyToJson, toBinary, keyToText } from "./encoding.js";
+import { checkOptions, decodeKey, encodeKey, keyToJson, keyToText, toBinary } from "./encoding.js";
 import { RefusedError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
 import { backoff, sleep } from "./transport.js";
 
-/** @import { ServerClock } from "./clock.js" */
+/** @import { FeedClock } from "./clock.js" */
 /** @import { Data } from "./encoding.js" */
-/** @import { Reply, Transport } from "./transport.js" */
+/** @import { Transport } from "./transport.js" */
 
 /**
  * A deleted key may have been absent before. A bound of a range that is null is open.
@@ -38,8 +37,6 @@ import { backoff, sleep } from "./transport.js";
  */
 
 export const HEARTBEAT_S = 5;
-/** Clocks also drift apart, which no commit may show. */
-const CLOCK_CHECK_MS = 60_000;
 
 /**
  * @param {Transport} transport
@@ -54,7 +51,7 @@ export async function* watch(transport, prefix, options) {
   let nextPauseMs = backoff();
   while (!signal?.aborted) {
     try {
-      for await (const commit of await subscribe(transport, prefix, { ...options, since })) {
+      for await (const commit of subscribe(transport, prefix, { ...options, since })) {
         hasBegun = true;
         since = commit.position;
         if (commit.changes.length > 0) nextPauseMs = backoff();
@@ -70,15 +67,16 @@ export async function* watch(transport, prefix, options) {
 }
 
 /**
- * Opens a connection to the feed.
+ * Yields the commits of one connection to the feed, and throws when that ends.
  * @param {Transport} transport
  * @param {Data} prefix
  * @param {WatchOptions} options
+ * @param {FeedClock} [feedClock] Learns the server's time from this connection.
  */
-export async function subscribe(transport, prefix, { initial = false, since, signal }) {
+export async function* subscribe(transport, prefix, { initial = false, since, signal }, feedClock) {
   const isNew = since === undefined;
   const prefix64 = encodeKey(prefix);
-  const reply = await transport.send({
+  const { document: lines, clock } = await transport.send({
     method: "GET",
     path: "/changes",
     params: { prefix64, since, initial: initial && isNew, heartbeat: HEARTBEAT_S },
@@ -87,86 +85,32 @@ export async function subscribe(transport, prefix, { initial = false, since, sig
     isUnlimited: true,
     signal,
   });
-  return new Subscription(transport, reply, isNew, { prefix64, signal });
+  if (feedClock) feedClock.clock = clock;
+  yield* gatherCommits(lines, isNew, feedClock);
+  throw new UnavailableError("The server has ended the stream");
 }
 
-/** One connection to the feed. It yields commits, and throws when the connection ends. */
-class Subscription {
-  #transport;
-  #lines;
-  #isNew;
-  #request;
-  #hasExpiries = false;
-  /** The server's time of the latest commit. A heartbeat has none. @type {number | undefined} */
-  #commitMs;
-  /** The last check of the clock. `lagMs` is how old the latest commit seemed to be then. */
-  #check = { lagMs: 0, at: performance.now(), ageMs: startStopwatch() };
+/**
+ * Yields a commit for each position. One that the stream ends in the middle of is dropped.
+ * @param {AsyncIterable<any>} lines
+ * @param {boolean} reset
+ * @param {FeedClock} [feedClock]
+ * @returns {AsyncGenerator<Commit>}
+ */
+async function* gatherCommits(lines, reset, feedClock) {
+  let history = "";
+  let changes = [];
+  for await (const line of lines) {
+    feedClock?.observe(line);
+    if (line.op === "start") history = line.history;
+    const change = decodeChange(line);
+    if (change) changes.push(change);
 
-  /**
-   * @param {Transport} transport
-   * @param {Reply} reply
-   * @param {boolean} isNew The first commit is a reset.
-   * @param {{ prefix64: string, signal?: AbortSignal }} request
-   */
-  constructor(transport, { document, clock }, isNew, request) {
-    /** The clock that the expiries of this connection refer to. @type {ServerClock} */
-    this.clock = clock;
-    this.#transport = transport;
-    this.#lines = document;
-    this.#isNew = isNew;
-    this.#request = request;
-  }
-
-  /**
-   * Yields a commit for each position. One that the stream ends in the middle of is dropped.
-   * @returns {AsyncGenerator<Commit>}
-   */
-  async *[Symbol.asyncIterator]() {
-    const openedMs = this.clock.now();
-    let reset = this.#isNew;
-    let history = "";
-    let changes = [];
-    for await (const line of this.#lines) {
-      if (line.op === "start") history = line.history;
-      if ("expires_at" in line) this.#hasExpiries = true;
-      const change = decodeChange(line);
-      if (change) changes.push(change);
-
-      if ("revision" in line && !line.more) {
-        this.#commitMs = reset ? openedMs : line.time_ms;
-        yield { changes, revision: line.revision, position: `${history}.${line.revision}`, reset };
-        changes = [];
-        reset = false;
-      }
+    if ("revision" in line && !line.more) {
+      yield { changes, revision: line.revision, position: `${history}.${line.revision}`, reset };
+      changes = [];
+      reset = false;
     }
-    throw new UnavailableError("The server has ended the stream");
-  }
-
-  /** Resolves to whether `clock` has become too wrong for the expiries up to the latest commit. */
-  async isClockOff() {
-    if (!this.#hasExpiries) return false;
-
-    const check = this.#check;
-    const lagMs = this.#commitMs === undefined ? check.lagMs : this.clock.now() - this.#commitMs;
-    const ageMs = check.ageMs();
-    const hasSlept = ageMs > performance.now() - check.at + RESOLUTION_MS;
-    const hasJumped = Math.abs(lagMs - check.lagMs) > RESOLUTION_MS;
-    if (!hasJumped && !hasSlept && ageMs < CLOCK_CHECK_MS) return false;
-
-    // A commit that arrives late looks like a clock that was set back, so ask the server.
-    const { prefix64, signal } = this.#request;
-    const earliestMs = this.clock.now();
-    const { clock } = await this.#transport.send({
-      method: "GET",
-      path: "/changes",
-      params: { prefix64, wait: 0 },
-      isUnlimited: true,
-      signal,
-    });
-    this.#check = { lagMs, at: performance.now(), ageMs: startStopwatch() };
-
-    const slackMs = 2 * RESOLUTION_MS; // each of the two readings may be off
-    return clock.now() < earliestMs - slackMs || clock.now() > this.clock.now() + slackMs;
   }
 }
 

@@ -21,9 +21,9 @@ class ServerClock:
         """`date` is the response's Date header, or empty if it has none."""
         self.read_at = uptime()
         self._date = date
-        self._read_time: float | None = (
-            None  # the server's at read_at; most responses never need it
-        )
+
+        # The server's time at `read_at`. Most responses never need it.
+        self._read_time: float | None = None
 
     def now(self) -> float:
         """Returns the server's time in Unix seconds, to within a second."""

@@ -110,7 +110,7 @@ class MirrorBase(Mapping[str, Item]):
             commit = await self._subscription.next_commit()
 
             # Setting the server's clock moves all expiries, so they have to be loaded again.
-            while await self._subscription.is_clock_off():
+            if not commit.reset and await self._subscription.is_clock_off():
                 self._subscription.close()
                 self._subscription = self._subscribe()
                 commit = await self._subscription.next_commit()

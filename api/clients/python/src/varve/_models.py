@@ -45,7 +45,7 @@ class Item:
         return self.value.decode()
 
     def json(self) -> Any:
-        """The value, parsed as JSON. Raises ValueError if a float would round one of its numbers."""
+        """The value, parsed as JSON. Raises ValueError if a float would round a number in it."""
         return parse_json(self.value)
 
 

@@ -77,8 +77,7 @@ class Subscription:
 
             if "revision" in line and not line.get("more"):
                 reset, self._is_reset = self._is_reset, False
-                if not reset:
-                    self._commit_time = line["time_ms"] / 1000 if "time_ms" in line else None
+                self._commit_time = line["time_ms"] / 1000 if "time_ms" in line else None
                 position = f"{self._history}.{line['revision']}"
                 return Commit(tuple(changes), line["revision"], position, reset)
 
@@ -114,7 +113,7 @@ class Subscription:
             response = await self._transport.send(self._request)
             stream: Stream = response.document
             self._stream, self._url, self.clock = stream, response.url, response.clock
-            self._commit_time, self._checked_at = self.clock.now(), uptime()
+            self._checked_at = uptime()
 
         try:
             data = await self._stream.read()
