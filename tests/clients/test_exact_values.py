@@ -118,6 +118,13 @@ class JavaScript(Case):
         ):
             self.assert_throws_and_writes_nothing("await db." + call)
 
+    def test_lone_surrogates_are_rejected_without_is_well_formed(self):
+        """Node.js 18 doesn't have that method."""
+        self.evaluate("delete String.prototype.isWellFormed")
+
+        self.assert_throws_and_writes_nothing(r"await db.put(key, '\ud83d')")
+        self.evaluate(r"await db.put(key, '\ud83d\ude00')")
+
     def test_listed_key_that_is_not_utf8_never_names_another_key(self):
         replacement_character = "\ufffd".encode().decode("latin-1")
         for ending in "\xfe", "\xff", replacement_character:

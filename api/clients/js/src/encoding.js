@@ -15,9 +15,6 @@ export const BOUNDS = ["prefix", "start", "end"];
 const encoder = new TextEncoder();
 const exactDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
 
-/** `TextEncoder` would write the same replacement character for each of these. */
-const LONE_SURROGATE = /\p{Surrogate}/u;
-
 /** The most arguments that one call of `String.fromCharCode` gets. */
 const CHUNK_BYTES = 8192;
 
@@ -30,12 +27,20 @@ export function toBytes(data) {
   if (typeof data !== "string") {
     throw new TypeError("A key or value must be a string or a Uint8Array");
   }
-  if (LONE_SURROGATE.test(data)) {
+
+  // `TextEncoder` would write the same replacement character for each lone surrogate.
+  if (!isWellFormed(data)) {
     throw new TypeError(
       "A key or value must not contain a lone surrogate; for a key that is not UTF-8, use keyBytes",
     );
   }
   return encoder.encode(data);
+}
+
+/** @param {string & { isWellFormed?: () => boolean }} text */
+function isWellFormed(text) {
+  // Node 18 doesn't have the method, which is much faster.
+  return text.isWellFormed?.() ?? !/\p{Surrogate}/u.test(text);
 }
 
 /**

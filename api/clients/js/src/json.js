@@ -1,9 +1,15 @@
 // JSON that either keeps a value or throws. `JSON.stringify` and `JSON.parse` do neither.
 
-/** A double keeps any number of up to 15 digits, unless its exponent is extreme. */
-const LONG_NUMBER = /\d[\d.]{15}|\d[eE][+-]?\d{3}/;
+/**
+ * A double keeps any number of up to 15 digits, unless its exponent is extreme. The digits are
+ * spelled out because V8 searches ten times slower with `{16}`.
+ */
+const LONG_NUMBER = new RegExp(`${"[\\d.]".repeat(16)}|\\d[eE][+-]?\\d\\d\\d`);
 /** It needs text from which the escapes have been removed. */
 const STRING_OR_NUMBER = /"[^"]*"|\d[\d.eE+-]*/g;
+
+/** The prototypes whose instances have passed `isRecord`. @type {WeakSet<object>} */
+const recordPrototypes = new WeakSet();
 
 /**
  * Like `JSON.stringify`, but throws a `TypeError` if the text would lose or change a part of the
@@ -47,17 +53,20 @@ function requireJson(original, name) {
  * @param {any} value
  */
 function isRecord(value) {
-  let parent = Object.getPrototypeOf(value);
-  if (parent === Object.prototype || parent === null) return true;
+  const prototype = Object.getPrototypeOf(value);
+  if (prototype === Object.prototype || prototype === null) return true;
+  if (recordPrototypes.has(prototype) && Object.keys(value).length > 0) return true;
   if (Object.prototype.toString.call(value) !== "[object Object]") return false;
   if (Symbol.iterator in value || typeof value.then === "function") return false;
 
   // The last prototype is an `Object.prototype`, which may be that of another frame.
+  let parent = prototype;
   for (; Object.getPrototypeOf(parent) !== null; parent = Object.getPrototypeOf(parent)) {
     const inherited = Object.values(Object.getOwnPropertyDescriptors(parent));
     if (inherited.some((property) => typeof property.value !== "function")) return false;
     if (Object.keys(value).length === 0) return false;
   }
+  recordPrototypes.add(prototype);
   return true;
 }
 
@@ -68,14 +77,14 @@ function isRecord(value) {
  */
 export function parseJson(text) {
   const value = JSON.parse(text);
-  if (!LONG_NUMBER.test(text)) return value;
+  if (!LONG_NUMBER.test(text) || JSON.stringify(value) === text) return value;
 
   for (const token of text.replace(/\\./g, "").match(STRING_OR_NUMBER) ?? []) {
     if (token[0] === '"' || !LONG_NUMBER.test(token)) continue;
     const written = String(Number(token));
     if (written !== token && normalize(written) !== normalize(token)) {
       throw new RangeError(
-        `The number ${token} would become ${written}; store it as a string, or parse text() yourself`,
+        `The number ${token} would become ${written}; store it as a string, or parse text()`,
       );
     }
   }
