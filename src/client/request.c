@@ -426,7 +426,7 @@ static enum varve_status report_failed_transfer(struct http_attempt *attempt, CU
      * caller needs that revision to continue a stream. */
     const bool has_revision = request_header(client, "X-Varve-Revision") != NULL;
     client->failure.revision = header_number(client, "X-Varve-Revision");
-    if (result == CURLE_PARTIAL_FILE && client->signing.scope != NULL) /* S3, and not varved */
+    if (result == CURLE_PARTIAL_FILE && client->is_for_s3)
         return request_fail(client, VARVE_UNREACHABLE,
                             "%s: the response was cut off by the server, a proxy or the network",
                             url);
@@ -516,14 +516,7 @@ static bool set_options(struct http_attempt *attempt, struct curl_slist *headers
     curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
     curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
     curl_easy_setopt(curl, CURLOPT_XFERINFODATA, attempt);
-    if (client->signing.scope != NULL) { /* the server is S3 */
-        curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, client->signing.scope);
-        curl_easy_setopt(curl, CURLOPT_USERNAME, client->signing.key_id);
-        curl_easy_setopt(curl, CURLOPT_PASSWORD, client->signing.secret);
-    } else {
-        /* A key may contain "/../". Newer versions of libcurl sign no request with this option. */
-        curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
-    }
+    curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L); /* a key may contain "/../" */
     curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_begin);
     curl_easy_setopt(curl, CURLOPT_PREREQDATA, attempt);
     curl_easy_setopt(curl, CURLOPT_HEADERFUNCTION, on_header);

@@ -19,7 +19,7 @@
 #include "base/status.h"
 #include "os/secret_file.h"
 
-#define REQUEST_HEADERS_MAX 4u
+#define REQUEST_HEADERS_MAX 7u
 #define REQUEST_BODY_BYTES_MAX ((size_t)256 << 20) /* maximum size of a response in memory */
 
 /* Servers with the same data. A zeroed struct is an empty list. */
@@ -68,11 +68,7 @@ struct varve_client {
     bool retry, insecure;
     /* Applies to requests without a `stop_requested` of their own. May be NULL. */
     const atomic_bool *stop_requested;
-    /* For a client of S3 instead of varved: libcurl signs each request. Borrowed, or all NULL. */
-    struct {
-        const char *scope; /* as CURLOPT_AWS_SIGV4 takes it */
-        const char *key_id, *secret;
-    } signing;
+    bool is_for_s3;                   /* true if the server is S3 instead of varved */
     const char *cert_file, *key_file; /* borrowed: a client certificate in PEM; or both NULL */
     bool is_direct;                   /* ignores http_proxy and the like, as always for loopback */
     const char *only_url;             /* borrowed: its token may go nowhere else; or NULL */

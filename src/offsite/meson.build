@@ -1,5 +1,5 @@
 # Backups in a bucket, for varve and varve-tool.
-offsite_sources = files('storage/object_format.c', 'storage/xml.c',
+offsite_sources = files('storage/object_format.c', 'storage/xml.c', 'storage/signature.c',
   'storage/aws_credentials.c', 'storage/retry.c', 'storage/s3.c', 'storage/cipher.c',
   'storage/bucket.c', 'storage/prefetch.c', 'catalog.c', 'recovery_window.c', 'prune.c',
   'job_state.c', 'base_backup.c', 'resume_overlap.c', 'timeline.c', 'recovery_target.c',

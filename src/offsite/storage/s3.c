@@ -1,11 +1,9 @@
 /*
- * Requests go through client/request.h, which has the timeouts, and lets libcurl sign them. Before
- * version 8.3, libcurl signs a URL as it is written. So paths have only characters that need no
- * encoding, and a query is sorted and encoded here.
+ * Requests go through client/request.h, which has the timeouts. A URL is signed as it is written,
+ * so paths have only characters that need no encoding, and a query is sorted and encoded here.
  */
 #include "offsite/storage/s3.h"
 
-#include <assert.h>
 #include <gnutls/crypto.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,6 +15,7 @@
 #include "base/text/percent_encoding.h"
 #include "client/request.h"
 #include "offsite/storage/aws_credentials.h"
+#include "offsite/storage/signature.h"
 #include "offsite/storage/xml.h"
 #include "os/clock.h"
 #include "os/env.h"
@@ -49,7 +48,7 @@ struct s3 {
     char place[PLACE_BYTES];      /* BUCKET or BUCKET/PREFIX */
     char root[PLACE_BYTES + 2];   /* the path of the bucket; empty if the host names it */
     char prefix[PLACE_BYTES + 2]; /* empty, or with a slash at its end */
-    char scope[REGION_BYTES + sizeof "aws:amz::s3"];
+    char region[REGION_BYTES];
     struct retry_policy policy;
 
     /* Of the last response, if that was an error: such as 404 and NoSuchKey. */
@@ -128,12 +127,9 @@ static enum varve_status credentials_update(struct s3 *s3, bool were_refused,
     return status;
 }
 
-/* Makes the client sign its requests with the scope and the keys in `s3`, and follow `policy`. */
 static void client_configure(struct s3 *s3, const struct retry_policy *policy)
 {
-    s3->client->signing.scope = s3->scope;
-    s3->client->signing.key_id = s3->credentials.key_id;
-    s3->client->signing.secret = s3->credentials.secret;
+    s3->client->is_for_s3 = true;
     s3->client->stop_requested = policy->stop_requested;
     s3->policy = *policy;
 }
@@ -172,7 +168,7 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
     }
 
     snprintf(s3->place, sizeof s3->place, "%s", place);
-    snprintf(s3->scope, sizeof s3->scope, "aws:amz:%.63s:s3", region);
+    snprintf(s3->region, sizeof s3->region, "%.63s", region);
     client_configure(s3, policy);
     *ret_s3 = s3;
     return VARVE_OK;
@@ -222,12 +218,6 @@ static enum varve_status on_error_element(void *context, struct varve_slice path
     return VARVE_END;
 }
 
-/* Before version 7.86, libcurl leaves the port and our x-amz-* fields out of a signature. */
-static bool curl_signs_all_fields(void)
-{
-    return curl_version_info(CURLVERSION_NOW)->version_num >= CURL_VERSION_BITS(7, 86, 0);
-}
-
 /* Returns what an error response means, by its HTTP status and S3's error code, which may be empty.
  * VARVE_NOT_FOUND: the object is missing. VARVE_IO: an outage, which may pass. VARVE_INVALID: a
  * refusal. */
@@ -266,9 +256,6 @@ static enum varve_status fail_with_response(struct s3 *s3)
     const char *hint = "";
     if (strcmp(code, "ExpiredToken") == 0 && !s3->credentials.is_renewable)
         hint = "; keys in the environment cannot be renewed, so use a profile";
-    else if (http_status == 403 && !curl_signs_all_fields())
-        hint = "; check the keys, their rights, and this machine's clock; a URL with a port, or a "
-               "session token, needs libcurl 7.86";
     else if (http_status == 401 || http_status == 403)
         hint = "; check the keys, their rights, and this machine's clock";
     else if (http_status == 301 || strcmp(code, "AuthorizationHeaderMalformed") == 0)
@@ -311,18 +298,20 @@ static bool is_false_success(const struct varve_client *client, const struct req
  * error code of a failure in `s3`. */
 static enum varve_status send_signed(struct s3 *s3, struct request request)
 {
-    char session[sizeof "x-amz-security-token: " + CREDENTIAL_BYTES];
-    snprintf(session, sizeof session, "x-amz-security-token: %s", s3->credentials.token);
-    assert(request.headers[REQUEST_HEADERS_MAX - 1] == NULL); /* reserved for the token */
-    if (s3->credentials.token[0] != '\0')
-        request.headers[REQUEST_HEADERS_MAX - 1] = session;
+    s3->code[0] = '\0';
+    s3->http_status = 0;
+    struct signature signature;
+    enum varve_status status =
+        signature_add(&request, s3->client, &s3->credentials, s3->region, &signature);
+    if (status != VARVE_OK)
+        return request_fail(s3->client, status, "cannot sign the request: %s",
+                            varve_status_text(status));
 
     /* Drop what an earlier attempt has received. */
     struct body_receiver *to = request.context;
     if (to != NULL)
         buf_clear(to->out);
-    const enum varve_status status = request_perform(s3->client, &request);
-    s3->code[0] = '\0';
+    status = request_perform(s3->client, &request);
     s3->http_status = status != VARVE_OK ? s3->client->failure.http_status : 0;
     if (s3->http_status != 0) /* the server has responded with an error */
         return fail_with_response(s3);
@@ -356,12 +345,10 @@ static enum varve_status send_and_renew(struct s3 *s3, const struct request *req
 }
 
 /* Sends the request to client->target, and repeats it after transient failures. That is harmless,
- * because an object never gets other content. The first header must be free for the body's SHA-256,
- * which the signature needs. `name` is that of the object, for the log; it is empty for a listing.
- */
+ * because an object never gets other content. `name` is that of the object, for the log; it is
+ * empty for a listing. */
 static enum varve_status send_with_retries(struct s3 *s3, const char *name, struct request *request)
 {
-    assert(request->headers[0] == NULL);
     struct varve_client *client = s3->client;
     struct varve_error error = {0};
     char digest[DIGEST_DIGITS + 1], header[sizeof "x-amz-content-sha256: " + DIGEST_DIGITS];
@@ -370,7 +357,7 @@ static enum varve_status send_with_retries(struct s3 *s3, const char *name, stru
     if (status != VARVE_OK)
         return request_fail(client, status, "%s", error.text);
     snprintf(header, sizeof header, "x-amz-content-sha256: %s", digest);
-    request->headers[0] = header;
+    request->headers[SIGNED_DIGEST] = header;
 
     struct retry retry = {0};
     char reason[PLACE_BYTES + OBJECT_NAME_BYTES + sizeof client->failure.text + sizeof "s3:///: "];
@@ -378,7 +365,7 @@ static enum varve_status send_with_retries(struct s3 *s3, const char *name, stru
         status = send_and_renew(s3, request);
         snprintf(reason, sizeof reason, "s3://%s/%s: %s", s3->place, name, s3_reason(s3));
     } while (status != VARVE_OK && s3_has_outage(s3) && retry_wait(&retry, &s3->policy, reason));
-    request->headers[0] = NULL;
+    request->headers[SIGNED_DIGEST] = NULL;
     return status;
 }
 
@@ -397,7 +384,7 @@ static enum varve_status md5_header_write(struct varve_slice bytes, struct buf *
     uint8_t md5[MD5_BYTES];
     if (gnutls_hash_fast(GNUTLS_DIG_MD5, bytes.data, bytes.size, md5) != 0)
         return VARVE_OK;
-    RETURN_UNLESS_OK(buf_append_format(out, "Content-MD5: "));
+    RETURN_UNLESS_OK(buf_append_format(out, "content-md5: "));
     RETURN_UNLESS_OK(base64_encode(varve_slice_of(md5, sizeof md5), out));
     return buf_append_byte(out, 0);
 }
@@ -409,11 +396,12 @@ enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice byt
     if (status == VARVE_OK)
         status = buf_assign(&s3->client->body, bytes);
 
-    /* The first header is set when the request is sent. md5.data is NULL if MD5 is not allowed. */
+    /* md5.data is NULL if MD5 is not allowed. */
     struct request request = {
         .method = "PUT",
         .has_body = true,
-        .headers = {NULL, "Content-Type: application/octet-stream", (const char *)md5.data}};
+        .headers = {[SIGNED_CONTENT_MD5] = (const char *)md5.data,
+                    [SIGNED_CONTENT_TYPE] = "content-type: application/octet-stream"}};
     if (status == VARVE_OK)
         status = send_for_object(s3, name, &request);
     else
