@@ -200,6 +200,29 @@ class Joins(MembersCase):
         self.assertEqual(voters(fourth.node), ["n0", "n1", "n2"])
 
 
+class CorrectedAddresses(MembersCase):
+    def join_after_wrong_address(self):
+        node = self.group.add_machine().node
+        right_url = node.settings["peer_url"]
+        node.settings["peer_url"] = "https://127.0.0.2:%d" % node.port  # it does not listen there
+        node.start(wait=False).until(lambda: "do not reach this one" in etcd_problem(node))
+        node.stop()
+        node.settings["peer_url"] = right_url
+        return node.start()
+
+    def test_nodes_with_corrected_addresses_vote(self):
+        """Older versions of etcd list a learner as a voter once its address is updated, although
+        Raft gives it no vote. Only the loss of a real voter shows the difference."""
+        first = self.make_group(nodes=1, cluster_timeout="3s").start().machines[0]
+        second, third = self.join_after_wrong_address(), self.join_after_wrong_address()
+        self.wait_until_tolerates_failures(second, count=1)
+
+        first.kill()
+
+        put(second, "k", b"value")
+        self.assertEqual(get(third, "k"), b"value")
+
+
 class Successors(MembersCase):
     def test_a_replaced_learner_does_not_replace_its_successor(self):
         """A machine that joins removes a dead member of the same name. If the removed machine did

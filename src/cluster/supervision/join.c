@@ -636,6 +636,20 @@ static void remove_damaged_member(struct members *members, struct contact *sourc
         report_contact_failure(members, waits_for_replacement, source);
 }
 
+/* Asks etcd to remove the own learner. Its data is cleared only once a list lacks the member,
+ * because an earlier request for promotion may still take effect. The next round repeats a
+ * failure. */
+static void remove_failed_learner(struct members *members, struct contact *source)
+{
+    const bool is_removed =
+        contact_call_ok(source, admin_remove(&source->channel, members->membership.own_id,
+                                             monotonic_ms() + ROUND_CALL_MS));
+
+    /* Further attempts would fail too, and each would keep other machines from joining. */
+    if (is_removed && members->child.pid == 0 && members->child.failure == CHILD_TOO_OLD)
+        stop_node(members, VARVE_INVALID, "%s (%s)", etcd_is_too_old, members->program);
+}
+
 /* Gives the own member this machine's address in etcd's list. If a node still runs that member at
  * the listed address, this machine is a clone of it, and stops instead. */
 static void update_member_address(struct members *members, struct contact *source,
@@ -645,10 +659,20 @@ static void update_member_address(struct members *members, struct contact *sourc
     char peer_url[CLUSTER_URL_BYTES];
     host_url(&members->own, HOST_ETCD_PEER, peer_url);
 
-    if (probe_is_alive(members, own))
+    if (probe_is_alive(members, own)) {
         stop_as_clone(members, own);
-    else if (contact_call_ok(source, admin_move(&source->channel, own->id, peer_url,
-                                                monotonic_ms() + ROUND_CALL_MS)))
+        return;
+    }
+
+    /* A learner joins again instead. Before 3.5.31 and 3.6.12, etcd lists a moved learner as a
+     * voter without telling Raft, so it would never get its vote (etcd-io/etcd#21694). */
+    if (own->is_learner) {
+        remove_failed_learner(members, source);
+        return;
+    }
+
+    if (contact_call_ok(source, admin_move(&source->channel, own->id, peer_url,
+                                           monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_INFO, "moved this member from %s to %s",
                   own->peer_url, peer_url);
     else
@@ -708,20 +732,6 @@ static void report_unreached(struct members *members, const struct member_list *
                               join_child_makes_progress(members, now_ms));
     report_waiting(members, is_starting ? waits_to_catch_up : waits_to_be_reached, "%s",
                    member_list_find(list, members->membership.own_id)->peer_url);
-}
-
-/* Asks etcd to remove the own learner. Its data is cleared only once a list lacks the member,
- * because an earlier request for promotion may still take effect. The next round repeats a
- * failure. */
-static void remove_failed_learner(struct members *members, struct contact *source)
-{
-    const bool is_removed =
-        contact_call_ok(source, admin_remove(&source->channel, members->membership.own_id,
-                                             monotonic_ms() + ROUND_CALL_MS));
-
-    /* Further attempts would fail too, and each would keep other machines from joining. */
-    if (is_removed && members->child.pid == 0 && members->child.failure == CHILD_TOO_OLD)
-        stop_node(members, VARVE_INVALID, "%s (%s)", etcd_is_too_old, members->program);
 }
 
 /* Lets the node connect to etcd and download a peer's store while its member is still a learner.
