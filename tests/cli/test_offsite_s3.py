@@ -1,9 +1,12 @@
 """Continuous backups while S3 fails or lies, and restores that are interrupted. offsite_case.py
 explains the words."""
 
+import collections
+import itertools
 import os
 import re
 import signal
+import ssl
 import stat
 import subprocess
 import threading
@@ -12,7 +15,7 @@ import time
 import pytest
 
 import harness
-from buckets import WEB_PAGE, FolderAsS3, export, url_of
+from buckets import WEB_PAGE, FolderAsS3, S3Handler, export, pack_object, s3_error, url_of
 from exit_status import ToolExit, VarveExit
 from offsite_case import REPORT_DELAY_S, OffsiteCase, SharedBackupCase, accept_all
 from programs import run_varve, varve_path
@@ -73,7 +76,7 @@ class MaintenancePage(OffsiteCase):
 
 
 class Signatures(OffsiteCase):
-    """Without botocore, the other tests pass with any signature. This one says so."""
+    """Without botocore, only our own code checks signatures. This test then says so."""
 
     def test_s3_accepts_a_backup_only_with_the_right_secret_key(self):
         harness.require_module("botocore")
@@ -86,6 +89,97 @@ class Signatures(OffsiteCase):
 
         self.assertNotEqual(done.returncode, VarveExit.OK)
         self.assertIn(b"403", done.stderr)
+
+
+class LargeBucket(OffsiteCase):
+    """Its listing has three pages of Amazon's size. libcurl 8.14 to 8.18 would sign the requests
+    for the later ones wrongly, because their continuation tokens contain a plus."""
+
+    COMMITS = 2100
+
+    def write_object_for_each_commit(self):
+        """Adds the server's commits to the bucket, as a sender would if they came slowly."""
+        (folder,) = self.folder.glob("*/changes")
+        revision = 0
+        while revision < self.COMMITS:
+            poll = self.daemon.request("GET", "/changes?encoding=utf8&wait=0&since=%d" % revision)
+            for put in poll.json()["changes"]:
+                revision = put["revision"]
+                path = folder / ("%016d-%016d-%d.zst" % (revision - 1, revision, put["time_ms"]))
+                path.write_bytes(pack_object(str(path.relative_to(self.folder)), [put]))
+
+    def test_thousands_of_objects_are_listed_restored_and_pruned(self):
+        self.serve_as_s3(FolderAsS3(self.dir)).page_size = 1000
+        self.back_up_until(revision=0).stop()
+        with self.daemon.connect() as connection:
+            for number in range(self.COMMITS):
+                connection.request("PUT", "/raw/k%d?sync=false" % number, b"v")
+        self.write_object_for_each_commit()
+        self.assertGreater(len(self.objects("changes")), self.COMMITS)
+
+        self.assertEqual(self.revisions_of_spans(), [(0, self.COMMITS)])
+        self.assertEqual(self.restored_content(), export(self.daemon))
+
+        # The object that ends at the oldest base stays, since a sender continues from it.
+        sender = self.start_backup([self.daemon], "--every=1s", "--keep=1s")
+        sender.until(lambda: len(self.objects("changes")) == 1)
+        sender.stop()
+
+        self.assertEqual(self.revisions_of_spans(), [(self.COMMITS, self.COMMITS)])
+        self.assertEqual(self.restored_content(), export(self.daemon))
+
+
+class ProxyHandler(S3Handler):
+    """Acts as an HTTPS proxy, but serves each tunnel itself, with the context `server.tls`."""
+
+    def do_CONNECT(self):
+        self.server.tunnels.add(self.path)
+        self.send_response(200)
+        self.end_headers()
+        with self.server.tls.wrap_socket(self.connection, server_side=True) as tunnel:
+            S3Handler(tunnel, self.client_address, self.server)
+
+
+class AmazonHosts(SharedBackupCase):
+    """No endpoint is set. All requests go to a local proxy, which plays Amazon's part."""
+
+    def make_backup(self):
+        self.back_up_until(self.put("a")).stop()
+
+    def serve_as_amazon(self, host, region, bucket):
+        certificate, key = harness.make_certificate(self.dir, hosts=[host])
+        s3 = self.serve_as_s3(FolderAsS3(self.dir, bucket=bucket))
+        s3.RequestHandlerClass, s3.region, s3.tunnels = ProxyHandler, region, set()
+        s3.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        s3.tls.load_cert_chain(certificate, key)
+        self.bucket = "s3://%s/shop" % bucket
+        self.env |= {
+            "https_proxy": self.env["AWS_ENDPOINT_URL"],
+            "no_proxy": None,
+            "NO_PROXY": None,
+            "AWS_ENDPOINT_URL": None,
+            "AWS_CONFIG_FILE": str(self.dir / "no profiles"),
+            "AWS_CA_BUNDLE": certificate,
+            "AWS_REGION": region,
+        }
+        return s3
+
+    def test_host_follows_from_region_and_bucket(self):
+        for region, bucket, host in (
+            ("eu-central-1", "bucket", "bucket.s3.eu-central-1.amazonaws.com"),
+            ("us-gov-west-1", "bucket", "bucket.s3.us-gov-west-1.amazonaws.com"),
+            ("cn-north-1", "bucket", "bucket.s3.cn-north-1.amazonaws.com.cn"),
+            ("cn-northwest-1", "with.dot", "s3.cn-northwest-1.amazonaws.com.cn"),
+            ("eusc-de-east-1", "bucket", "bucket.s3.eusc-de-east-1.amazonaws.eu"),
+            ("us-east-1", "Old_Name", "s3.us-east-1.amazonaws.com"),
+        ):
+            with self.subTest(host):
+                s3 = self.serve_as_amazon(host, region, bucket)
+
+                spans = self.spans()
+
+                self.assertEqual(s3.tunnels, {host + ":443"})
+                self.assertEqual([span["last_revision"] for span in spans], [1])
 
 
 @pytest.mark.quick
@@ -119,6 +213,60 @@ class UnreliableServer(SharedBackupCase):
         self.assertEqual(self.restored_keys(), [b"a"])
         self.assertEqual(responses, [])
 
+    def test_restore_retries_errors_with_status_200(self):
+        """Some of the objects are smaller than the error."""
+        failed = set()
+
+        def fail_each_object_once(_method, key):
+            if key in failed:
+                return None
+            failed.add(key)
+            return s3_error(200, "InternalError")
+
+        self.s3.hook = fail_each_object_once
+
+        self.assertEqual(self.restored_keys(), [b"a"])
+
+    def test_restore_retries_broken_pages(self):
+        pages = itertools.count()
+        self.s3.change_page = lambda page: page if next(pages) % 2 else page[:-5]
+
+        self.assertEqual(self.restored_keys(), [b"a"])
+
+    def test_throttling_is_retried_whatever_its_status(self):
+        """botocore retries these codes; see its retries/standard.py."""
+        responses = []
+        self.s3.hook = lambda method, key: responses.pop() if responses else None
+        for status, code in (
+            (400, "ThrottlingException"),
+            (403, "RequestThrottled"),
+            (400, "SlowDown"),
+            (400, "RequestLimitExceeded"),
+            (400, "PriorRequestNotComplete"),
+        ):
+            with self.subTest(code):
+                responses.append(s3_error(status, code))
+
+                self.assertEqual((len(self.spans()), responses), (1, []))
+
+    def test_foreign_keys_do_not_break_listing(self):
+        """XML can't represent the control character. Each key also ends a page."""
+        self.s3.page_size = 1
+        for name in ("bell\a", "a b+c", "100%", "<é&>"):
+            (self.folder / name).touch()
+
+        for unencoded in ("/", ""):
+            with self.subTest(unencoded=unencoded):
+                self.s3.unencoded = unencoded
+
+                self.assertEqual(len(self.spans()), 1)
+
+    def test_server_may_ignore_encoding_type(self):
+        self.s3.knows_encoding_type = False
+        (self.folder / "100%").touch()
+
+        self.assertEqual(self.restored_keys(), [b"a"])
+
     def test_a_missing_bucket_fails_a_restore_without_a_wait(self):
         self.s3.hook = lambda method, key: (404, b"<Error><Code>NoSuchBucket</Code></Error>")
 
@@ -127,6 +275,7 @@ class UnreliableServer(SharedBackupCase):
         self.assertIn("NoSuchBucket", message)
         self.assertNotIn("trying again", message)
 
+    @pytest.mark.lengthy  # each flaw is retried for 1.5 s
     def test_a_restore_trusts_no_listing_that_may_be_incomplete(self):
         """It would take the last object that it has seen for the end of the backup."""
         flaws = {
@@ -142,6 +291,23 @@ class UnreliableServer(SharedBackupCase):
             message = self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
 
             self.assertIn("not a complete listing", message, name)
+
+
+class FailedUploads(OffsiteCase):
+    def test_each_upload_is_retried_silently(self):
+        """The first attempt is damaged on its way, and the second fails after its status."""
+        failures = collections.defaultdict(
+            lambda: [s3_error(200, "InternalError"), s3_error(400, "BadDigest")]
+        )
+        s3 = self.serve_as_s3(FolderAsS3(self.dir))
+        s3.hook = lambda method, key: (
+            failures[key].pop() if method == "PUT" and failures[key] else None
+        )
+
+        sender = self.back_up_until(self.put_and_flush("a"))
+
+        self.assertNotIn("responded with", sender.log())
+        self.assertEqual(self.restored_keys(), [b"a"])
 
 
 class ThrottledUploads(OffsiteCase):

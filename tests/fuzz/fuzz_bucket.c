@@ -27,6 +27,7 @@ static const char *const listing[] = {
     ENTRY("5f0c3a90b7d1e246/base/0000000000000042-1772373912345.zst"),
     ENTRY("files/" DIGEST),
     ENTRY("tmp/0123456789abcdef"),
+    ENTRY("a+key%01of%2Fanother%00program%"),
     ENTRY(OBJECT_MARK_NAME),
     "</ListBucketResult>"};
 

@@ -23,7 +23,8 @@
 #include "os/utc.h"
 #include "json/base64.h"
 
-#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+#define LABEL_CHARACTERS "abcdefghijklmnopqrstuvwxyz0123456789-" /* of a part of a host name */
+#define NAME_CHARACTERS LABEL_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZ._"
 #define PLACE_BYTES 400u
 #define REGION_BYTES 64u
 #define TIMEOUT_MS 30000u
@@ -32,6 +33,7 @@
 #define PAGES_MAX 100000u /* of up to 1,000 objects; ends a listing that runs in circles */
 #define MD5_BYTES 16u
 #define CODE_BYTES 65u
+#define ERROR_BYTES_MAX 65536u /* a longer body is not an error document */
 
 /* The credentials that a handle shares with its copies, so that one renewal serves them all. */
 struct shared_keys {
@@ -67,12 +69,28 @@ static bool consists_of(const char *text, const char *characters, size_t max_byt
     return text[0] != '\0' && strlen(text) < max_bytes && text[strspn(text, characters)] == '\0';
 }
 
+/* Returns the domain of Amazon's servers in `region`. */
+static const char *amazon_domain(const char *region)
+{
+    static const struct {
+        const char *region_prefix, *domain;
+    } partitions[] = {
+        {"cn-", "amazonaws.com.cn"},    {"eusc-", "amazonaws.eu"},
+        {"us-iso-", "c2s.ic.gov"},      {"us-isob-", "sc2s.sgov.gov"},
+        {"eu-isoe-", "cloud.adc-e.uk"}, {"us-isof-", "csp.hci.ic.gov"},
+    };
+    for (size_t i = 0; i < ARRAY_COUNT(partitions); i++)
+        if (slice_begins(varve_slice_str(region), varve_slice_str(partitions[i].region_prefix)))
+            return partitions[i].domain;
+    return "amazonaws.com";
+}
+
 /* Opens the HTTP client for `place`, which is BUCKET or BUCKET/PREFIX, and sets s3->root and
  * s3->prefix. The endpoint comes from the environment, or else from the profile, or is Amazon's. */
 static enum varve_status client_open(struct s3 *s3, const char *place, const char *region,
                                      struct varve_error *ret_error)
 {
-    char amazon[PLACE_BYTES + REGION_BYTES + sizeof "https://.s3..amazonaws.com"];
+    char amazon[PLACE_BYTES + REGION_BYTES + sizeof "https://.s3..amazonaws.com.cn"];
     const int bucket_size = (int)strcspn(place, "/");
     struct varve_client_options options = {
         .url = aws_variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
@@ -83,13 +101,13 @@ static enum varve_status client_open(struct s3 *s3, const char *place, const cha
     if (place[bucket_size] != '\0')
         snprintf(s3->prefix, sizeof s3->prefix, "%s/", place + bucket_size + 1);
 
-    /* Amazon prefers the bucket in the host, but its certificate covers no name with a dot there.
-     * Other servers expect the bucket in the path. */
-    if (options.url == NULL && memchr(place, '.', (size_t)bucket_size) == NULL) {
-        snprintf(amazon, sizeof amazon, "https://%.*s.s3.%.63s.amazonaws.com", bucket_size, place,
-                 region);
+    /* Amazon prefers the bucket in the host, but its certificate covers no name with a dot there,
+     * and a host name has neither case nor underscores. Other servers expect it in the path. */
+    if (options.url == NULL && (int)strspn(place, LABEL_CHARACTERS) == bucket_size) {
+        snprintf(amazon, sizeof amazon, "https://%.*s.s3.%.63s.%s", bucket_size, place, region,
+                 amazon_domain(region));
     } else {
-        snprintf(amazon, sizeof amazon, "https://s3.%.63s.amazonaws.com", region);
+        snprintf(amazon, sizeof amazon, "https://s3.%.63s.%s", region, amazon_domain(region));
         snprintf(s3->root, sizeof s3->root, "/%.*s", bucket_size, place);
     }
     if (options.url == NULL)
@@ -212,10 +230,26 @@ const char *s3_reason(const struct s3 *s3)
 static enum varve_status on_error_element(void *context, struct varve_slice path,
                                           struct varve_slice text)
 {
-    if (!slice_is(path, "/Error/Code") || text.size == 0)
-        return VARVE_OK;
-    snprintf(context, CODE_BYTES, "%.*s", (int)text.size, (const char *)text.data);
-    return VARVE_END;
+    if (slice_is(path, "/Error/Code") && text.size > 0)
+        snprintf(context, CODE_BYTES, "%.*s", (int)text.size, (const char *)text.data);
+    return VARVE_OK;
+}
+
+/* Returns whether an error code calls for a retry, whatever its HTTP status. */
+static bool is_transient_code(const char *code)
+{
+    static const char *const codes[] = {
+        /* The request was damaged or delayed on its way. */
+        "BadDigest", "XAmzContentSHA256Mismatch", "IncompleteBody", "RequestTimeout",
+        "RequestTimeoutException",
+        /* The server is busy. */
+        "SlowDown", "PriorRequestNotComplete", "TooManyRequestsException", "RequestLimitExceeded",
+        "BandwidthLimitExceeded", "LimitExceededException", "TransactionInProgressException",
+        "ProvisionedThroughputExceededException"};
+    for (size_t i = 0; i < ARRAY_COUNT(codes); i++)
+        if (strcmp(code, codes[i]) == 0)
+            return true;
+    return strstr(code, "Throttl") != NULL; /* Throttling, RequestThrottled, and several more */
 }
 
 /* Returns what an error response means, by its HTTP status and S3's error code, which may be empty.
@@ -231,8 +265,7 @@ static enum varve_status status_of_response(int http_status, const char *code)
     /* Any other 404 may come from a proxy, while the server behind it restarts. With 409, S3 says
      * that another request for the object is in progress. */
     const bool is_outage = http_status >= 500 || http_status == 404 || http_status == 408 ||
-                           http_status == 409 || http_status == 429 ||
-                           strcmp(code, "RequestTimeout") == 0;
+                           http_status == 409 || http_status == 429 || is_transient_code(code);
     return is_outage ? VARVE_IO : VARVE_INVALID;
 }
 
@@ -294,6 +327,32 @@ static bool is_false_success(const struct varve_client *client, const struct req
     return type != NULL && slice_begins(varve_slice_str(type), varve_slice_str("text/html"));
 }
 
+/* Checks a response that claims success. Returns VARVE_UNREACHABLE, which counts as an outage, if
+ * it has an error in its body or is not from S3. */
+static enum varve_status success_check(struct s3 *s3, const struct request *request)
+{
+    struct varve_client *client = s3->client;
+    const struct body_receiver *to = request->context;
+    const struct varve_slice body = buf_slice(to != NULL ? to->out : &client->response);
+
+    /* S3 may fail after it has sent the status. The whole body must be an error document, so that
+     * no user's data at the start of an object can pass for one. */
+    char code[CODE_BYTES] = "";
+    if (body.size <= ERROR_BYTES_MAX) {
+        const enum varve_status status = xml_read(body, on_error_element, code);
+        if (status == VARVE_NO_MEMORY)
+            return request_no_memory(client);
+        if (status == VARVE_OK && code[0] != '\0')
+            return request_fail(client, VARVE_UNREACHABLE, "%s responded with 200 %s",
+                                nodes_url(client->nodes), code);
+    }
+
+    if (is_false_success(client, request))
+        return request_fail(client, VARVE_UNREACHABLE, "%s sent a response that is not S3's",
+                            nodes_url(client->nodes));
+    return VARVE_OK;
+}
+
 /* Sends the request once, signed with the present credentials. Records the HTTP status and the
  * error code of a failure in `s3`. */
 static enum varve_status send_signed(struct s3 *s3, struct request request)
@@ -316,10 +375,9 @@ static enum varve_status send_signed(struct s3 *s3, struct request request)
     if (s3->http_status != 0) /* the server has responded with an error */
         return fail_with_response(s3);
 
-    /* Such a page may also exceed the size of the object that was expected. */
-    if ((status == VARVE_OK || status == VARVE_TOO_LARGE) && is_false_success(s3->client, &request))
-        return request_fail(s3->client, VARVE_UNREACHABLE, "%s sent a response that is not S3's",
-                            nodes_url(s3->client->nodes));
+    /* A proxy's page may also exceed the size of the object that was expected. */
+    if (status == VARVE_OK || status == VARVE_TOO_LARGE)
+        RETURN_UNLESS_OK(success_check(s3, &request));
     return status;
 }
 
@@ -413,9 +471,13 @@ enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice byt
 
 enum varve_status s3_get(struct s3 *s3, const char *name, size_t max_bytes, struct buf *out)
 {
-    struct body_receiver to = {.out = out, .max_bytes = max_bytes};
-    return send_for_object(s3, name,
-                           &(struct request){.method = "GET", .part = receive, .context = &to});
+    /* Leave room for an error document, which may be larger than the object. */
+    struct body_receiver to = {.out = out, .max_bytes = max_u64(max_bytes, ERROR_BYTES_MAX)};
+    struct request request = {.method = "GET", .part = receive, .context = &to};
+    RETURN_UNLESS_OK(send_for_object(s3, name, &request));
+    if (out->size > max_bytes)
+        return request_fail(s3->client, VARVE_TOO_LARGE, "the object is larger than expected");
+    return VARVE_OK;
 }
 
 enum varve_status s3_remove(struct s3 *s3, const char *name)
@@ -462,6 +524,25 @@ static enum varve_status entry_finish(struct listing_page *page)
     return page->each(page->context, &entry);
 }
 
+/* Replaces `key` by the decoded `text`, which a listing has URL-encoded. An invalid escape is kept,
+ * since some servers ignore encoding-type. That can only distort keys of other programs, because
+ * ours contain neither % nor +. An escaped NUL is kept too, or it would truncate the name. */
+static enum varve_status key_decode(struct varve_slice text, struct buf *key)
+{
+    buf_clear(key);
+    while (text.size > 0) {
+        struct varve_slice rest = text;
+        uint8_t byte = 0;
+        if (!percent_take_byte(&rest, &byte) || byte == 0) {
+            byte = '%';
+            rest = slice_skip(text, 1);
+        }
+        RETURN_UNLESS_OK(buf_append_byte(key, text.data[0] == '+' ? ' ' : byte));
+        text = rest;
+    }
+    return VARVE_OK;
+}
+
 /* The callback for each XML element of a page of ListObjectsV2: collects its fields in `page`. An
  * element is reported at its end, so Contents comes after the fields of its entry. */
 static enum varve_status on_page_element(void *context, struct varve_slice path,
@@ -471,9 +552,9 @@ static enum varve_status on_page_element(void *context, struct varve_slice path,
     if (slice_is(path, "/ListBucketResult/Contents"))
         return entry_finish(page);
     if (slice_is(path, "/ListBucketResult/Contents/Key"))
-        return buf_assign(&page->key, text);
+        return key_decode(text, &page->key);
     if (slice_is(path, "/ListBucketResult/NextContinuationToken"))
-        return buf_assign(page->token, text);
+        return buf_assign(page->token, text); /* encoding-type doesn't apply to it */
 
     if (slice_is(path, "/ListBucketResult/Contents/Size")) {
         page->has_bytes = digits_read_signed(text, &page->bytes) && page->bytes >= 0;
@@ -555,7 +636,8 @@ static void listing_skip(struct object_listing *listing, s3_skip_fn skip)
 }
 
 /* Fetches the next page of the listing (ListObjectsV2) into `out`. The parameters are sorted by
- * name, as the signature demands. */
+ * name, as the signature demands. Without encoding-type, another program's key could contain a
+ * character that XML forbids, and make the whole page unreadable. */
 static enum varve_status page_get(struct s3 *s3, const struct object_listing *listing,
                                   struct buf *out)
 {
@@ -568,7 +650,8 @@ static enum varve_status page_get(struct s3 *s3, const struct object_listing *li
     if (status == VARVE_OK && token.size > 0)
         status = query_append(target, "continuation-token=", token);
     if (status == VARVE_OK)
-        status = buf_append_format(target, "%slist-type=2", token.size > 0 ? "&" : "");
+        status =
+            buf_append_format(target, "%sencoding-type=url&list-type=2", token.size > 0 ? "&" : "");
     if (status == VARVE_OK && s3->prefix[0] != '\0')
         status = query_append(target, "&prefix=", varve_slice_str(s3->prefix));
     if (status == VARVE_OK && token.size == 0 && listing->after[0] != '\0') {
@@ -582,6 +665,30 @@ static enum varve_status page_get(struct s3 *s3, const struct object_listing *li
                              &(struct request){.method = "GET", .part = receive, .context = &to});
 }
 
+static enum varve_status ignore_entry(void *context, const struct s3_entry *entry)
+{
+    return VARVE_OK;
+}
+
+/* Like page_get, but asks again if the page is malformed, as it is if S3 fails while sending it.
+ * The check comes first so that no entry is passed on twice. It doesn't wait as for an outage,
+ * because a wrong endpoint would always respond like this. Returns VARVE_OK even if the last page
+ * is malformed too. */
+static enum varve_status page_get_whole(struct s3 *s3, const struct object_listing *listing,
+                                        struct buf *out)
+{
+    const struct retry_policy briefly = {.stop_requested = s3->policy.stop_requested};
+    for (struct retry retry = {0};;) {
+        RETURN_UNLESS_OK(page_get(s3, listing, out));
+        struct buf token = {0};
+        const enum varve_status status =
+            s3_page_decode(buf_slice(out), s3->prefix, ignore_entry, NULL, &token);
+        buf_deinit(&token);
+        if (status != VARVE_CORRUPT || !retry_wait(&retry, &briefly, /* reason */ ""))
+            return VARVE_OK;
+    }
+}
+
 enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip, void *context)
 {
     struct buf page = {0};
@@ -591,7 +698,7 @@ enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip, void
          pages++) {
         if (pages > 0 && skip != NULL)
             listing_skip(&listing, skip);
-        status = page_get(s3, &listing, &page);
+        status = page_get_whole(s3, &listing, &page);
         if (status != VARVE_OK)
             break;
 

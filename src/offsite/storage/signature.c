@@ -1,5 +1,5 @@
 /*
- * CURLOPT_AWS_SIGV4 is not an option. Before 7.86, libcurl omits the port and the session token.
+ * We can't use CURLOPT_AWS_SIGV4. Before 7.86, libcurl omits the port and the session token.
  * Versions 8.14 to 8.18 sign %2B as %20, and most of Amazon's continuation tokens contain a plus.
  */
 #include "offsite/storage/signature.h"

@@ -4,6 +4,7 @@ import base64
 import contextlib
 import datetime
 import hashlib
+import hmac
 import html
 import http.client
 import http.server
@@ -35,6 +36,7 @@ AWS_KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secr
 BUCKET_KEY = hashlib.sha256(b"of the test").hexdigest()
 SECRETS = [*AWS_KEYS.values(), BUCKET_KEY]  # no output may have them
 HAS_BOTOCORE = importlib.util.find_spec("botocore") is not None
+TOKEN_START = "1++/"  # Amazon's continuation tokens are base64, and most contain these characters
 
 
 def format_utc(time_ms):
@@ -491,47 +493,63 @@ class ServerCase(BucketCase):
         return b"\nvarve_offsite_backup_failing 1\n" in self.daemon.request("GET", "/metrics").body
 
 
+def s3_error(status, code):
+    """The status and the body of an error response."""
+    return status, b'<?xml version="1.0"?>\n<Error><Code>%s</Code></Error>' % code.encode()
+
+
 class FolderAsS3(http.server.ThreadingHTTPServer):
-    """Serves `root` as the bucket `bucket`, in pages of `page_size` objects. It checks the digest
-    of a body and, if botocore is installed, the signature. `hook(method, key)` may return a status
-    to respond with, or a status and a body."""
+    """Serves `root` as the bucket `bucket`, in pages of `page_size` objects. Like Amazon, it checks
+    each request's signature and digests, and encodes the keys of a listing only on request.
+    `hook(method, key)` may return a status to respond with, or a status and a body."""
 
     request_queue_size = 64  # a restore opens many connections at once
 
     def __init__(self, root, address="127.0.0.1", bucket="bucket"):
         super().__init__((address, 0), S3Handler)
         self.root, self.bucket, self.page_size = root, bucket, 3
+        self.region = "us-east-1"
         self.hook = lambda method, key: None
         self.change_page = lambda text: text  # may falsify the XML of a listing
         self.knows_start_after = True  # some servers ignore that parameter
+        self.knows_encoding_type = True  # and some this one
+        self.unencoded = "/"  # what it keeps in an encoded key; some servers keep nothing
         self.cuts = {}  # {key: how many of the next responses lose their last byte}
 
     def handle_error(self, request, client_address):
         """Clients are killed in the middle of requests."""
 
-    def page(self, query):
+    def key_as_xml(self, key, query):
+        if self.knows_encoding_type and query.get("encoding-type") == "url":
+            return urllib.parse.quote_plus(key, safe=self.unencoded)
+        # Amazon also writes control characters this way, although XML 1.0 forbids them.
+        return re.sub("[\0-\x1f<&]", lambda found: "&#%d;" % ord(found[0]), key)
+
+    def list_objects(self, query):
+        """The status and the body of a response to ListObjectsV2."""
+        after = query.get("start-after", "") if self.knows_start_after else ""
+        if "continuation-token" in query:
+            if not query["continuation-token"].startswith(TOKEN_START):
+                return s3_error(400, "InvalidArgument")
+            after = base64.b64decode(query["continuation-token"].removeprefix(TOKEN_START)).decode()
         keys = sorted(
             str(path.relative_to(self.root)) for path in self.root.rglob("*") if path.is_file()
         )
-        after = query.get("start-after", "") if self.knows_start_after else ""
-        keys = [
-            key
-            for key in keys
-            if key.startswith(query["prefix"]) and key > query.get("continuation-token", after)
-        ]
+        keys = [key for key in keys if key.startswith(query["prefix"]) and key > after]
         is_truncated, keys = len(keys) > self.page_size, keys[: self.page_size]
         text = "<ListBucketResult><IsTruncated>%s</IsTruncated>" % str(is_truncated).lower()
         if is_truncated:
-            text += "<NextContinuationToken>%s</NextContinuationToken>" % keys[-1]
+            token = TOKEN_START + base64.b64encode(keys[-1].encode()).decode()
+            text += "<NextContinuationToken>%s</NextContinuationToken>" % token
         for key in keys:
             info = (self.root / key).stat()
             text += (
-                "<Contents><Key>%s</Key><LastModified>%s</LastModified><Size>%d</Size>"
-                "</Contents>" % (key, format_utc(int(info.st_mtime * 1000)), info.st_size)
+                "<Contents><Key>%s</Key><LastModified>%s</LastModified><Size>%d</Size></Contents>"
+                % (self.key_as_xml(key, query), format_utc(int(info.st_mtime * 1000)), info.st_size)
             )
         # XML may write any character as an entity, in names and in tokens.
-        text = text.replace("-", "&#45;")
-        return self.change_page(text + "</ListBucketResult>").encode()
+        text = text.replace("-", "&#45;").replace("=", "&#61;")
+        return 200, self.change_page(text + "</ListBucketResult>").encode()
 
 
 def backup_variables(server, address):
@@ -554,7 +572,7 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
     def act(self, key, query, body):
         path = self.server.root / key
         if not key:
-            return 200, self.server.page(query)
+            return self.server.list_objects(query)
         if self.command == "PUT":
             path.parent.mkdir(parents=True, exist_ok=True)
             temporary = self.server.root / ("upload-%x" % random.getrandbits(64))
@@ -566,42 +584,74 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
             return 204, b""
         return (200, path.read_bytes()) if path.exists() else (404, NO_SUCH_KEY)
 
-    def has_right_signature(self):
-        """Whether AWS's own library signs the request in the same way, with AWS_KEYS."""
+    def signed_headers(self):
+        """The sorted fields that the signature must cover: those that it names, the host, and all
+        of Amazon's own."""
+        named = re.search("SignedHeaders=([^,]*)", self.headers["Authorization"])[1].split(";")
+        own = [name.lower() for name in self.headers if name.lower().startswith("x-amz-")]
+        return {name: self.headers[name] for name in sorted({"host", *named, *own})}
+
+    def canonical_target(self):
+        """The path and the query as S3 signs them: decoded, encoded again, and sorted."""
+        target = urllib.parse.urlsplit(self.path)
+        pairs = sorted(urllib.parse.parse_qsl(target.query, keep_blank_values=True))
+        return target.path, urllib.parse.urlencode(pairs, quote_via=urllib.parse.quote)
+
+    def expected_authorization(self):
+        """Signature Version 4 of this request, with AWS_KEYS."""
+        key_id, secret = AWS_KEYS.values()
+        fields, date = self.signed_headers(), self.headers["x-amz-date"]
+        names, scope = ";".join(fields), "%s/%s/s3/aws4_request" % (date[:8], self.server.region)
+        lines = "".join("%s:%s\n" % field for field in fields.items())
+        request = (
+            self.command,
+            *self.canonical_target(),
+            lines,
+            names,
+            fields["x-amz-content-sha256"],
+        )
+        digest = hashlib.sha256("\n".join(request).encode()).hexdigest()
+        key = b"AWS4" + secret.encode()
+        for text in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{date}\n{scope}\n{digest}"):
+            key = hmac.digest(key, text.encode(), "sha256")
+        return (
+            f"AWS4-HMAC-SHA256 Credential={key_id}/{scope}, SignedHeaders={names}, "
+            f"Signature={key.hex()}"
+        )
+
+    def signature_by_botocore(self):
+        """A second opinion, from AWS's own library."""
         auth, awsrequest, credentials = (
             importlib.import_module("botocore." + name)
             for name in ("auth", "awsrequest", "credentials")
         )
-        given = dict(re.findall(r"(\w+)=([^, ]+)", self.headers["Authorization"]))
-        region = given["Credential"].split("/")[2]
-
-        # S3 also refuses a request that has left any of its own fields unsigned.
-        names = {
-            "host",
-            *given["SignedHeaders"].split(";"),
-            *(name.lower() for name in self.headers if name.lower().startswith("x-amz-")),
-        }
-        request = awsrequest.AWSRequest(
-            self.command,
-            "http://" + self.headers["Host"] + self.path,
-            {name: self.headers[name] for name in names},
-        )
-        request.context["timestamp"] = self.headers["X-Amz-Date"]
-        signer = auth.S3SigV4Auth(credentials.Credentials(*AWS_KEYS.values()), "s3", region)
+        url = "http://%s%s?%s" % (self.headers["Host"], *self.canonical_target())
+        request = awsrequest.AWSRequest(self.command, url, self.signed_headers())
+        request.context["timestamp"] = self.headers["x-amz-date"]
+        keys = credentials.Credentials(*AWS_KEYS.values())
+        signer = auth.S3SigV4Auth(keys, "s3", self.server.region)
         text = signer.string_to_sign(request, signer.canonical_request(request))
-        return given["Credential"] == signer.scope(request) and given[
-            "Signature"
-        ] == signer.signature(text, request)
+        return signer.signature(text, request)
+
+    def rejection(self, body):
+        """The error response if the request's signature or a digest is wrong, or else None."""
+        given = self.headers["Authorization"]
+        if given != self.expected_authorization():
+            return s3_error(403, "SignatureDoesNotMatch")
+        if HAS_BOTOCORE and not given.endswith(self.signature_by_botocore()):
+            return s3_error(403, "SignatureDoesNotMatch")
+        if self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest():
+            return s3_error(400, "XAmzContentSHA256Mismatch")
+        md5 = self.headers["Content-MD5"]
+        if md5 is not None and base64.b64decode(md5) != hashlib.md5(body).digest():
+            return s3_error(400, "BadDigest")
+        return None
 
     def do_GET(self):
         target = urllib.parse.urlsplit(self.path)
         key = target.path.removeprefix("/" + self.server.bucket).lstrip("/")
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        status = self.server.hook(self.command, key)
-        if self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest():
-            status = 400
-        if HAS_BOTOCORE and not self.has_right_signature():
-            status = 403
+        status = self.rejection(body) or self.server.hook(self.command, key)
         if status is None:
             status, body = self.act(key, dict(urllib.parse.parse_qsl(target.query)), body)
         elif isinstance(status, tuple):
