@@ -6,7 +6,6 @@ import itertools
 import os
 import re
 import signal
-import ssl
 import stat
 import subprocess
 import threading
@@ -15,7 +14,7 @@ import time
 import pytest
 
 import harness
-from buckets import WEB_PAGE, FolderAsS3, S3Handler, export, pack_object, s3_error, url_of
+from buckets import WEB_PAGE, FolderAsS3, export, pack_object, s3_error, url_of
 from exit_status import ToolExit, VarveExit
 from offsite_case import REPORT_DELAY_S, OffsiteCase, SharedBackupCase, accept_all
 from programs import run_varve, varve_path
@@ -127,59 +126,6 @@ class LargeBucket(OffsiteCase):
 
         self.assertEqual(self.revisions_of_spans(), [(self.COMMITS, self.COMMITS)])
         self.assertEqual(self.restored_content(), export(self.daemon))
-
-
-class ProxyHandler(S3Handler):
-    """Acts as an HTTPS proxy, but serves each tunnel itself, with the context `server.tls`."""
-
-    def do_CONNECT(self):
-        self.server.tunnels.add(self.path)
-        self.send_response(200)
-        self.end_headers()
-        with self.server.tls.wrap_socket(self.connection, server_side=True) as tunnel:
-            S3Handler(tunnel, self.client_address, self.server)
-
-
-class AmazonHosts(SharedBackupCase):
-    """No endpoint is set. All requests go to a local proxy, which plays Amazon's part."""
-
-    def make_backup(self):
-        self.back_up_until(self.put("a")).stop()
-
-    def serve_as_amazon(self, host, region, bucket):
-        certificate, key = harness.make_certificate(self.dir, hosts=[host])
-        s3 = self.serve_as_s3(FolderAsS3(self.dir, bucket=bucket))
-        s3.RequestHandlerClass, s3.region, s3.tunnels = ProxyHandler, region, set()
-        s3.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        s3.tls.load_cert_chain(certificate, key)
-        self.bucket = "s3://%s/shop" % bucket
-        self.env |= {
-            "https_proxy": self.env["AWS_ENDPOINT_URL"],
-            "no_proxy": None,
-            "NO_PROXY": None,
-            "AWS_ENDPOINT_URL": None,
-            "AWS_CONFIG_FILE": str(self.dir / "no profiles"),
-            "AWS_CA_BUNDLE": certificate,
-            "AWS_REGION": region,
-        }
-        return s3
-
-    def test_host_follows_from_region_and_bucket(self):
-        for region, bucket, host in (
-            ("eu-central-1", "bucket", "bucket.s3.eu-central-1.amazonaws.com"),
-            ("us-gov-west-1", "bucket", "bucket.s3.us-gov-west-1.amazonaws.com"),
-            ("cn-north-1", "bucket", "bucket.s3.cn-north-1.amazonaws.com.cn"),
-            ("cn-northwest-1", "with.dot", "s3.cn-northwest-1.amazonaws.com.cn"),
-            ("eusc-de-east-1", "bucket", "bucket.s3.eusc-de-east-1.amazonaws.eu"),
-            ("us-east-1", "Old_Name", "s3.us-east-1.amazonaws.com"),
-        ):
-            with self.subTest(host):
-                s3 = self.serve_as_amazon(host, region, bucket)
-
-                spans = self.spans()
-
-                self.assertEqual(s3.tunnels, {host + ":443"})
-                self.assertEqual([span["last_revision"] for span in spans], [1])
 
 
 @pytest.mark.quick

@@ -85,12 +85,23 @@ static const char *amazon_domain(const char *region)
     return "amazonaws.com";
 }
 
+bool s3_amazon_endpoint(const char *place, const char *region, char ret_url[S3_ENDPOINT_BYTES])
+{
+    /* Amazon prefers the bucket in the host, but its certificate covers no name with a dot there,
+     * and a host name has neither case nor underscores. */
+    const size_t bucket_size = strcspn(place, "/");
+    const bool is_in_host = strspn(place, LABEL_CHARACTERS) == bucket_size;
+    snprintf(ret_url, S3_ENDPOINT_BYTES, "https://%.*s%ss3.%.63s.%s",
+             is_in_host ? (int)bucket_size : 0, place, is_in_host ? "." : "", region,
+             amazon_domain(region));
+    return is_in_host;
+}
+
 /* Opens the HTTP client for `place`, which is BUCKET or BUCKET/PREFIX, and sets s3->root and
  * s3->prefix. The endpoint comes from the environment, or else from the profile, or is Amazon's. */
 static enum varve_status client_open(struct s3 *s3, const char *place, const char *region,
                                      struct varve_error *ret_error)
 {
-    char amazon[PLACE_BYTES + REGION_BYTES + sizeof "https://.s3..amazonaws.com.cn"];
     const int bucket_size = (int)strcspn(place, "/");
     struct varve_client_options options = {
         .url = aws_variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
@@ -101,17 +112,15 @@ static enum varve_status client_open(struct s3 *s3, const char *place, const cha
     if (place[bucket_size] != '\0')
         snprintf(s3->prefix, sizeof s3->prefix, "%s/", place + bucket_size + 1);
 
-    /* Amazon prefers the bucket in the host, but its certificate covers no name with a dot there,
-     * and a host name has neither case nor underscores. Other servers expect it in the path. */
-    if (options.url == NULL && (int)strspn(place, LABEL_CHARACTERS) == bucket_size) {
-        snprintf(amazon, sizeof amazon, "https://%.*s.s3.%.63s.%s", bucket_size, place, region,
-                 amazon_domain(region));
-    } else {
-        snprintf(amazon, sizeof amazon, "https://s3.%.63s.%s", region, amazon_domain(region));
-        snprintf(s3->root, sizeof s3->root, "/%.*s", bucket_size, place);
-    }
-    if (options.url == NULL)
+    /* Other servers than Amazon's expect the bucket in the path. */
+    char amazon[S3_ENDPOINT_BYTES];
+    bool is_bucket_in_host = false;
+    if (options.url == NULL) {
+        is_bucket_in_host = s3_amazon_endpoint(place, region, amazon);
         options.url = amazon;
+    }
+    if (!is_bucket_in_host)
+        snprintf(s3->root, sizeof s3->root, "/%.*s", bucket_size, place);
     return varve_client_open(&options, &s3->client, ret_error);
 }
 

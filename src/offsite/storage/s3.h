@@ -13,7 +13,13 @@
 #include "offsite/storage/object_format.h"
 #include "offsite/storage/retry.h"
 
+#define S3_ENDPOINT_BYTES 512u /* enough for any place and region that s3_open accepts */
+
 struct s3;
+
+/* Writes the URL at which Amazon serves `place` (BUCKET or BUCKET/PREFIX) in `region`. Returns true
+ * if its host names the bucket, or false if each request's path has to. */
+bool s3_amazon_endpoint(const char *place, const char *region, char ret_url[S3_ENDPOINT_BYTES]);
 
 /* Prepares requests to `place`, which is BUCKET or BUCKET/PREFIX, without a slash at its end. It
  * finds the credentials, the region and the endpoint as AWS's tools do, and sends nothing. `policy`
