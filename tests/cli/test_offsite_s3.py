@@ -116,6 +116,8 @@ class LargeBucket(OffsiteCase):
         self.write_object_for_each_commit()
         self.assertGreater(len(self.objects("changes")), self.COMMITS)
 
+        listing = run_varve(None, "backup", "ls", self.bucket, env=self.env)
+        self.assertEqual(listing.returncode, VarveExit.OK, listing.stderr)
         self.assertEqual(self.revisions_of_spans(), [(0, self.COMMITS)])
         self.assertEqual(self.restored_content(), export(self.daemon))
 
@@ -194,6 +196,34 @@ class UnreliableServer(SharedBackupCase):
                 responses.append(s3_error(status, code))
 
                 self.assertEqual((len(self.spans()), responses), (1, []))
+
+    def test_request_that_arrives_too_late_is_retried(self):
+        """S3 takes a long delay on the way for a wrong clock."""
+        responses = [s3_error(403, "RequestTimeTooSkewed")]
+        self.s3.hook = lambda method, key: responses.pop() if responses else None
+
+        self.assertEqual((len(self.spans()), responses), (1, []))
+
+    def test_empty_page_does_not_end_listing(self):
+        """In a versioned bucket, the delete markers of pruned objects can fill whole pages."""
+        self.s3.page_size = 1
+        (self.folder / "0").touch()  # sorts before the objects of the backup
+        self.s3.change_page = lambda page: re.sub("<Contents><Key>shop/0<.*</Contents>", "", page)
+
+        self.assertEqual(self.restored_keys(), [b"a"])
+
+    def test_token_on_last_page_is_ignored(self):
+        end = "<NextContinuationToken>invalid</NextContinuationToken></ListBucketResult>"
+        self.s3.page_size = 1000
+        self.s3.change_page = lambda page: page.replace("</ListBucketResult>", end)
+
+        self.assertEqual(self.restored_keys(), [b"a"])
+
+    def test_signature_covers_long_token_and_endpoint_with_slash(self):
+        self.env["AWS_SESSION_TOKEN"] = "a+b/" * 1000 + "=="
+        self.env["AWS_ENDPOINT_URL"] += "/"
+
+        self.assertEqual(self.restored_keys(), [b"a"])
 
     def test_foreign_keys_do_not_break_listing(self):
         """XML can't represent the control character. Each key also ends a page."""

@@ -250,7 +250,7 @@ static bool is_transient_code(const char *code)
     static const char *const codes[] = {
         /* The request was damaged or delayed on its way. */
         "BadDigest", "XAmzContentSHA256Mismatch", "IncompleteBody", "RequestTimeout",
-        "RequestTimeoutException",
+        "RequestTimeoutException", "RequestTimeTooSkewed",
         /* The server is busy. */
         "SlowDown", "PriorRequestNotComplete", "TooManyRequestsException", "RequestLimitExceeded",
         "BandwidthLimitExceeded", "LimitExceededException", "TransactionInProgressException",

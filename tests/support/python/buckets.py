@@ -586,10 +586,11 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
 
     def signed_headers(self):
         """The sorted fields that the signature must cover: those that it names, the host, and all
-        of Amazon's own."""
+        of Amazon's own. A field that is sent twice counts with both values."""
         named = re.search("SignedHeaders=([^,]*)", self.headers["Authorization"])[1].split(";")
         own = [name.lower() for name in self.headers if name.lower().startswith("x-amz-")]
-        return {name: self.headers[name] for name in sorted({"host", *named, *own})}
+        names = sorted({"host", *named, *own})
+        return {name: ",".join(self.headers.get_all(name, [])) for name in names}
 
     def canonical_target(self):
         """The path and the query as S3 signs them: decoded, encoded again, and sorted."""
