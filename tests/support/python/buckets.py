@@ -35,6 +35,7 @@ from tokens import write_private
 AWS_KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secret/of+the-test"}
 BUCKET_KEY = hashlib.sha256(b"of the test").hexdigest()
 SECRETS = [*AWS_KEYS.values(), BUCKET_KEY]  # no output may have them
+REGION = "us-east-1"  # the default, so a backup.env doesn't have to name it
 HAS_BOTOCORE = importlib.util.find_spec("botocore") is not None
 TOKEN_START = "1++/"  # Amazon's continuation tokens are base64, and most contain these characters
 
@@ -370,6 +371,7 @@ class BucketCase(unittest.TestCase):
         self.bucket = "s3://bucket/shop"
         self.env |= {
             **AWS_KEYS,
+            "AWS_REGION": REGION,
             "AWS_ENDPOINT_URL": "http://127.0.0.1:%d" % server.server_address[1],
         }
         return server
@@ -508,7 +510,6 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
     def __init__(self, root, address="127.0.0.1", bucket="bucket"):
         super().__init__((address, 0), S3Handler)
         self.root, self.bucket, self.page_size = root, bucket, 3
-        self.region = "us-east-1"
         self.hook = lambda method, key: None
         self.change_page = lambda text: text  # may falsify the XML of a listing
         self.knows_start_after = True  # some servers ignore that parameter
@@ -602,7 +603,7 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
         """Signature Version 4 of this request, with AWS_KEYS."""
         key_id, secret = AWS_KEYS.values()
         fields, date = self.signed_headers(), self.headers["x-amz-date"]
-        names, scope = ";".join(fields), "%s/%s/s3/aws4_request" % (date[:8], self.server.region)
+        names, scope = ";".join(fields), "%s/%s/s3/aws4_request" % (date[:8], REGION)
         lines = "".join("%s:%s\n" % field for field in fields.items())
         request = (
             self.command,
@@ -630,7 +631,7 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
         request = awsrequest.AWSRequest(self.command, url, self.signed_headers())
         request.context["timestamp"] = self.headers["x-amz-date"]
         keys = credentials.Credentials(*AWS_KEYS.values())
-        signer = auth.S3SigV4Auth(keys, "s3", self.server.region)
+        signer = auth.S3SigV4Auth(keys, "s3", REGION)
         text = signer.string_to_sign(request, signer.canonical_request(request))
         return signer.signature(text, request)
 
