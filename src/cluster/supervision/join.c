@@ -665,7 +665,7 @@ static void update_member_address(struct members *members, struct contact *sourc
     }
 
     /* A learner joins again instead. Before 3.5.31 and 3.6.12, etcd lists a moved learner as a
-     * voter without telling Raft, so it would never get its vote (etcd-io/etcd#21694). */
+     * voter without telling Raft, so it would never get its vote. */
     if (own->is_learner) {
         remove_failed_learner(members, source);
         return;
