@@ -82,13 +82,23 @@ export function parseJson(text) {
   for (const token of text.replace(/\\./g, "").match(STRING_OR_NUMBER) ?? []) {
     if (token[0] === '"' || !LONG_NUMBER.test(token)) continue;
     const written = String(Number(token));
-    if (written !== token && normalize(written) !== normalize(token)) {
+    if (written !== token && normalize(written) !== normalize(token) && !isPrintedDouble(token)) {
       throw new RangeError(
         `The number ${token} would become ${written}; store it as a string, or parse text()`,
       );
     }
   }
   return value;
+}
+
+/**
+ * Returns whether a fraction is a double with 17 digits. That is how many programs in C write 0.1:
+ * as 0.10000000000000001. An integer doesn't count, because it may be an ID.
+ * @param {string} token
+ */
+function isPrintedDouble(token) {
+  const number = Number(token);
+  return /[.e]/i.test(token) && normalize(number.toPrecision(17)) === normalize(token);
 }
 
 /**

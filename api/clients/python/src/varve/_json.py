@@ -39,8 +39,9 @@ def _parse_float(text: str) -> float:
     if len(text) <= _EXACT_FLOAT_DIGITS and "e" not in text and "E" not in text:
         return number
 
+    # Many programs in C write a double with 17 digits, so 0.1 becomes 0.10000000000000001.
     written = repr(number)
-    if written != text and Decimal(written) != Decimal(text):
+    if written != text and Decimal(text) not in (Decimal(written), Decimal(f"{number:.17g}")):
         advice = "use json.loads(item.value, parse_float=decimal.Decimal)"
         raise ValueError(f"the number {text} would become {written}; {advice}")
     return number
