@@ -504,8 +504,9 @@ The guide is _backup.md_.
 	Ctrl-C clears the line, or stops the running command. If that command is still waiting, a second
 	Ctrl-C leaves the shell.
 
-	A script continues after a failure. Its exit status is that of the first failure, or 6 if any
-	write may or may not have happened.
+	A script from a pipe or file stops at the first command that fails or line that cannot be parsed,
+	and exits with that status. It continues only after a *get* or *ttl* of an absent key. The exit
+	status is then 1, unless the command was *GET* in upper case, which prints (nil).
 
 *serve* [*--*_SETTING_=_VALUE_...]
 	Start a server in this terminal, with the settings of *varved*.

@@ -550,19 +550,25 @@ class OnlyOnADirectory(FolderCase):
         self.varve("put", "first", "makes the store")
         switches = fault_switches(self.dir)
         env = harness.clean_env({"VARVE_URL": self.dir + "/data", **switches.env()})
-        with subprocess.Popen(
-            [varve_path(), "shell"],
-            env=env,
-            bufsize=0,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-        ) as shell:
-            shell.stdin.write(b"health\n")
+        keyboard, terminal = os.openpty()  # a script would stop at the failed put
+        self.addCleanup(os.close, terminal)
+        with (
+            subprocess.Popen(
+                [varve_path(), "shell"],
+                env=env,
+                bufsize=0,
+                stdin=terminal,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+            ) as shell,
+            open(keyboard, "wb", buffering=0) as typed,
+        ):
+            typed.write(b"health\n")
             self.assertEqual(shell.stdout.readline(), b"ok\n")
 
             switches.set("sync_fails", ALWAYS)
-            output, _ = shell.communicate(b"put k v\nhealth --json\n", TIMEOUT_S)
+            typed.write(b"put k v\nhealth --json\nquit\n")
+            output, _ = shell.communicate(timeout=TIMEOUT_S)
 
         self.assertRegex(output, rb'"status": ?"read_only"')
 

@@ -59,7 +59,10 @@ class Directory(FolderCase):
     def test_only_a_misspelt_command_gets_a_suggestion(self):
         misspelt = self.varve_stderr("exprot", code=VarveExit.USAGE)
         # One command is only unavailable in the shell, and the other resembles none.
-        others = self.varve_stderr("shell", given=b"shell\nnonsense\n", code=VarveExit.USAGE)
+        others = "".join(
+            self.varve_stderr("shell", given=line, code=VarveExit.USAGE)
+            for line in (b"shell\n", b"nonsense\n")
+        )
 
         self.assertIn("did you mean export?", misspelt)
         self.assertNotIn("did you mean", others)

@@ -26,8 +26,9 @@
 struct shell {
     struct cli *cli;
     Tokenizer *tokens;
-    /* On a terminal, that of the last command; in a script, that of the first failure. */
+    /* At the prompt, that of the last command; otherwise that of the last failure. */
     enum cli_exit result;
+    bool has_read_absent_key; /* true if the last line was a get or ttl of an absent key */
     bool has_ended;
 };
 
@@ -56,7 +57,11 @@ static enum cli_exit run_command(struct shell *shell, const struct cli_command *
     own.options[OPTION_json] = shell->cli->options[OPTION_json];
     own.options[OPTION_key64] = shell->cli->options[OPTION_key64];
     enum cli_exit result = cli_run(&own, command, count, words);
-    return is_upper_case && result == CLI_ABSENT ? CLI_OK : result; /* not a failure for these */
+
+    /* Other commands have this exit status too, such as a cp that had nothing to copy. */
+    const bool is_read = command == &command_get || command == &command_ttl;
+    shell->has_read_absent_key = is_read && result == CLI_ABSENT;
+    return is_upper_case && shell->has_read_absent_key ? CLI_OK : result; /* no failure for GET */
 }
 
 /* Runs upper_case_commands[i] as the ordinary command that it stands for. Prints OK after a command
@@ -165,6 +170,10 @@ static enum varve_status quote_json_words(const char *line, struct buf *out)
         RETURN_UNLESS_OK(buf_append(out, at, size));
         at += size;
     }
+
+    /* The tokenizer rejects a backslash before a line feed, but would drop one before the NUL. */
+    if (strchr(line, '\n') == NULL)
+        RETURN_UNLESS_OK(buf_append_byte(out, '\n'));
     return buf_append_byte(out, '\0');
 }
 
@@ -414,15 +423,17 @@ static void run_interactively(struct shell *shell)
     el_end(editor);
 }
 
-/* Runs each line of standard input as a command, and continues after failures. The result is the
- * first failure, except that a write with an unknown outcome (CLI_UNKNOWN) replaces any other. */
+/* Runs each line of standard input as a command. A script stops at the first failure, because later
+ * lines may depend on that one, as a del does on the cp before it. It continues after a read of an
+ * absent key. Somebody who types the lines sees each failure, so then nothing stops the shell. */
 static void run_script(struct shell *shell)
 {
+    const bool is_typed = isatty(STDIN_FILENO) == 1;
     char *line = NULL;
     size_t capacity = 0;
-    while (!shell->has_ended) {
+    for (size_t number = 1; !shell->has_ended; number++) {
         ssize_t size = getline(&line, &capacity, stdin);
-        if (size <= 0)
+        if (size <= 0 || ferror(stdin) != 0) /* half a line may name another key */
             break;
         if (size >= 2 && memcmp(line + size - 2, "\r\n", 2) == 0) { /* a Windows line ending */
             memcpy(line + size - 2, "\n", sizeof "\n");
@@ -430,14 +441,19 @@ static void run_script(struct shell *shell)
         }
 
         enum cli_exit result;
+        shell->has_read_absent_key = false;
         if (strlen(line) == (size_t)size)
             result = run_line(shell, line);
         else
             result = cli_fail(CLI_USAGE, "a line contains a NUL");
-        if (shell->result == CLI_OK || result == CLI_UNKNOWN)
+        if (result != CLI_OK && shell->result != CLI_UNKNOWN) /* nothing may hide that one */
             shell->result = result;
+        if (result != CLI_OK && !shell->has_read_absent_key && !is_typed && !shell->has_ended) {
+            cli_note("the script stopped at line %zu", number);
+            shell->has_ended = true;
+        }
     }
-    if (!shell->has_ended && !feof(stdin) && shell->result == CLI_OK)
+    if (!shell->has_ended && !feof(stdin) && shell->result != CLI_UNKNOWN)
         shell->result = cli_fail(CLI_OTHER, "standard input: %s", strerror(errno));
     free(line);
 }
