@@ -281,8 +281,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	correct that line; the error message has the number. Members that a filter such as *jq* adds to
 	the last line of *export* are ignored. The guide _recipes.md_ shows how to change many keys so.
 
-	Keys keep their modification time and their expiry. Keys that have expired according to this
-	machine's clock are left out. A value that is too large for a batch is sent alone. It then gets
+	Keys keep their modification time and their expiry. Keys that have expired according to the
+	server's clock are left out. A value that is too large for a batch is sent alone. It then gets
 	a new modification time, and may expire a little later.
 
 	A line has the same form as a put in *batch*, so it may have "ttl" or "ttl_ms". An unknown
@@ -440,10 +440,10 @@ The guide is _backup.md_.
 
 *backup undo* _BUCKET_ _PREFIX_|*--all* *--until* _WHEN_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
 	Restore the keys with _PREFIX_, or all keys, on the server to their state at _WHEN_. _WHEN_ is a
-	duration such as 1h (that long ago), a time with its zone, or a revision. The command shows how
-	many keys are missing, changed and new, and asks for confirmation, unless you give *--yes*. It
-	restores the missing ones, and with *--overwrite* the changed ones too. The exit status is 1 if
-	no key matches _PREFIX_, either at _WHEN_ or now.
+	duration such as 1h (that long ago by the server's clock), a time with its zone, or a revision.
+	The command shows how many keys are missing, changed and new, and asks for confirmation, unless
+	you give *--yes*. It restores the missing ones, and with *--overwrite* the changed ones too. The
+	exit status is 1 if no key matches _PREFIX_, either at _WHEN_ or now.
 
 	A missing key gets its old modification time back. An overwritten key gets a new one, so that
 	clients such as *curl -z* download it again.

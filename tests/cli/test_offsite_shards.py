@@ -28,6 +28,7 @@ from cluster import (
 )
 from exit_status import ToolExit, VarveExit
 from harness import Daemon, b64, until
+from nemesis import fault_switches
 from offsite_case import HUGE_REVISION, OffsiteCase, revision_of_next_write, wait_until_later_than
 from programs import run_varve
 
@@ -41,6 +42,7 @@ KEYS = [
 KEY_THAT_MOVES = next(key for key in KEYS if slot_of(key) >= HALF)
 KEY_THAT_STAYS = next(key for key in KEYS if slot_of(key) < HALF)
 HOUR_MS = 3600 * 1000
+CLOCK_ERRORS_S = 2 * 3600, -2 * 3600  # more than the time to live of an hour
 
 
 def history_of(node):
@@ -125,6 +127,41 @@ class ShardedCase(OffsiteCase):
 
 
 class WholeStore(ShardedCase):
+    def back_up_keys_with_ttl(self, keys):
+        shard(east=self.east, west=self.west)
+        settled_claims(self.site.groups)
+        for key in keys:
+            varve(self.east, "put", key, "v", "--ttl=1h")
+        self.back_up()
+
+    def test_restore_with_wrong_clock_keeps_live_keys_of_all_groups(self):
+        self.back_up_keys_with_ttl([KEY_THAT_MOVES, KEY_THAT_STAYS])
+        switches = fault_switches(self.dir)
+        self.env = switches.env()
+
+        for error_s in CLOCK_ERRORS_S:
+            switches.set("clock_set", error_s)
+
+            self.assertEqual(set(self.restored_content()), set(export(self.east)))
+
+    def test_undo_with_wrong_clock_restores_live_keys_of_all_groups(self):
+        keys = KEY_THAT_MOVES, KEY_THAT_STAYS
+        self.back_up_keys_with_ttl(keys)
+        moment = now()
+        switches = fault_switches(self.dir)
+        self.env = switches.env()
+
+        for error_s in CLOCK_ERRORS_S:
+            varve(self.east, "del", *keys)
+            switches.set("clock_set", error_s)
+
+            undo = "backup", "undo", str(self.bucket), "k", "--until", moment, "--yes"
+            done = run_varve(
+                url_of(self.east), *undo, launcher=launcher_of(self.east), env=self.env
+            )
+
+            self.assertEqual(len(export(self.east)), len(keys), done.stderr)
+
     def test_one_command_backs_up_a_cluster_that_is_sharded_and_rebalanced(self):
         """The sender is never restarted. The steps build on each other."""
         self.write_all(b"old")

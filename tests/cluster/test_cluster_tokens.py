@@ -14,6 +14,7 @@ import pathlib
 import re
 import shutil
 import signal
+import tempfile
 import threading
 import unittest
 
@@ -24,6 +25,7 @@ from constants import MIB
 from exit_status import ToolExit, VarveExit
 from harness import b64, budget_choose, require
 from http_client import ProtocolError, make_request
+from nemesis import fault_switches
 from probes import metric, metrics_text
 from programs import run_varve, run_varve_tool
 from resp import pack
@@ -544,7 +546,7 @@ class Shards(unittest.TestCase):
         )
         east, west = self.site.nodes
         add_tokens(east, "early")
-        add_tokens(west, "stray")
+        change_tokens(west, "create", "stray", "--scopes=read", "--ttl=1h")
         change_tokens(west, "create", "expired", "--scopes=read", "--ttl=1ms")  # is no obstacle
         varve(east, "cluster", "shard", east.url)
 
@@ -560,6 +562,15 @@ class Shards(unittest.TestCase):
         self.assertIn(
             "token stray", varve(east, "cluster", "add", west.url, code=VarveExit.REFUSED)
         )
+
+        # The token also counts if it has expired by the clock of the command's machine.
+        switches = fault_switches(self.enterContext(tempfile.TemporaryDirectory()))
+        switches.set("clock_set", 2 * 3600)
+        launcher = self.site.client_launcher
+        done = run_varve(
+            east.url, "cluster", "add", west.url, launcher=launcher, env=switches.env()
+        )
+        self.assertIn(b"token stray", done.stderr)
 
         varve(west, "token", "revoke", "stray")
         varve(east, "cluster", "add", west.url)

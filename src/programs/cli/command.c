@@ -8,7 +8,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "os/env.h"
+#include "client/server_clock.h"
 #include "programs/cli/output.h"
 #include "programs/common/local_server.h"
 #include "programs/common/print_line.h"
@@ -578,7 +578,11 @@ static size_t skip_failed_keys(const struct cli_bulk *bulk, struct varve_client_
 static enum varve_status put_without_batch(struct cli *cli, const struct varve_client_op *check,
                                            const struct varve_client_op *op)
 {
-    const uint64_t now_ms = env_wall_ms(env_posix());
+    struct server_clock clock = {0};
+    if (op->attributes.expires_at_ms != 0 && cli->store->client != NULL)
+        RETURN_UNLESS_OK(server_clock_read(cli->store->client, &clock));
+
+    const uint64_t now_ms = server_clock_earliest_ms(&clock);
     struct varve_client_write how = {
         .ttl_ms = op->ttl_ms,
         .if_absent = check != NULL && check->revision == 0,

@@ -10,7 +10,7 @@
 #include "base/buf.h"
 #include "base/text/log_escape.h"
 #include "client/item_json.h"
-#include "client/request.h"
+#include "client/server_clock.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_successor.h"
@@ -98,8 +98,7 @@ static enum varve_status save_item(void *context, const struct varve_client_item
  * machine's may differ from it. */
 static int64_t time_of_response(const struct store *store)
 {
-    const char *date = store->client != NULL ? request_header(store->client, "Date") : NULL;
-    const time_t seconds = date != NULL ? curl_getdate(date, NULL) : -1;
+    const int64_t seconds = store->client != NULL ? server_clock_last_date_s(store->client) : -1;
     return seconds >= 0 ? seconds : time(NULL);
 }
 

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 
+#include "client/server_clock.h"
 #include "os/utc.h"
 #include "programs/cli/api_request.h"
 #include "programs/cli/command.h"
@@ -264,11 +265,12 @@ static enum varve_status read_group_tokens(struct varve_client *client, struct g
 /* Returns a token of `list` that `other` lacks, or NULL. Expired tokens do not count, because each
  * group drops them by itself. */
 static const struct token *find_missing(const struct token_list *list,
-                                        const struct token_list *other)
+                                        const struct token_list *other,
+                                        const struct server_clock *clock)
 {
     for (size_t i = 0; i < token_list_count(list); i++) {
         const struct token *token = token_list_at(list, i);
-        if (!token_list_has(other, token) && !token_expiry_has_passed(token->expires_at_ms))
+        if (!token_list_has(other, token) && !server_clock_has_passed(clock, token->expires_at_ms))
             return token;
     }
     return NULL;
@@ -291,13 +293,16 @@ enum varve_status token_ask_if_ever_managed(struct varve_client *client, struct 
 enum varve_status token_share(struct varve_client *client, struct group *from, struct group *to)
 {
     struct token_list *wanted = NULL, *present = NULL;
+    struct server_clock clock = {0};
     enum varve_status status = read_group_tokens(client, to, &present);
+    if (status == VARVE_OK)
+        status = server_clock_read(client, &clock);
     if (status == VARVE_OK)
         status = read_group_tokens(client, from, &wanted);
 
     /* Refuse a token that only `to` has: it may have been revoked while `to` was outside the store.
      */
-    const struct token *stray = status == VARVE_OK ? find_missing(present, wanted) : NULL;
+    const struct token *stray = status == VARVE_OK ? find_missing(present, wanted, &clock) : NULL;
     if (stray != NULL)
         status = request_fail(client, VARVE_INVALID,
                               "group %s has a token %s that group %s lacks; revoke it there, "
@@ -305,7 +310,7 @@ enum varve_status token_share(struct varve_client *client, struct group *from, s
                               to->listed.name, stray->name, from->listed.name);
 
     /* If `to` lacks some, import the list of `from` there. Its text is still the last response. */
-    if (status == VARVE_OK && find_missing(wanted, present) != NULL) {
+    if (status == VARVE_OK && find_missing(wanted, present, &clock) != NULL) {
         client->nodes = &to->nodes;
         if (buf_assign(&client->body, buf_slice(&client->response)) == VARVE_OK)
             status = token_request(client, "POST", LIST_PATH "?local=true");

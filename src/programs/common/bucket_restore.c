@@ -19,7 +19,6 @@
 #include "os/utc.h"
 #include "programs/common/print_line.h"
 #include "programs/common/progress.h"
-#include "programs/common/scratch_dir.h"
 
 static void log_line(void *context, enum varve_log_level level, const char *text)
 {
@@ -43,7 +42,7 @@ static void show_progress(void *context, const char *phase, uint64_t done_bytes,
 
 /* Sets the point at which the restore stops. `text` is a revision, a duration before now, or a
  * time. Returns false if it is none of these. */
-static bool parse_until(const char *text, struct restore_request *request)
+static bool parse_until(const char *text, uint64_t now_ms, struct restore_request *request)
 {
     int64_t revision = 0;
     if (digits_read_signed(varve_slice_str(text), &revision)) {
@@ -54,7 +53,7 @@ static bool parse_until(const char *text, struct restore_request *request)
     char reason[FLAG_TEXT_BYTES];
     uint64_t ago_ms = 0;
     if (flag_read(&(struct flag){"until", FLAG_DURATION}, text, &ago_ms, reason)) {
-        request->until_ms = left_of(env_wall_ms(env_posix()), ago_ms);
+        request->until_ms = left_of(now_ms, ago_ms);
         return true;
     }
     return utc_parse(varve_slice_str(text), &request->until_ms);
@@ -279,7 +278,8 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
     job->request.log = (struct log){.write = log_line, .context = job};
     job->request.catalog = &job->catalog;
     job->request.until_revision = job->request.until_ms = RESTORE_NO_LIMIT;
-    if (job->until != NULL && !parse_until(job->until, &job->request)) {
+    const uint64_t now_ms = server_clock_earliest_ms(&job->clock);
+    if (job->until != NULL && !parse_until(job->until, now_ms, &job->request)) {
         SAY(job,
             "%s takes a revision, a time ago such as 90m, or a time with its zone, such "
             "as 2026-03-01T14:05:30Z or 2026-03-01T15:05+01:00",
@@ -312,11 +312,11 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
     /* A local time with a Z would give the newest state, with the very mistake to be undone.
      * The bucket's own times count too, because a server's clock may have been ahead. */
     char now[UTC_TEXT_BYTES];
-    const uint64_t latest_ms = max_u64(env_wall_ms(env_posix()), end_ms) + RECOVERY_TARGET_SKEW_MS;
+    const uint64_t latest_ms = max_u64(now_ms, end_ms) + RECOVERY_TARGET_SKEW_MS;
     if (job->request.until_ms == RESTORE_NO_LIMIT || job->request.until_ms <= latest_ms)
         return VARVE_OK;
     SAY(job, "%s %s is in the future; it is now %s. Check the date and the time zone",
-        job->until_option, job->until, utc_format(env_wall_ms(env_posix()), now));
+        job->until_option, job->until, utc_format(now_ms, now));
     return VARVE_END;
 }
 
@@ -624,14 +624,46 @@ static enum varve_status join_groups(void *context, const char *path, struct var
     return restore_close_store(path, joining->db, status, ret_error);
 }
 
+/* Returns the server's time when it made the newest base that the restore may use, or 0 if there is
+ * no such base. */
+static uint64_t base_time_ms(const struct restore_request *request, const struct history *history)
+{
+    for (size_t i = history->base_count; i > 0; i--) {
+        const struct object *base = &history->bases[i - 1];
+        if (base->last > request->until_revision || base->time_ms > request->until_ms)
+            continue;
+
+        /* If a later commit has an earlier time, the server's clock has been corrected since. */
+        return base->last < history->highest ? min_u64(base->time_ms, history_end_ms(history))
+                                             : base->time_ms;
+    }
+    return 0;
+}
+
+/* Makes the restore run on a clock that starts at the time of the backup. A store's time never goes
+ * back, so a wrong local clock would expire live keys for good. The server that opens the store
+ * later counts the time since then as downtime. */
+static void use_backup_time(struct bucket_restore *job)
+{
+    uint64_t time_ms = 0;
+    for (size_t i = 0; i < job->folder_count; i++)
+        time_ms = max_u64(time_ms, base_time_ms(&job->request, &job->folders[i].timeline));
+    job->clock = server_clock_starting_at(time_ms);
+    scratch_env_init_clock(&job->backup_time_env, job->clock);
+    job->request.env = &job->backup_time_env.env;
+}
+
 enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
                                      struct varve_error *ret_error)
 {
+    if (job->request.env == NULL)
+        use_backup_time(job);
     if (!job->joins_groups)
         return restore_only_folder(job, job->request, store_path, ret_error);
 
     struct joining joining = {.job = job};
     RETURN_UNLESS_OK(scratch_create(&joining.scratch, "group", ret_error));
+    joining.scratch.disk.clock = job->clock;
     const enum varve_status status =
         staged_dir_build_store(env_posix(), store_path, join_groups, &joining, ret_error);
     const enum varve_status removed =

@@ -28,15 +28,22 @@ static enum varve_status read_space(struct env *env, const char *path, uint64_t 
 
 static uint64_t read_wall_ms(struct env *env)
 {
-    const uint64_t time_ms = ((const struct scratch_env *)env)->time_ms;
-    return time_ms != 0 ? time_ms : env_wall_ms(env_posix());
+    /* With the lower bound, a fresh backup could seem to be from the future. The store would take
+     * that for a clock that was set back, and shift all expiries. */
+    const struct scratch_env *scratch = (const struct scratch_env *)env;
+    return scratch->time_ms != 0 ? scratch->time_ms : server_clock_latest_ms(&scratch->clock);
+}
+
+void scratch_env_init_clock(struct scratch_env *scratch, struct server_clock clock)
+{
+    *scratch = (struct scratch_env){{&scratch->ops}, *env_posix()->ops, .clock = clock};
+    scratch->ops.wall_ms = read_wall_ms;
 }
 
 void scratch_env_init(struct scratch_env *scratch, const char *dir)
 {
-    *scratch = (struct scratch_env){{&scratch->ops}, *env_posix()->ops};
+    scratch_env_init_clock(scratch, (struct server_clock){0});
     scratch->ops.space = read_space;
-    scratch->ops.wall_ms = read_wall_ms;
     scratch->ops.hold_dir = NULL; /* a held directory would have the real operations */
 
     uint64_t free_bytes = 0, total_bytes = 0;

@@ -13,7 +13,6 @@
 #include "base/slice.h"
 #include "base/text/log_escape.h"
 #include "engine/db.h"
-#include "os/env.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/backup/undo_source.h"
 #include "programs/cli/output.h"
@@ -204,7 +203,7 @@ static enum varve_status add_planned_key(struct undo *undo, struct undo_batch *b
     const bool is_found =
         status == VARVE_OK && varve_slice_compare(varve_iterator_key(undo->old), key) == 0;
     const uint64_t expiry_ms = is_found ? varve_iterator_attributes(undo->old).expires_at_ms : 0;
-    if (!is_found || (expiry_ms != 0 && expiry_ms <= env_wall_ms(env_posix()))) {
+    if (!is_found || server_clock_has_passed(undo->source.clock, expiry_ms)) {
         undo->expired_count++;
         return VARVE_OK;
     }
@@ -352,6 +351,7 @@ enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix
                                        .prefix = undo.range.prefix,
                                        .end = slice_prefix_end(undo.range.prefix, end),
                                        .env = &scratch.disk.env,
+                                       .clock = &scratch.disk.clock,
                                        .stop_requested = cli_defer_stop()};
 
     /* Restore the backup into a temporary store, and take the keys from there. */

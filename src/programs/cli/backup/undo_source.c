@@ -222,6 +222,7 @@ static enum cli_exit restore_bucket(struct undo_source *source, const char *path
         .may_be_unsharded = true,
         .servers = source->servers,
         .server_count = source->server_count,
+        .clock = *source->clock,
         .stop_requested = source->stop_requested,
         .request = {.start = source->prefix, .end = source->end, .env = source->env}};
     const enum varve_status status = bucket_restore_open(&restore, &error);
@@ -422,8 +423,10 @@ enum cli_exit undo_source_restore(struct undo_source *source, const char *path)
                         source->address);
 
     /* Read the server's history id. This also finds a wrong URL or token before a long download. */
-    const enum varve_status status =
+    enum varve_status status =
         server_ask_all(cli->store->client, source->prefix, source->servers, &source->server_count);
+    if (status == VARVE_OK)
+        status = server_clock_read(cli->store->client, source->clock);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     if (GIVEN(cli, group) && !GIVEN(cli, history) && source->servers[0].group[0] == '\0')

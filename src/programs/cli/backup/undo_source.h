@@ -8,16 +8,18 @@
 
 #include <stdatomic.h>
 
+#include "client/server_clock.h"
 #include "offsite/base_backup.h"
 #include "os/utc.h"
 #include "programs/cli/command.h"
 
 struct undo_source {
     struct cli *cli;
-    const char *address;       /* a bucket, the directory of a backup, or its name on the server */
-    struct varve_slice prefix; /* empty: all keys */
-    struct varve_slice end;    /* the first key after those; empty: there is none */
-    struct env *env;           /* tells how much room there is */
+    const char *address;        /* a bucket, the directory of a backup, or its name on the server */
+    struct varve_slice prefix;  /* empty: all keys */
+    struct varve_slice end;     /* the first key after those; empty: there is none */
+    struct env *env;            /* tells how much room there is */
+    struct server_clock *clock; /* the wall clock of `env`; undo_source_restore sets it */
     const atomic_bool *stop_requested;
 
     /* Results */

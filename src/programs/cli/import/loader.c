@@ -9,7 +9,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/text/log_escape.h"
-#include "os/env.h"
+#include "client/server_clock.h"
 #include "os/mutex.h"
 #include "os/thread.h"
 
@@ -48,7 +48,8 @@ struct loader {
     struct loader_options options;
     struct import_batch batches[2], *batch;
     struct batch_sender sender;
-    uint64_t expired; /* keys that were left out */
+    struct server_clock clock; /* zeroed until a key with an expiry needs it */
+    uint64_t expired;          /* keys that were left out */
     struct key_set seen;
 };
 
@@ -229,6 +230,20 @@ static enum varve_status check_put(const struct loader_options *options, struct 
     return VARVE_OK;
 }
 
+/* Reads the server's clock, unless that has been done or the store is a directory. Returns
+ * VARVE_CANCELLED after a failure, which it prints and keeps like that of a batch. */
+static enum varve_status read_clock_once(struct loader *loader)
+{
+    const struct cli *cli = loader->options.cli;
+    if (loader->clock.origin_ms != 0 || cli->store == NULL || cli->store->client == NULL)
+        return VARVE_OK;
+
+    if (sender_wait(&loader->sender) == CLI_OK) /* the sender uses the same connection */
+        loader->sender.result =
+            cli_report(cli, server_clock_read(cli->store->client, &loader->clock));
+    return loader->sender.result == CLI_OK ? VARVE_OK : VARVE_CANCELLED;
+}
+
 enum varve_status loader_add(struct loader *loader, struct input *input, struct varve_client_op put)
 {
     const struct loader_options *options = &loader->options;
@@ -238,8 +253,9 @@ enum varve_status loader_add(struct loader *loader, struct input *input, struct 
     RETURN_UNLESS_OK(check_put(options, input, &put));
 
     /* Leave out a key that has expired: writing it would delete a live key of the same name. */
-    if (put.attributes.expires_at_ms != 0 &&
-        put.attributes.expires_at_ms <= env_wall_ms(env_posix())) {
+    if (put.attributes.expires_at_ms != 0)
+        RETURN_UNLESS_OK(read_clock_once(loader));
+    if (server_clock_has_passed(&loader->clock, put.attributes.expires_at_ms)) {
         loader->expired++;
         return VARVE_OK;
     }
