@@ -151,7 +151,9 @@ Give *sst*, *wal* or *manifest* only if the file has been renamed.
 	Print a line of JSON for each entry, with the whole value.
 
 *--keys*
-	Print only the keys.
+	Print only the keys. In a file or pipe, each line has the exact bytes of one key, and corruption
+	is reported on standard error. So is a key with a line break or a NUL byte, and the exit status
+	is then 3. Add *--json* to list every key.
 
 *--start* _KEY_, *--end* _KEY_
 	Print only the entries from *--start* up to, but not including, *--end*. A range deletion in a WAL

@@ -143,10 +143,16 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	a key, or with *--dirs* after a folder, in the direction of the listing. To get the next page,
 	pass the last line of a page to *--after*; this also works with *-r*.
 
-	*-v*, *--values* adds a tab and the value; control characters and bytes that are not text are
-	escaped as \\xNN, and in a file or pipe so is the backslash. With *-0* key and value are exact,
-	and each ends with a NUL byte. With *--json* a value is text if it can be, and *encoding* says
-	which.
+	*-v*, *--values* adds a tab and the value. In the value, control characters and bytes that are
+	not text are escaped as \\xNN, and in a file or pipe so is the backslash. With *-0* key and value
+	are exact, and each ends with a NUL byte. With *--json* a value is text if it can be, and
+	*encoding* says which.
+
+	In a file or pipe, each line has the exact bytes of one key. A key that a script would read as
+	another key is reported on standard error instead, the listing continues, and the exit status is
+	7. This applies to a key with a line break or a NUL byte, and with *-v* to one with a tab. With
+	*-0*, it applies only to a NUL byte in the key or the printed value. *--json* lists every key, and
+	so does a terminal, which shows such bytes as \\xNN.
 
 *count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_]
 	Print how many keys there are.
@@ -155,7 +161,7 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	Print the bytes and the number of keys in each folder under _PREFIX_, and then the total. A
 	folder ends at the next slash. Keys that are in no folder share one row, so that the rows add up.
 	In JSON, that row has "outside_folders". The bytes are those of keys and values, before
-	compression.
+	compression. In a file or pipe, a folder with a line break or a NUL byte is reported as in *ls*.
 
 ## Follow changes, and take locks
 

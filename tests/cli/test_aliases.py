@@ -295,7 +295,7 @@ class DumpAndCheck(FolderCase):
         in_range = self.dump(
             "sst", table, "--keys", "--start", "k002", "--end", "k004", code=ToolExit.DAMAGED
         )
-        self.assertEqual(in_range.splitlines()[:2], ["k002", "k003"])  # the damage follows
+        self.assertEqual(in_range.splitlines(), ["k002", "k003"])  # the damage goes to stderr
 
     def test_dump_reads_the_blocks_of_a_table_whose_end_is_damaged_or_missing(self):
         """Blocks have checksums of their own, so they can be read without the index."""

@@ -9,6 +9,7 @@ import pathlib
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import tempfile
 import time
@@ -247,9 +248,22 @@ class Shell(FolderCase):
             shown = b""
             while then_expect not in shown:
                 shown += os.read(terminal, 65536)
+            return shown
 
         type_text(b"", then_expect=b"varve> ")
         return shell, type_text
+
+    def test_completion_lists_key_with_line_feed_on_one_line(self):
+        self.url = self.dir + "/data"  # the shell runs in another directory
+        self.varve("put", "k/a\nb", "v")
+        self.varve("put", "k/c", "v")
+        shell, type_text = self.start_shell_on_terminal()
+
+        shown = type_text(b"get k/\t", then_expect=b"k/c")
+        os.kill(shell, signal.SIGKILL)
+        wait_for_exit_status(shell)
+
+        self.assertIn(b"k/a\\x0ab", shown)
 
     def test_ctrl_c_cancels_the_line_or_the_command_but_not_the_shell(self):
         self.url, prompt = start_daemon(self).url, b"varve> "

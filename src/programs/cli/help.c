@@ -162,8 +162,9 @@ static void print_fish(const struct cli *cli)
                            "'\n");
     printf("complete -c varve -n '__fish_seen_subcommand_from ");
     print_key_commands(cli, " ");
-    printf(
-        "' -f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
+    /* fish would take what follows a tab for a description, and complete another key. */
+    printf("' -f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null | "
+           "string match -rv \\t)'\n");
 }
 
 /* Runs `varve completion`: prints the script for the shell that the operand names. */

@@ -7,6 +7,7 @@
 #include "client/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
+#include "programs/common/key_line.h"
 #include "programs/common/key_successor.h"
 
 #define SKIP_KEYS 200u /* after this many keys of one folder, --dirs seeks past the rest */
@@ -17,6 +18,7 @@ struct key_listing {
     const struct cli *cli;
     struct buf line;
     bool needs_heading;
+    bool has_omitted; /* true if a key could not be printed as one row */
 
     /* For --dirs. A folder is a key's beginning, up to the first slash after the prefix. */
     uint64_t lines_left; /* of --limit */
@@ -75,14 +77,30 @@ static enum varve_status print_json(struct key_listing *listing,
     return output_written_line(&writer);
 }
 
-/* Prints a key or value, and then `end`, or NUL with -0. Lines with values are always escaped, so
- * that each has one tab and one line feed. */
-static enum varve_status print_field(const struct cli *cli, struct varve_slice field, char end)
+/* Returns whether a script would read the row of this key back as that key. If not, prints why, and
+ * the caller must omit the row (see key_line.h). */
+static bool check_row(const struct cli *cli, struct varve_slice key, struct varve_slice value)
 {
-    if (GIVEN(cli, values) && !GIVEN(cli, null))
-        RETURN_UNLESS_OK(output_escaped(field));
-    else
-        RETURN_UNLESS_OK(output_key(field));
+    if (output_is_terminal())
+        return true;
+
+    const char *problem = NULL;
+    if (has_byte(key, '\0'))
+        problem = "not listed: the key contains a NUL byte; use --json";
+    else if (GIVEN(cli, null) && has_byte(value, '\0'))
+        problem = "not listed: the value contains a NUL byte; use --json";
+    else if (!GIVEN(cli, null) && !key_fits_line(key))
+        problem = "not listed: the key contains a line break; use --json, or ls -0";
+    else if (!GIVEN(cli, null) && GIVEN(cli, values) && has_byte(key, '\t'))
+        problem = "not listed: the key contains a tab; use --json, or ls -0";
+    if (problem != NULL)
+        cli_note_key(key, problem);
+    return problem == NULL;
+}
+
+/* Prints `end` after a key or value, or NUL with -0. */
+static enum varve_status end_field(const struct cli *cli, char end)
+{
     const char terminator = GIVEN(cli, null) ? '\0' : end;
     return output_value(varve_slice_of(&terminator, 1), /* raw */ true);
 }
@@ -94,6 +112,10 @@ static enum varve_status print_item(void *context, const struct varve_client_ite
     const struct cli *cli = listing->cli;
     if (GIVEN(cli, json))
         return print_json(listing, item);
+    if (!check_row(cli, item->key, item->value)) {
+        listing->has_omitted = true;
+        return VARVE_OK;
+    }
 
     if (listing->needs_heading) {
         listing->needs_heading = false;
@@ -102,10 +124,12 @@ static enum varve_status print_item(void *context, const struct varve_client_ite
     }
     if (GIVEN(cli, long))
         RETURN_UNLESS_OK(print_long(item));
-    if (!GIVEN(cli, values))
-        return print_field(cli, item->key, '\n');
-    RETURN_UNLESS_OK(print_field(cli, item->key, '\t'));
-    return print_field(cli, item->value, '\n');
+    RETURN_UNLESS_OK(output_key(item->key));
+    if (GIVEN(cli, values)) {
+        RETURN_UNLESS_OK(end_field(cli, '\t'));
+        RETURN_UNLESS_OK(GIVEN(cli, null) ? output_key(item->value) : output_escaped(item->value));
+    }
+    return end_field(cli, '\n');
 }
 
 /* Returns the key up to the first slash after the prefix, or nothing if there is no such slash. */
@@ -204,7 +228,7 @@ static enum cli_exit ls(struct cli *cli, int count, char **operands)
     else
         status = STORE_CALL(cli->store, range, &range, print_item, &listing, NULL);
     buf_deinit(&listing.line);
-    return cli_report(cli, status);
+    return status == VARVE_OK && listing.has_omitted ? CLI_OTHER : cli_report(cli, status);
 }
 
 const struct cli_command command_ls = {
@@ -252,6 +276,7 @@ struct usage_listing {
     size_t prefix_size;
     struct buf folder; /* of the last key; empty: it has none */
     struct usage of_folder, outside_folders, total;
+    bool has_omitted; /* true if a folder could not be printed as one row */
 };
 
 /* Prints a row of `varve du` as a line of JSON. */
@@ -276,11 +301,15 @@ static enum varve_status print_usage_json(struct varve_slice prefix, struct usag
 
 /* Prints a row of `varve du`: the usage of all keys with the prefix, or with `is_outside_folders`
  * of those among them that are in no folder. */
-static enum varve_status print_usage(const struct cli *cli, struct varve_slice prefix,
+static enum varve_status print_usage(struct usage_listing *listing, struct varve_slice prefix,
                                      struct usage usage, bool is_outside_folders)
 {
-    if (GIVEN(cli, json))
+    if (GIVEN(listing->cli, json))
         return print_usage_json(prefix, usage, is_outside_folders);
+    if (!is_outside_folders && !check_row(listing->cli, prefix, (struct varve_slice){0})) {
+        listing->has_omitted = true;
+        return VARVE_OK;
+    }
 
     RETURN_UNLESS_OK(output_format("%15" PRIu64 " %11" PRIu64 "  ", usage.bytes, usage.keys));
     if (is_outside_folders)
@@ -295,7 +324,7 @@ static enum varve_status print_usage(const struct cli *cli, struct varve_slice p
 static enum varve_status change_folder(struct usage_listing *listing, struct varve_slice next)
 {
     if (listing->folder.size > 0)
-        RETURN_UNLESS_OK(print_usage(listing->cli, buf_slice(&listing->folder), listing->of_folder,
+        RETURN_UNLESS_OK(print_usage(listing, buf_slice(&listing->folder), listing->of_folder,
                                      /* is_outside_folders */ false));
     listing->of_folder = (struct usage){0};
     return buf_assign(&listing->folder, next);
@@ -332,9 +361,9 @@ static enum varve_status print_usage_table(struct usage_listing *listing,
     RETURN_UNLESS_OK(STORE_CALL(cli->store, range, range, add_usage, listing, NULL));
     RETURN_UNLESS_OK(change_folder(listing, (struct varve_slice){0})); /* prints the last folder */
     if (listing->outside_folders.keys > 0)
-        RETURN_UNLESS_OK(print_usage(cli, range->prefix, listing->outside_folders,
+        RETURN_UNLESS_OK(print_usage(listing, range->prefix, listing->outside_folders,
                                      /* is_outside_folders */ true));
-    return print_usage(cli, range->prefix, listing->total, /* is_outside_folders */ false);
+    return print_usage(listing, range->prefix, listing->total, /* is_outside_folders */ false);
 }
 
 /* Runs `varve du`: prints how many keys and bytes each folder below the prefix has. */
@@ -350,7 +379,7 @@ static enum cli_exit du(struct cli *cli, int count, char **operands)
     buf_deinit(&listing.folder);
     if (cli_interrupted)
         return CLI_INTERRUPTED;
-    return cli_report(cli, status);
+    return status == VARVE_OK && listing.has_omitted ? CLI_OTHER : cli_report(cli, status);
 }
 
 const struct cli_command command_du = {

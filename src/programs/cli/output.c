@@ -82,11 +82,8 @@ static enum varve_status write_bytes(struct varve_slice bytes)
 }
 
 /* Escapes and writes the text in pieces, so that a large value needs no large buffer. */
-enum varve_status output_escaped(struct varve_slice text)
+static enum varve_status write_escaped(struct varve_slice text, enum escape_form form)
 {
-    /* A person expects the backslashes of JSON as they are. A script must be able to tell them
-     * from escapes. */
-    const enum escape_form form = output_is_terminal() ? ESCAPE_DISPLAY : ESCAPE_TEXT;
     char line[4 * PIECE_BYTES]; /* a byte may become \xNN */
     while (text.size > 0) {
         /* Do not split a UTF-8 character: step back over up to four continuation bytes. */
@@ -98,6 +95,13 @@ enum varve_status output_escaped(struct varve_slice text)
         text = slice_skip(text, size);
     }
     return VARVE_OK;
+}
+
+enum varve_status output_escaped(struct varve_slice text)
+{
+    /* A person expects the backslashes of JSON as they are. A script must be able to tell them
+     * from escapes. */
+    return write_escaped(text, output_is_terminal() ? ESCAPE_DISPLAY : ESCAPE_TEXT);
 }
 
 enum varve_status output_value(struct varve_slice value, bool raw)
@@ -170,9 +174,10 @@ enum varve_status output_format(const char *format, ...)
     if (size < 0)
         return status_raise(VARVE_NO_MEMORY);
 
-    /* A line feed at the end is written separately, because output_key would escape it. */
+    /* A line feed at the end is written separately, because it would be escaped. */
     const bool has_feed = size > 0 && text[size - 1] == '\n';
-    enum varve_status status = output_key(varve_slice_of(text, (size_t)size - has_feed));
+    enum varve_status status =
+        write_escaped(varve_slice_of(text, (size_t)size - has_feed), ESCAPE_DISPLAY);
     free(text);
     if (status != VARVE_OK || !has_feed)
         return status;

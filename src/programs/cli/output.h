@@ -1,6 +1,7 @@
 /*
  * programs/cli/output.h: what varve reports: its exit status, its messages on stderr, and its
- * standard output. Files and pipes get exact bytes, but a terminal never gets control characters.
+ * standard output. Files and pipes get the exact bytes of keys and values, but a terminal never
+ * gets control characters.
  */
 #ifndef PROGRAMS_CLI_OUTPUT_H
 #define PROGRAMS_CLI_OUTPUT_H
@@ -63,7 +64,8 @@ MUST_CHECK enum varve_status output_written_line(const struct item_writer *write
 /* Prints the tree as a line, and frees it. VARVE_NO_MEMORY also if it is NULL. */
 MUST_CHECK enum varve_status output_tree(json_t *tree);
 MUST_CHECK enum varve_status output_text(const char *text);
-/* Prints like printf. On a terminal the text is escaped, except for a line feed at its end. */
+/* Prints like printf. Unprintable bytes are escaped wherever the output goes, except for a line
+ * feed at the end, so that no argument can add a line. */
 MUST_CHECK enum varve_status output_format(const char *format, ...) PRINTF_LIKE(1, 2);
 
 bool output_is_terminal(void);

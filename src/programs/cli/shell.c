@@ -248,7 +248,9 @@ static enum varve_status add_match(void *context, const struct varve_client_item
     if (matches->count == 1)
         RETURN_UNLESS_OK(buf_assign(&matches->common, item->key));
 
-    RETURN_UNLESS_OK(buf_append_slice(&matches->list, item->key));
+    char name[4 * VARVE_KEY_BYTES_MAX]; /* a byte may become \xNN */
+    const size_t size = escape_write(name, sizeof name, item->key, ESCAPE_DISPLAY);
+    RETURN_UNLESS_OK(buf_append(&matches->list, name, size));
     return buf_append_byte(&matches->list, '\n');
 }
 

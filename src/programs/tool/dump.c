@@ -6,6 +6,7 @@
 #include <fnmatch.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "base/buf.h"
 #include "base/minmax.h"
@@ -19,6 +20,7 @@
 #include "format/sstable_salvage.h"
 #include "format/wal_reader.h"
 #include "os/memory/pages.h"
+#include "programs/common/key_line.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 #include "json/item_writer.h"
@@ -30,6 +32,8 @@
 struct dump {
     const char *path;
     bool json, keys_only;
+    bool is_key_list; /* true if a script may take each line of the output for a key */
+    bool has_omitted; /* true if a key could not be printed as one line */
     /* A table is read by `reader` through `fetcher`, or by `search` if its index is lost. */
     struct sstable_reader *reader;
     struct direct_fetcher fetcher;
@@ -74,7 +78,8 @@ static void show_damage(struct dump *dump, uint64_t offset, const char *text)
 {
     dump->problems++;
     if (!dump->json) {
-        print_line(stdout, "*** damaged at byte %" PRIu64 ": %s", offset, text);
+        print_line(dump->is_key_list ? stderr : stdout, "*** damaged at byte %" PRIu64 ": %s",
+                   offset, text);
         return;
     }
     struct item_writer *writer = begin_json_line(dump);
@@ -135,6 +140,22 @@ static void show_entry_json(struct dump *dump, const struct batch_op *entry, uin
     print_json_line(dump);
 }
 
+/* Prints the exact key as a line, or reports that it can't. */
+static void list_key(struct dump *dump, struct varve_slice key)
+{
+    char name[ESCAPE_SHORT_BYTES];
+    if (!key_fits_line(key)) {
+        fprintf(stderr,
+                "varve-tool: %s: not listed: the key contains a line break or a NUL byte; "
+                "use --json\n",
+                escape_short(key, name));
+        dump->has_omitted = true;
+        return;
+    }
+    print_bytes(dump, key.data, key.size);
+    print_bytes(dump, "\n", 1);
+}
+
 /* Prints a put or a delete as one row under the column titles, or with --keys only its key. */
 static void show_entry_text(struct dump *dump, const struct batch_op *entry, uint64_t revision)
 {
@@ -178,6 +199,8 @@ static void show_entry(struct dump *dump, const struct batch_op *entry, uint64_t
 
     if (dump->json)
         show_entry_json(dump, entry, revision);
+    else if (!is_range && dump->is_key_list)
+        list_key(dump, entry->key);
     else if (!is_range)
         show_entry_text(dump, entry, revision);
     else if (!dump->keys_only)
@@ -743,6 +766,7 @@ static int run_dump(char **operands, const struct flag_value *values)
         .path = has_kind ? operands[1] : operands[0],
         .json = values[JSON].given,
         .keys_only = values[KEYS].given,
+        .is_key_list = values[KEYS].given && isatty(STDOUT_FILENO) != 1,
         .start = varve_slice_str(values[START].given ? values[START].text : ""),
         .end = varve_slice_str(values[END].given ? values[END].text : ""),
     };
@@ -756,7 +780,7 @@ static int run_dump(char **operands, const struct flag_value *values)
     buf_deinit(&dump.line);
     if (status != VARVE_OK && ferror(stdout) == 0) /* main reports a failure of stdout */
         return tool_fail("cannot continue the dump", status, &error);
-    if (dump.status != VARVE_OK) /* the output is incomplete */
+    if (dump.status != VARVE_OK || dump.has_omitted) /* the output is incomplete */
         return TOOL_CANNOT;
     return dump.problems > 0 ? TOOL_DAMAGED : TOOL_OK;
 }

@@ -174,11 +174,9 @@ static enum varve_status print_new_backup(const struct cli *cli, const struct ba
                                      "files", tree_uint(info->files), "bytes",
                                      tree_uint(info->bytes)));
 
-    RETURN_UNLESS_OK(output_format("revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes, %s",
-                                   info->revision, info->files, info->bytes,
-                                   cli->store->client != NULL ? "on the server in " : "in "));
-    RETURN_UNLESS_OK(output_key(varve_slice_str(path)));
-    return output_text("\n");
+    return output_format("revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes, %s%s\n",
+                         info->revision, info->files, info->bytes,
+                         cli->store->client != NULL ? "on the server in " : "in ", path);
 }
 
 /* Prints what the server's response to a new backup has to say: that the backup holds only one
