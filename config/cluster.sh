@@ -174,7 +174,7 @@ fi
 [ "$groups" -eq 1 ] || cat <<END
 The store is ready; Ctrl-C stops it. The console shows its groups: http://127.0.0.1:7073/ui
 In another terminal, write keys that land in different groups:
-  export VARVE_URL=http://127.0.0.1:7071,http://127.0.0.1:7072 PATH='${varved%/*}':\$PATH
+  export VARVE_URL=http://127.0.0.1:7071,http://127.0.0.1:7072 PATH=$(shell_quote "${varved%/*}"):\$PATH
   for key in apple banana cherry date; do varve put \$key ripe; done
   varve ls
   varve cluster status
@@ -185,6 +185,7 @@ Move slots while they are used, and then even the shares out again:
   varve cluster move 0-999 --to b
   varve cluster rebalance
 END
+etcd_dir=$(dirname "$(command -v etcd)")
 [ "$groups" -gt 1 ] || cat <<END
 The cluster is ready; Ctrl-C stops it. The console shows its nodes: http://127.0.0.1:7073/ui
 In another terminal, write on one node and read on another:
@@ -195,9 +196,9 @@ Kill a node, as if its machine were lost. The others continue:
   curl -X PUT http://127.0.0.1:7072/raw/hello -d again
   curl http://127.0.0.1:7073/raw/hello
 After 10 seconds they call it silent:
-  '$varve' --url http://127.0.0.1:7073 cluster status
+  $(shell_quote "$varve") --url http://127.0.0.1:7073 cluster status
 Start the node again, and it catches up:
-  PATH='$(dirname "$(command -v etcd)")' '$varved' --config '$PWD/a.conf'
+  PATH=$(shell_quote "$etcd_dir") $(shell_quote "$varved") --config $(shell_quote "$PWD/a.conf")
 END
 wait
 fail "all processes have exited; their logs are in $PWD"

@@ -10,6 +10,14 @@ if [ "$(uname -s)" != Linux ]; then
     exit 1
 fi
 
+# shell_quote TEXT: prints it as a single word, for a command that people are told to paste.
+shell_quote() {
+    case $1 in
+    '' | *[!A-Za-z0-9+,./:@_-]*) printf "'%s'\n" "$(printf '%s\n' "$1" | sed "s/'/'\"'\"'/g")" ;;
+    *) printf '%s\n' "$1" ;;
+    esac
+}
+
 # with_build_lock FUNCTION: runs it while no other command installs, configures or compiles here.
 # The lock is on the folder itself, so that users who share it need no file that all of them can
 # open. Child processes inherit it, so a compiler that outlives a killed command still keeps the

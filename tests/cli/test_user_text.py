@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import re
 import subprocess
 
 import pytest
@@ -14,6 +15,7 @@ from programs import TIMEOUT_S
 pytestmark = pytest.mark.quick
 
 LINE_BREAKS = [character.encode() for character in "\n\r\v\f\x1c\x1d\x1e\x85\u2028\u2029"]
+ODD_NAMES = ["shop; touch ran; old", "it's $(touch ran) `touch ran`", 'a "b" *', "-caf\u00e9", "~"]
 
 
 class Case(FolderCase):
@@ -115,3 +117,55 @@ class Listings(Case):
         self.put_keys(b"k")
 
         self.assertEqual(self.varve("backup", "create", "./a\nb").count(b"\n"), 1)
+
+
+class Advice(Case):
+    def advice(self, *args, after):
+        """Returns the end of the message with which varve rejects the arguments."""
+        message = self.varve_stderr(*args, code=VarveExit.USAGE)
+        return re.search(re.escape(after) + "(.*)", message)[1]
+
+    def test_advice_to_import_a_store_works_as_pasted(self):
+        for name in ODD_NAMES:
+            self.varve("put", "k", name.strip("-"), url="./" + name)
+
+            self.paste(self.advice("import", "--", name, after="run: "))
+
+            self.assertEqual(self.varve_text("get", "k"), name.strip("-"))
+        self.assertNotIn("ran", os.listdir(self.dir))
+
+    def test_advice_to_import_a_backup_works_as_pasted(self):
+        name = ODD_NAMES[0]
+        self.varve("put", "k", "v", url="./source")
+        self.varve("backup", "create", name, url="./source")
+
+        self.paste(self.advice("import", name, after="run: "))
+
+        self.assertEqual(self.varve("get", "k"), b"v")
+
+    def test_advice_to_export_to_a_file_works_as_pasted(self):
+        self.put_keys(b"k")
+        name = "my keys; touch ran.json"
+
+        self.paste(self.advice("export", name, after="use: "))
+
+        self.assertEqual(sorted(os.listdir(self.dir)), ["data", name])
+
+    def test_advice_for_an_at_sign_works_as_pasted(self):
+        name = ODD_NAMES[1]
+        pathlib.Path(self.dir, name).write_text("content")
+
+        advice = self.advice("put", "k", "@" + name, after="use ")
+        option, command = advice.split("; to store this text, use: ")
+
+        self.assertEqual(self.paste(f"varve put k {option} && varve get k"), b"content")
+        self.assertEqual(self.paste(f"varve {command} && varve get KEY").decode(), "@" + name)
+
+    def test_advice_omits_path_that_the_message_would_alter(self):
+        """Messages escape some characters and truncate long text, which would give another path."""
+        for name in "a\\b", "a\nb", "a\x1bb", "'" * 100:
+            self.varve("put", "k", "v", url="./" + name)
+
+            advice = self.advice("import", name, after="run: ")
+
+            self.assertEqual(advice, "varve --url DIR export | varve import")

@@ -244,6 +244,17 @@ def test_the_commands_work_with_a_search_path_for_cd(project):
         project.run(script, CDPATH=".")
 
 
+@pytest.mark.parametrize("text", ["/plain/path", "it's $HOME; `id` *", "a\\b\nc", "[::1]:7070", ""])
+def test_quoted_text_is_pasted_as_one_word(text):
+    script = '. "$top/config/packaging/shared_build.sh"; eval "printf %s. $(shell_quote "$1")"'
+
+    output = subprocess.check_output(
+        ["sh", "-c", script, "sh", text], env={**os.environ, "top": TOP}
+    )
+
+    assert output.decode() == text + "."
+
+
 def test_the_quickstart_follows_each_change_of_its_flags(project):
     project.run(TESTS)
 

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/text/shell_quote.h"
 #include "client/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
@@ -111,9 +112,10 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     /* The operand is a prefix. If nothing matches, the user may have meant it as the output file,
      * and must not believe that `varve export keys.json` has saved anything. */
     if (status == VARVE_OK && count > 0 && export.count + end.damaged == 0) {
+        char word[SHELL_WORD_BYTES];
         if (!GIVEN(cli, key64) && looks_like_a_file(operands[0]))
             return cli_fail(CLI_USAGE, "no key begins with %s; for a file, use: varve export > %s",
-                            operands[0], operands[0]);
+                            operands[0], shell_quote(operands[0], "FILE", word));
         cli_note("the export is empty: no key begins with this prefix");
     }
 

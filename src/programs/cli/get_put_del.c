@@ -9,6 +9,7 @@
 
 #include "base/buf.h"
 #include "base/text/log_escape.h"
+#include "base/text/shell_quote.h"
 #include "client/item_json.h"
 #include "client/server_clock.h"
 #include "programs/cli/command.h"
@@ -197,10 +198,12 @@ static enum cli_exit put_operand(struct cli *cli, struct varve_slice key, const 
     if (!cli->has_double_dash && strcmp(value, "-") == 0)
         return cli_fail(CLI_USAGE, "to store standard input, leave out the -; "
                                    "to store a dash, use: put KEY -- -");
+
+    char file_word[SHELL_WORD_BYTES], value_word[SHELL_WORD_BYTES];
     if (!cli->has_double_dash && value[0] == '@' && access(value + 1, F_OK) == 0)
-        return cli_fail(CLI_USAGE,
-                        "to store the file, use --file %s; to store this text, use: put KEY -- %s",
-                        value + 1, value);
+        return cli_fail(
+            CLI_USAGE, "to store the file, use --file %s; to store this text, use: put KEY -- %s",
+            shell_quote(value + 1, "FILE", file_word), shell_quote(value, "VALUE", value_word));
     return write_value(cli, key, varve_slice_str(value));
 }
 

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/text/shell_quote.h"
 #include "cluster/etcd/grpc.h"
 #include "programs/common/systemd_unit_query.h"
 #include "service/config/tls.h"
@@ -78,10 +79,11 @@ enum varve_status address_check_served(const struct local_service *service, cons
 
     /* If the operator's `listen` stays in force, its port must be the one that others are told. */
     const struct service_config *config = &service->config;
+    char word[SHELL_WORD_BYTES];
     if (service->has_unit && local_service_keeps_listen(service, is_node) &&
         config->listen_port != own->port)
         return error_set(ret_error, VARVE_INVALID,
                          "the setting listen is %s; change its port, or give --address %s:%u",
-                         config->listen, own->name, config->listen_port);
+                         config->listen, shell_quote(own->name, "HOST", word), config->listen_port);
     return check_certificate(config->tls_cert_file, own->name, ret_error);
 }

@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "base/text/shell_quote.h"
 #include "cluster/transfer/peer_checkpoints.h"
 #include "engine/replica/api.h"
 #include "format/filename.h"
@@ -288,19 +289,21 @@ static enum varve_status check_may_init(struct setup_job *job)
 /* Tells the operator how the other machines join the new cluster. */
 static void print_next_steps(const struct setup_job *job)
 {
+    char word[SHELL_WORD_BYTES];
     const struct host *own = &job->settings.own;
+    const char *host = shell_quote(own->name, "HOST", word); /* IPv6 has brackets */
     if (!job->service.has_unit) {
         print_line(
             stdout,
             "Start varved, which then creates the cluster. On each other machine, stop varved, "
             "run `varve-tool cluster join %s:%u`, and start it again.",
-            own->name, own->port);
+            host, own->port);
         return;
     }
 
     print_line(stdout, "The node %s of the cluster %s is ready. On each other machine, run:",
                job->settings.name, job->settings.cluster);
-    printf("\n    sudo varve-tool cluster join %s:%u\n\n", own->name, own->port);
+    printf("\n    sudo varve-tool cluster join %s:%u\n\n", host, own->port);
 
     struct buf text = {0};
     if (job->has_new_secret && secret_append_text(&job->settings.secret, &text) == VARVE_OK)

@@ -306,6 +306,15 @@ class Flags(unittest.TestCase):
             "%s belongs to user 0, but varved runs as user %d" % (data, NOBODY), result.stderr
         )
 
+    def test_advice_to_change_the_owner_quotes_the_path(self):
+        data = self.dir + "/it's my data"
+        os.mkdir(data, 0o700)
+
+        result = self.run_as_nobody("--data-dir", data, "--listen", "127.0.0.1:%d" % free_port())
+
+        command = re.search("run as root: (.*)", result.stderr)[1]
+        self.assertEqual(shlex.split(command), ["chown", "-R", str(NOBODY), data])
+
     def test_the_error_for_a_folder_in_which_no_store_can_be_created_names_the_user(self):
         """Such as a volume of root in a container. It may not even be readable."""
         volume = self.dir + "/volume"

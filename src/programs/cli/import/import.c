@@ -8,6 +8,7 @@
 #include <sys/stat.h>
 
 #include "base/minmax.h"
+#include "base/text/shell_quote.h"
 #include "client/item_json.h"
 #include "format/backup_list.h"
 #include "format/filename.h"
@@ -332,16 +333,17 @@ static enum varve_status refuse_store(struct import_pass *pass, const FTSENT *en
             slice_begins(varve_slice_str(entry->fts_name), varve_slice_str(OBJECT_MARK_PREFIX));
     }
 
+    char word[SHELL_WORD_BYTES];
+    const char *dir = shell_quote(pass->name, "DIR", word);
     if (is_bucket || (has_manifest && has_backup_list))
         return input_fail(&pass->input,
                           "this is a backup; to import its keys, run: varve-tool restore %s "
                           "./restored && varve --url ./restored export | varve import",
-                          pass->name);
+                          dir);
     if (has_manifest && has_current)
         return input_fail(
             &pass->input,
-            "this is a store; to import its keys, run: varve --url %s export | varve import",
-            pass->name);
+            "this is a store; to import its keys, run: varve --url %s export | varve import", dir);
     return VARVE_OK;
 }
 
