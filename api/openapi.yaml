@@ -556,8 +556,9 @@ paths:
       operationId: putRaw
       summary: Write a raw value
       description: |
-        Stores the body as the value, regardless of `Content-Type`. Otherwise it works like `PUT
-        /kv/{key}`. Without `ttl` or `ttl_ms`, the setting `cache` decides when the key expires.
+        Stores the body as the value. Any `Content-Type` is accepted except `multipart/form-data`,
+        which gets a 415. Otherwise it works like `PUT /kv/{key}`, so an unknown query parameter
+        gets a 400. Without `ttl` or `ttl_ms`, the setting `cache` decides when the key expires.
 
         This path also has the methods `LOCK` and `UNLOCK`, which OpenAPI cannot describe. They need
         the scopes `read` and `write`. They act on the key's lock, which is the key with `.lock`
@@ -568,7 +569,8 @@ paths:
         | `LOCK` | There was no lock, and the body is now the lock's value. `ttl` works as for PUT. | 423, with the lock's value |
         | `UNLOCK` | The lock is deleted, because the body is empty or has the same JSON member `ID`. It also succeeds if there was no lock. | 409, with the lock's value |
       parameters: &putRawParameters
-        - name: ID
+        - &lockId
+          name: ID
           in: query
           description: |
             Write only if the key is locked, and the lock's JSON member `ID` has this value.
@@ -618,6 +620,7 @@ paths:
       summary: Delete a raw value
       description: Like `DELETE /kv/{key}`, but the status of a success is 200.
       parameters:
+        - *lockId
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -632,6 +635,7 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/LockNotHeld'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}

@@ -186,8 +186,8 @@ class Generator:
             for text in ODD_TEXTS:
                 if not self.is_valid(schema, value_of_text(schema, text)):
                     yield self.with_parameter(operation, parameter, text)
-        if operation.path.startswith("/raw/"):  # it ignores unknown parameters
-            return
+        if operation.path.startswith("/raw/") and operation.method in ("GET", "HEAD"):
+            return  # it ignores unknown parameters
         plain = self.plain(operation)
         yield plain._replace(what="unknown parameter", query=plain.query + [("colour", "1")])
         yield plain._replace(

@@ -20,11 +20,15 @@ pytestmark = [pytest.mark.integration, pytest.mark.gate]
 # Advice may follow the list, after a semicolon.
 REFUSAL = re.compile(r'the query parameter "\w+" is unknown; allowed: ([^;]*)')
 DETAIL_BYTES_MAX = 255  # a longer detail is truncated, and may have lost a part of the list
-UNKNOWN = "cas"  # /raw/ ignores most unknown parameters, but refuses this one of Consul
+UNKNOWN = "cas"  # a read under /raw/ ignores most unknown parameters, but not this one of Consul
 
 
 def query_names(operation):
     return {parameter["name"] for parameter in operation.parameters if parameter["in"] == "query"}
+
+
+def is_raw_read(operation) -> bool:
+    return operation.path.startswith("/raw/") and operation.method in ("GET", "HEAD")
 
 
 def names_taken_early():
@@ -64,7 +68,7 @@ class Parameters(unittest.TestCase):
         self.assertRegex(detail, REFUSAL, operation.id)
         self.assertLess(len(detail), DETAIL_BYTES_MAX, detail)
         names = set(REFUSAL.search(detail)[1].split(", ")) - {"none"}
-        if operation.path.startswith("/raw/"):  # it ignores all that it does not list
+        if is_raw_read(operation):  # it ignores all that it does not list
             return names
         return names | {
             name
@@ -74,13 +78,12 @@ class Parameters(unittest.TestCase):
         }
 
     def documented(self, operation):
-        if not operation.path.startswith("/raw/"):
+        if not is_raw_read(operation):
             return query_names(operation)
-        # Here one list serves all methods. It includes the token, which OpenAPI has as a security
-        # scheme instead of a parameter.
+        # This list includes the token, which OpenAPI has as a security scheme, not as a parameter.
         schemes = self.api.document["components"]["securitySchemes"].values()
         return {scheme["name"] for scheme in schemes if scheme.get("in") == "query"}.union(
-            *(query_names(one) for one in self.api.operations() if one.path == operation.path)
+            query_names(operation)
         )
 
     def test_openapi_has_each_query_parameter_that_the_server_accepts(self):

@@ -258,6 +258,17 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
                        (const char *)type.data, hints[other]);
 }
 
+enum varve_status content_type_reject_form(const struct fields *fields, struct problem *ret_problem)
+{
+    const struct header *field = fields_find(fields, FIELD_CONTENT_TYPE);
+    struct varve_slice rest = field != NULL ? field->value : (struct varve_slice){0}, type = {0};
+    if (!slice_take_part(&rest, ';', &type) || !slice_is_any_case(type, "multipart/form-data"))
+        return VARVE_OK;
+    return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,
+                       "\"multipart/form-data\" is not supported; send the value itself as the "
+                       "body, as with curl -T FILE");
+}
+
 static bool is_printable(struct varve_slice s)
 {
     for (size_t i = 0; i < s.size; i++) {

@@ -58,6 +58,10 @@ MUST_CHECK enum varve_status content_type_choose(const struct fields *fields,
                                                  enum representation *ret_representation,
                                                  struct problem *ret_problem);
 
+/* Rejects a multipart/form-data body with 415, because its envelope would become the value. */
+MUST_CHECK enum varve_status content_type_reject_form(const struct fields *fields,
+                                                      struct problem *ret_problem);
+
 struct request_id {
     char text[LIMIT_REQUEST_ID_BYTES + 1];
     size_t size;

@@ -193,23 +193,24 @@ static enum varve_status parse_path_key(struct target *target, enum request_meth
 static enum varve_status parse_params(struct query *query, struct varve_slice raw,
                                       const char *const *only, struct problem *ret_problem);
 
-#define RAW_PARAMS "ttl", "ttl_ms", "sync", "wait", "consistency", "ID", "group", TARGET_TOKEN_PARAM
+#define RAW_READ_PARAMS "wait", "consistency", "group", TARGET_TOKEN_PARAM
 
-/* Parses /raw/<key> and its query. Unknown parameters are ignored here, because the programs that
- * use this path add parameters of their own, in any number and form. But those of Consul and S3
- * that change what a request does are refused: a condition must not be dropped, and a request about
- * a key's tags must not overwrite its value. */
+/* Parses /raw/<key> and its query. The route of a write checks all parameters, because an unknown
+ * one may be a condition. A read ignores unknown ones, since programs such as git add their own.
+ * But it rejects those of Consul and S3 that ask for something other than the current value. */
 static enum varve_status parse_raw(struct target *target, enum request_method method,
                                    struct varve_slice query, struct problem *ret_problem)
 {
-    static const char *const own[] = {RAW_PARAMS, NULL};
-    static const char *const noticed[] = {RAW_PARAMS, "cas",      "acquire", "release",
-                                          "recurse",  "acl",      "tagging", "versionId",
-                                          "uploads",  "uploadId", NULL};
+    static const char *const own[] = {RAW_READ_PARAMS, NULL};
+    static const char *const noticed[] = {RAW_READ_PARAMS, "cas",      "acquire", "release",
+                                          "recurse",       "acl",      "tagging", "versionId",
+                                          "uploads",       "uploadId", NULL};
     target->kind = TARGET_RAW;
     RETURN_UNLESS_OK(decode_key(target, "/raw/", ret_problem));
     if (method == METHOD_OTHER)
         return target_refuse_method(ret_problem, allow_raw);
+    if (method != METHOD_GET && method != METHOD_HEAD)
+        return query_parse(&target->query, query, ret_problem);
     RETURN_UNLESS_OK(parse_params(&target->query, query, noticed, ret_problem));
     return target_check_params(target, own, ret_problem);
 }
@@ -397,19 +398,21 @@ static const char *hint_for_unknown(const struct target *target, struct varve_sl
     static const char *const of_many_keys[] = {
         "recurse", "recursive", "keys",  "list", "list-type", "separator", "delimiter", "range_end",
         "prefix",  "prefix64",  "start", "end",  "after",     "limit",     "keys_only", NULL};
+    static const char *const of_conditions[] = {"cas", "if_absent", "if_revision", NULL};
     static const char *const of_body[] = {"encoding", "ttl", "ttl_ms", NULL};
     if (target->kind == TARGET_BATCH && is_among(name, of_body))
         return "; in a batch, it is a member of each operation";
     if (target->kind != TARGET_KEY && target->kind != TARGET_RAW)
         return "";
 
-    if (slice_is(name, "cas"))
+    if (is_among(name, of_conditions))
         return "; for a condition, send If-Match or If-None-Match";
     if (is_among(name, of_many_keys))
         return hint_for_many_keys(target->method);
-    if (target->method == METHOD_PUT && slice_is(name, "encoding")) /* as a GET takes it */
+    const bool is_kv_put = target->kind == TARGET_KEY && target->method == METHOD_PUT;
+    if (is_kv_put && slice_is(name, "encoding")) /* as a GET takes it */
         return "; under /kv/, put it in the body: {\"value\":\"text\",\"encoding\":\"utf8\"}";
-    if (target->method == METHOD_PUT && slice_is(name, "raw"))
+    if (is_kv_put && slice_is(name, "raw"))
         return "; PUT /raw/KEY takes a plain value";
     return "";
 }

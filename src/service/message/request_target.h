@@ -90,7 +90,7 @@ enum request_method request_method_parse(const char *text);
 enum target_kind {
     TARGET_OTHER, /* neither under /kv nor /raw/; see `path` */
     TARGET_KEY,
-    TARGET_RAW,   /* /raw/<key>; `query` has only the parameters that mean something there */
+    TARGET_RAW,   /* /raw/<key>; the `query` of a read has only the parameters that it knows */
     TARGET_RANGE, /* GET|HEAD /kv/range, or DELETE /kv with bounds */
     TARGET_BATCH, /* POST /kv/batch */
 };

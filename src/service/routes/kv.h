@@ -12,10 +12,14 @@
 enum varve_status kv_prepare_put(struct exchange *exchange);
 /* Runs kv_put, commits, and responds. */
 enum exchange_outcome kv_handle_put(struct exchange *exchange);
+/* Runs kv_delete, commits, and responds. */
+enum exchange_outcome kv_handle_delete(struct exchange *exchange);
 
 /* Adds the put of the request's value to the transaction, and seals that for the commit. The value
  * is the body, or is decoded from it if that is JSON. On failure the problem is set. */
 enum varve_status kv_put(struct exchange *exchange);
+/* Like kv_put, but deletes the request's key. */
+enum varve_status kv_delete(struct exchange *exchange);
 
 /* Adds the request's conditions to a write that returned `status`, and seals the transaction. On
  * failure the problem is set. */

@@ -111,15 +111,15 @@ static bool is_holder(const struct lock_request *lock, struct varve_slice id)
     return id.size > 0 && varve_slice_compare(id, buf_slice(&lock->holder)) == 0;
 }
 
-/* Puts the key if the parameter "ID" names the holder of its lock. */
-static enum varve_status put_as_holder(struct exchange *exchange)
+/* Puts or deletes the key if the parameter "ID" names the holder of its lock. */
+static enum varve_status write_as_holder(struct exchange *exchange)
 {
     struct lock_request *lock = exchange->state;
     RETURN_UNLESS_OK(read_lock(exchange, lock));
     if (!is_holder(lock, query_find(&exchange->target.query, "ID")->value))
         return problem_set(&exchange->problem, PROBLEM_LOCK_NOT_HELD,
                            "the key is not locked with this ID; nothing was written");
-    return kv_put(exchange);
+    return exchange->method == METHOD_DELETE ? kv_delete(exchange) : kv_put(exchange);
 }
 
 /* Puts the body as the lock's value. Succeeds without a write if the lock is held already. */
@@ -158,12 +158,12 @@ static enum exchange_outcome finish_lock_request(struct exchange *exchange,
     if (status == VARVE_CONFLICT && transaction_has_read(&exchange->transaction) &&
         !transaction_condition_held(&exchange->transaction, 0, &revision)) /* the lock's is first */
         return exchange_after_conflict(exchange);
-    if (exchange->method == METHOD_UNLOCK)
+    if (exchange->method == METHOD_UNLOCK || exchange->method == METHOD_DELETE)
         return kv_finish_delete(exchange, status);
     return kv_finish_put(exchange, status);
 }
 
-/* Commits what a LOCK, an UNLOCK or a PUT with "ID" has written, after its task has returned
+/* Commits what a LOCK, an UNLOCK or a write with "ID" has written, after its task has returned
  * `status`. If it has written nothing, responds with the reason. */
 static enum exchange_outcome commit_lock_request(struct exchange *exchange,
                                                  enum varve_status status)
@@ -190,17 +190,21 @@ static enum varve_status prepare_lock(struct exchange *exchange)
 {
     /* The response may show the lock's value, so the token must also be allowed to read. */
     RETURN_UNLESS_OK(access_require(&exchange->access, TOKEN_READ, &exchange->problem));
-    return kv_prepare_put(exchange);
+    RETURN_UNLESS_OK(kv_prepare_put(exchange));
+
+    /* This comes last, so that a key outside the token's prefix gets a 403, even with an "ID". */
+    static const char *const params[] = {"sync", "ttl", "ttl_ms", NULL};
+    return target_check_params(&exchange->target, params, &exchange->problem);
 }
 
-/* Handles a LOCK, an UNLOCK, or a PUT with the parameter "ID", on a worker. */
+/* Handles a LOCK, an UNLOCK, or a write with the parameter "ID", on a worker. */
 static enum exchange_outcome handle_lock_request(struct exchange *exchange)
 {
     const enum varve_status status = new_lock_state(exchange);
     if (status != VARVE_OK)
         return exchange_refuse_or_proxy(exchange, status);
 
-    exchange_task_fn *task = put_as_holder;
+    exchange_task_fn *task = write_as_holder;
     if (exchange->method == METHOD_LOCK)
         task = take_lock;
     else if (exchange->method == METHOD_UNLOCK)
@@ -208,21 +212,33 @@ static enum exchange_outcome handle_lock_request(struct exchange *exchange)
     return exchange_work(exchange, THREAD_JOB_HIGH, task, commit_lock_request);
 }
 
-static enum exchange_outcome handle_raw_put(struct exchange *exchange)
+static enum exchange_outcome handle_raw_write(struct exchange *exchange)
 {
     if (query_find(&exchange->target.query, "ID") != NULL)
         return handle_lock_request(exchange);
-    return kv_handle_put(exchange);
+    return exchange->method == METHOD_DELETE ? kv_handle_delete(exchange) : kv_handle_put(exchange);
 }
 
+static const char *const put_params[] = {"sync", "ttl", "ttl_ms", "ID", NULL};
 const struct route raw_put_route = {
     .meter = METER_RAW,
     .scopes = TOKEN_WRITE,
     .needs_store = true,
     .takes_body = true,
     .needs_body = true,
+    .params = put_params,
     .prepare = kv_prepare_put,
-    .handle = handle_raw_put,
+    .handle = handle_raw_write,
+};
+
+static const char *const delete_params[] = {"sync", "ID", NULL};
+const struct route raw_delete_route = {
+    .meter = METER_RAW,
+    .scopes = TOKEN_WRITE,
+    .needs_store = true,
+    .params = delete_params,
+    .prepare = exchange_read_sync,
+    .handle = handle_raw_write,
 };
 
 const struct route raw_lock_route = {

@@ -93,15 +93,59 @@ class Values(RawCase):
         for path in ("", "?key=a", "k" * (KEY_BYTES_MAX + 1), "%zz"):
             self.assert_rejected("GET", "/raw/" + path, 400, code="invalid_key")
 
-    def test_unknown_parameters_are_ignored_but_its_own_still_count(self):
+    def test_read_ignores_unknown_parameters(self):
         """Programs that were not written for varve add parameters of their own."""
         unknown = "?a=1&a=2&%zz&raw=no&encoding=x&key=b&"
         unknown += "&".join("p%d" % i for i in range(40))  # more than any other route takes
 
-        self.send("PUT", b"v", unknown + "&ttl=1000", expect=200)
+        self.send("PUT", b"v", expect=200)
 
         self.assertEqual(self.send("GET", query=unknown, expect=200).body, b"v")
-        self.assertIn("expires_at", self.get_item("k"))
+        self.send("HEAD", query=unknown, expect=200)
+        self.send("GET", query=unknown + "&consistency=maybe", expect=400)
+
+    def test_write_rejects_unknown_parameters(self):
+        self.send("PUT", b"old", expect=200)
+
+        for method in "PUT", "POST", "DELETE", "LOCK", "UNLOCK":
+            body = None if method == "DELETE" else b"new"
+            for query in (
+                "if_absent=true",
+                "if_revision=999",
+                "dry_run=true",
+                "sync=true&TTL=60",
+                "%zz",
+                "wait=1",  # only reads take these two
+                "consistency=stale",
+                "rest-of-the-key",  # after a "?" that the client has not escaped
+            ):
+                with self.subTest(method=method, query=query):
+                    target = self.path + "?" + query
+                    self.assert_rejected(method, target, 400, body, code="invalid_parameter")
+
+        self.assertEqual((self.get(self.key("k")), self.get(self.key("k.lock"))), (b"old", None))
+
+    def test_write_rejects_parameters_of_other_writes(self):
+        """An UNLOCK doesn't check that ID, and breaks any lock if it has no body."""
+        self.send("PUT", b"old", expect=200)
+        self.send("LOCK", lock_info("theirs"), expect=200)
+
+        self.send("DELETE", query="?ttl=60", expect=400)
+        self.send("UNLOCK", b"", "?ID=mine", expect=400)
+
+        self.assertEqual(self.get(self.key("k")), b"old")
+        self.assertEqual(self.get(self.key("k.lock")), lock_info("theirs"))
+
+    def test_write_rejects_multipart_form(self):
+        form = b'--x\r\nContent-Disposition: form-data; name="f"\r\n\r\nnew\r\n--x--\r\n'
+        self.send("PUT", b"old", expect=200)
+
+        for method in "PUT", "POST", "LOCK":
+            for kind in "multipart/form-data; boundary=x", "Multipart/Form-Data ;boundary=x":
+                answer = self.send(method, form, Content_Type=kind, expect=415)
+                self.assertIn("curl -T", answer.json()["detail"])
+
+        self.assertEqual((self.get(self.key("k")), self.get(self.key("k.lock"))), (b"old", None))
 
     def test_a_mistake_in_one_of_its_own_parameters_is_refused(self):
         for query in ("?ttl=0", "?ttl=1&ttl=1", "?ttl=1&ttl_ms=1", "?sync=maybe"):
@@ -113,6 +157,7 @@ class Values(RawCase):
         for query in "?cas=0", "?acquire=session", "?recurse", "?acl", "?tagging", "?versionId=3":
             self.assert_rejected("PUT", self.path + query, 400, b"new", code="invalid_parameter")
             self.assert_rejected("DELETE", self.path + query, 400, code="invalid_parameter")
+            self.assert_rejected("GET", self.path + query, 400, code="invalid_parameter")
 
         self.assertEqual(self.get(self.key("k")), b"old")
 
@@ -302,6 +347,19 @@ class Locks(RawCase):
 
         self.assertEqual(self.get(self.key("k")), b"state")
         self.assertIsNone(self.get(self.key("k.lock")))
+
+    def test_delete_with_id_requires_that_lock(self) -> None:
+        self.send("PUT", b"state", expect=200)
+        self.send("DELETE", query="?ID=a", expect=409)  # there is no lock yet
+        self.send("LOCK", lock_info("a"), expect=200)
+
+        self.send("DELETE", query="?ID=b", expect=409)
+        self.send("DELETE", query="?ID=a", If_None_Match="*", expect=412)
+        self.assertEqual(self.get(self.key("k")), b"state")
+
+        self.send("DELETE", query="?ID=a", expect=200)
+        self.assertIsNone(self.get(self.key("k")))
+        self.assertEqual(self.get(self.key("k.lock")), lock_info("a"))
 
     def test_a_lock_without_an_id_matches_no_id_but_can_be_released_by_force(self):
         for lock in (b"", b"text", lock_info("")):
