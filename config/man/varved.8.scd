@@ -22,9 +22,9 @@ overrides the file. There is one exception: listen in the file overrides a VARVE
 # SIGNALS
 
 *SIGHUP*
-	Read the settings, the tokens and the certificate again. If any of them is invalid, nothing
-	changes. A changed token file or certificate also comes into use without this signal, within a
-	minute.
+	Read the settings, the tokens and the certificate again. If any of them is invalid, only the
+	token file takes effect, and an invalid token file can only revoke tokens. A changed token file
+	or certificate also comes into use without this signal, within a minute.
 
 *SIGTERM*, *SIGINT*
 	Finish the running requests, close the store, and exit.

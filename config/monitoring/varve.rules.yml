@@ -180,7 +180,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The {{ $labels.file }} of {{ $labels.instance }} cannot be used
-          description: The old tokens or the old certificate stay in use. The server log says why.
+          description: Only unchanged tokens work, or the old certificate stays. See the server log.
           runbook: monitoring.md#varvefileunusable
       # A token that never had more than a week left is meant to expire, and raises no alert.
       - alert: VarveTokenExpires

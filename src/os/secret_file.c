@@ -28,6 +28,13 @@ static enum varve_status system_error(const char *path, struct varve_error *ret_
                           path, "cannot be read: %s", strerror(errno));
 }
 
+/* Returns whether `error`, an errno of open, lasts until somebody changes the path or its mode. */
+static bool is_permanent(int error)
+{
+    return error == ENOENT || error == ENOTDIR || error == ELOOP || error == ENXIO ||
+           error == EACCES || error == EPERM;
+}
+
 /* Checks that the open file is a regular one, satisfies `rule`, and has at most `bytes_max`. */
 static enum varve_status check_file(int fd, const char *path, enum secret_file_rule rule,
                                     size_t bytes_max, struct varve_error *ret_error)
@@ -85,6 +92,8 @@ enum varve_status secret_file_read(const char *path, enum secret_file_rule rule,
                                    struct buf *out, struct varve_error *ret_error)
 {
     int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY);
+    if (fd < 0 && rule == SECRET_FILE_OR_EMPTY && is_permanent(errno))
+        return VARVE_OK;
     if (fd < 0)
         return system_error(path, ret_error);
     enum varve_status status = check_file(fd, path, rule, bytes_max, ret_error);

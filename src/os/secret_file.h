@@ -14,6 +14,9 @@ enum secret_file_rule {
      * write. */
     SECRET_FILE_PRIVATE,
     SECRET_FILE_ANY,
+    /* Like SECRET_FILE_ANY, but a file that is missing, or that this process may not open, counts
+     * as empty. Errors that may be transient are still reported. */
+    SECRET_FILE_OR_EMPTY,
 };
 
 /* Appends the whole file to `out`. VARVE_INVALID if it is not a regular file, violates `rule` or is

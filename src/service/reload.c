@@ -14,12 +14,13 @@
 #define READINGS_APART_MS 3000u /* at least; a program that writes a file has finished by then */
 
 /* Counts and logs a reload that has failed. `what` begins the line. */
-static void report_failure(struct service *service, const char *what,
+static void report_failure(struct service *service, const char *what, bool has_changed_tokens,
                            const struct varve_error *error)
 {
     atomic_fetch_add_explicit(&service->reloads_failed, 1, memory_order_relaxed);
-    logger_print(service->logger, VARVE_LOG_ERROR, "%s, and nothing was changed: %s%s%s", what,
-                 error->path, error->path[0] != '\0' ? ": " : "", error->text);
+    logger_print(service->logger, VARVE_LOG_ERROR, "%s, and %s changed: %s%s%s", what,
+                 has_changed_tokens ? "only tokens were" : "nothing was", error->path,
+                 error->path[0] != '\0' ? ": " : "", error->text);
 }
 
 static void report_change(void *context, const struct config_change *change)
@@ -147,16 +148,77 @@ static void warn_if_certificate_is_stale(const struct logger *logger,
                      "reload: the certificate needs a restart to get the new server_names");
 }
 
-/* Makes `settings` the current ones, and counts the reload. Takes ownership of the reference, also
- * if it fails with VARVE_NO_MEMORY. */
+/* Makes `settings` the current ones. Takes ownership of the reference, also if it fails with
+ * VARVE_NO_MEMORY. */
 static enum varve_status publish(struct service *service, struct settings *settings,
                                  struct varve_error *ret_error)
 {
     RETURN_UNLESS_OK(managed_tokens_set_settings(service, settings, ret_error));
     if (service->cluster != NULL)
         cluster_set_settings(service->cluster, settings_to_compare(service->loaded));
-    atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
     return VARVE_OK;
+}
+
+/* One reading of the token file or the certificate. */
+struct loaded_file {
+    enum settings_file file;
+    enum varve_status status; /* whether the file is usable */
+    struct varve_error error;
+    struct settings *settings; /* owned: what follows from the file; NULL if nothing does */
+};
+
+/* Reads `file` again. A token file that is unusable can still withdraw tokens. */
+static struct loaded_file read_file(struct service *service, enum settings_file file)
+{
+    struct loaded_file reading = {.file = file};
+    reading.status = settings_load_file(service->loaded, file, &reading.settings, &reading.error);
+    if (reading.status != VARVE_OK && file == SETTINGS_TOKEN_FILE)
+        reading.settings = settings_withdraw_tokens(service->loaded);
+    return reading;
+}
+
+static uint64_t hash_of_file(const struct settings *settings, enum settings_file file)
+{
+    return file == SETTINGS_TOKEN_FILE ? token_list_file_hash(settings->tokens)
+                                       : tls_hash(settings->tls);
+}
+
+/* Puts a reading into use, unless it changes nothing. Returns whether it has changed the settings.
+ * If there is no memory for that, sets the reading's status and error. */
+static bool use_if_changed(struct service *service, struct loaded_file *reading)
+{
+    struct settings *fresh = reading->settings;
+    const enum settings_file file = reading->file;
+    if (fresh == NULL || hash_of_file(fresh, file) == hash_of_file(service->loaded, file))
+        return false;
+    if (publish(service, settings_ref(fresh), &reading->error) != VARVE_OK) {
+        reading->status = VARVE_NO_MEMORY;
+        return false;
+    }
+
+    if (reading->status != VARVE_OK) {
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "revoked the tokens that %s no longer grants", fresh->config.token_file);
+        return true;
+    }
+    atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
+    if (file == SETTINGS_TOKEN_FILE)
+        report_tokens(service->logger, fresh);
+    else
+        report_certificate(service->logger, fresh);
+    return true;
+}
+
+/* Applies the token file by itself, so that no mistake in a reload delays a revocation. Returns
+ * whether that has changed the tokens. */
+static bool reload_only_tokens(struct service *service)
+{
+    if (service->config->token_file[0] == '\0')
+        return false;
+    struct loaded_file reading = read_file(service, SETTINGS_TOKEN_FILE);
+    const bool has_changed = use_if_changed(service, &reading);
+    settings_unref(reading.settings);
+    return has_changed;
 }
 
 void reload_run(struct service *service, struct service_config *written,
@@ -170,10 +232,12 @@ void reload_run(struct service *service, struct service_config *written,
     if (status == VARVE_OK)
         status = publish(service, settings, &error);
     if (status != VARVE_OK) {
-        report_failure(service, "reload failed", &error);
+        const bool has_changed_tokens = reload_only_tokens(service);
+        report_failure(service, "reload failed", has_changed_tokens, &error);
         return;
     }
 
+    atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
     atomic_store_explicit(&logger->level, settings->config.log_level, memory_order_relaxed);
     warn_if_certificate_is_stale(logger, written, &settings->config);
     config_apply_reloadable(written, &fresh, report_change, logger);
@@ -185,52 +249,28 @@ void reload_run(struct service *service, struct service_config *written,
 
 /* Files that come into use by themselves */
 
-static uint64_t hash_of_file(const struct settings *settings, enum settings_file file)
-{
-    return file == SETTINGS_TOKEN_FILE ? token_list_file_hash(settings->tokens)
-                                       : tls_hash(settings->tls);
-}
-
-/* Puts `fresh` into use, in which `file` has been loaded again, unless that file is unchanged.
- * VARVE_NO_MEMORY. */
-static enum varve_status use_if_changed(struct service *service, struct settings *fresh,
-                                        enum settings_file file, struct varve_error *ret_error)
-{
-    if (hash_of_file(fresh, file) == hash_of_file(service->loaded, file))
-        return VARVE_OK;
-
-    RETURN_UNLESS_OK(publish(service, settings_ref(fresh), ret_error));
-    if (file == SETTINGS_TOKEN_FILE)
-        report_tokens(service->logger, fresh);
-    else
-        report_certificate(service->logger, fresh);
-    return VARVE_OK;
-}
-
 /* Reads `file`, and acts on the result if it is the same as that of the `last` reading. What comes
  * into use is this very reading, so a file that changes meanwhile does no harm. Each reading also
  * updates the file's gauge. */
 static void check_file(struct service *service, enum settings_file file, struct file_reading *last)
 {
-    struct settings *fresh = NULL;
-    struct varve_error error = {0};
-    enum varve_status status = settings_load_file(service->loaded, file, &fresh, &error);
-    const uint64_t hash =
-        status == VARVE_OK ? hash_of_file(fresh, file) : hash_slice(varve_slice_str(error.text));
-    atomic_store(&service->is_file_unusable[file], status != VARVE_OK);
+    struct loaded_file reading = read_file(service, file);
+    uint64_t hash = hash_slice(varve_slice_str(reading.error.text));
+    if (reading.settings != NULL)
+        hash ^= hash_of_file(reading.settings, file);
+    atomic_store(&service->is_file_unusable[file], reading.status != VARVE_OK);
 
     /* After one reading, the file may be half written, or a certificate may still lack its key. */
     if (hash != last->hash) {
         *last = (struct file_reading){.hash = hash};
-        settings_unref(fresh);
+        settings_unref(reading.settings);
         return;
     }
 
-    if (status == VARVE_OK)
-        status = use_if_changed(service, fresh, file, &error);
-    settings_unref(fresh);
-    if (status != VARVE_OK && !last->is_reported) {
-        report_failure(service, "a file cannot be used", &error);
+    const bool has_changed = use_if_changed(service, &reading);
+    settings_unref(reading.settings);
+    if (reading.status != VARVE_OK && !last->is_reported) {
+        report_failure(service, "a file cannot be used", has_changed, &reading.error);
         last->is_reported = true;
     }
 }

@@ -20,8 +20,9 @@ struct reload_sources {
 };
 
 /* Reads the configuration again from its original sources, together with the token file and the
- * certificate. If anything is wrong, that is logged and nothing changes. Otherwise the event loops
- * use the new settings from their next iteration on, and settings that need a restart are logged.
+ * certificate. If anything is wrong, that is logged and only the token file is applied. Otherwise
+ * the event loops use the new settings from their next iteration on, and settings that need a
+ * restart are logged.
  * `written` has the running settings before "auto" was resolved, and is updated.
  * Only the thread that sets the service's settings may call it. */
 void reload_run(struct service *service, struct service_config *written,
@@ -31,15 +32,15 @@ void reload_run(struct service *service, struct service_config *written,
 struct watched_files {
     uint64_t due_ms; /* of the next reading */
     struct file_reading {
-        uint64_t hash;    /* of the file's contents, or of the reason why it cannot be used */
+        uint64_t hash;    /* of what the file grants, and of any reason why it cannot be used */
         bool is_reported; /* that reason has been logged */
     } last[SETTINGS_FILES];
 };
 
 /* Reads the token file and the certificate, and puts each into use if it has changed and the last
- * two readings agree. A file that cannot be used changes nothing, is logged once, and has
- * service->is_file_unusable set for as long as that lasts. Reads neither the configuration nor the
- * secret. Call it every few seconds, on the thread of reload_run. */
+ * two readings agree. A file that cannot be used can only withdraw tokens. It is logged once, and
+ * has service->is_file_unusable set for as long as that lasts. Reads neither the configuration nor
+ * the secret. Call it every few seconds, on the thread of reload_run. */
 void reload_changed_files(struct service *service, struct watched_files *watch);
 
 /* Logs the settings of the configuration file that a flag or an environment variable overrides. */

@@ -130,6 +130,16 @@ enum varve_status settings_load_file(const struct settings *running, enum settin
     return VARVE_OK;
 }
 
+struct settings *settings_withdraw_tokens(const struct settings *running)
+{
+    struct settings *settings = copy_settings(running);
+    if (settings == NULL ||
+        token_list_withdraw(settings->tokens, running->config.token_file) == VARVE_OK)
+        return settings;
+    settings_unref(settings);
+    return NULL;
+}
+
 enum varve_status settings_add_managed(struct settings *base, struct varve_slice text,
                                        uint64_t generation, struct settings **ret_settings)
 {
@@ -161,6 +171,13 @@ enum varve_status settings_add_managed(struct settings *base, struct varve_slice
             token_list_remove(settings->tokens, expired);
         (void)token_list_add(settings->tokens, &token); /* the caller reports what is left out */
     }
+
+    /* Withdrawn tokens go last, so that they still shadow managed ones, which may grant more. */
+    for (size_t i = has_tokens ? token_list_count(settings->tokens) : 0; i > 0; i--) {
+        const struct token *token = token_list_at(settings->tokens, i - 1);
+        if (token->is_withdrawn)
+            token_list_remove(settings->tokens, token);
+    }
     *ret_settings = settings;
     return VARVE_OK;
 }
@@ -189,6 +206,9 @@ static uint32_t describe_token_file(const struct token_list *tokens, struct clus
             continue;
         out->file_tokens[out->file_token_count++] = token_fingerprint(token);
 
+        /* A withdrawn token keeps its fingerprint, because its line may come back. */
+        if (token->is_withdrawn)
+            continue;
         uint32_t crc = crc32c_extend(token->scopes, token->digest, sizeof token->digest);
         crc = crc32c_extend(crc, token->name, strlen(token->name) + 1);
         sum += crc32c_extend(crc, token->prefix.data, token->prefix.size);

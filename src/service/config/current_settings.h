@@ -55,8 +55,13 @@ MUST_CHECK enum varve_status settings_load_file(const struct settings *running,
                                                 struct settings **ret_settings,
                                                 struct varve_error *ret_error);
 
-/* Makes settings whose `tokens` also have those of the managed list `text`, unless clients need no
- * token. A token that clashes with one of `base` is left out. VARVE_NO_MEMORY. */
+/* Copies `running` like settings_load_file, and applies its unusable token file to the copy with
+ * token_list_withdraw. Returns NULL after a transient error, including a lack of memory. */
+struct settings *settings_withdraw_tokens(const struct settings *running);
+
+/* Makes the settings that requests use. Unless clients need no token, their `tokens` are those of
+ * `base` that are not withdrawn, and those of the managed list `text`. A managed token that clashes
+ * with any token of `base` is left out. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status settings_add_managed(struct settings *base, struct varve_slice text,
                                                   uint64_t generation,
                                                   struct settings **ret_settings);

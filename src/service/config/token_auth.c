@@ -228,12 +228,12 @@ const char *token_list_add(struct token_list *list, const struct token *token)
     return NULL;
 }
 
-/* Parses one line of a token file, and adds its token to `list`. Skips empty lines and comments.
+/* Parses one line of a token file. An empty line or a comment yields a token without a name.
  * Returns NULL, or what is wrong. */
-static const char *add_line(struct token_list *list, struct varve_slice line)
+static const char *parse_line(struct varve_slice line, struct token *ret_token)
 {
     struct varve_slice fields[FIELDS];
-    struct token token = {0};
+    *ret_token = (struct token){0};
     if (line.size > 0 && line.data[line.size - 1] == '\r')
         line.size--;
     size_t count = split_fields(line, fields);
@@ -242,12 +242,16 @@ static const char *add_line(struct token_list *list, struct varve_slice line)
     if (count < REQUIRED_FIELDS || count > FIELDS)
         return "a line must have a name, scopes and a digest, separated by blanks, and may have a "
                "prefix and an expiry";
-    const char *wrong = parse_token(fields, &token);
+    const char *wrong = parse_token(fields, ret_token);
     for (size_t i = REQUIRED_FIELDS; wrong == NULL && i < count; i++)
-        wrong = parse_limit(fields[i], &token);
-    if (wrong != NULL)
-        return wrong;
-    return token_list_add(list, &token);
+        wrong = parse_limit(fields[i], ret_token);
+    return wrong;
+}
+
+static struct varve_slice skip_byte_order_mark(struct varve_slice text)
+{
+    const struct varve_slice mark = varve_slice_str(BYTE_ORDER_MARK);
+    return slice_begins(text, mark) ? slice_skip(text, mark.size) : text;
 }
 
 enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
@@ -256,10 +260,12 @@ enum varve_status token_list_parse(struct varve_slice text, struct token_list **
     struct token_list *list = calloc(1, sizeof *list);
     if (list == NULL)
         return error_no_memory(ret_error);
-    if (slice_begins(text, varve_slice_str(BYTE_ORDER_MARK)))
-        text = slice_skip(text, strlen(BYTE_ORDER_MARK));
+    text = skip_byte_order_mark(text);
     for (unsigned number = 1; text.size > 0; number++) {
-        const char *wrong = add_line(list, take_until(&text, '\n'));
+        struct token token;
+        const char *wrong = parse_line(take_until(&text, '\n'), &token);
+        if (wrong == NULL && token.name[0] != '\0')
+            wrong = token_list_add(list, &token);
         if (wrong != NULL) {
             token_list_free(list);
             return error_set(ret_error, VARVE_INVALID, "line %u: %s", number, wrong);
@@ -304,6 +310,37 @@ enum varve_status token_list_load(const char *path, struct varve_slice secret_li
         if (secret_lines.data[at] == '\n') {
             token--;
             token->source = TOKEN_FROM_SECRET;
+        }
+    }
+    return VARVE_OK;
+}
+
+enum varve_status token_list_withdraw(struct token_list *list, const char *path)
+{
+    /* The file's owner and mode don't matter here, because its lines can only keep a token. */
+    struct buf text = {0};
+    const enum varve_status status =
+        secret_file_read(path, SECRET_FILE_OR_EMPTY, LIMIT_TOKEN_FILE_BYTES, &text, NULL);
+    const bool is_unreadable = status == VARVE_INVALID; /* too large, or not a regular file */
+    if (status != VARVE_OK && !is_unreadable) {
+        buf_deinit(&text);
+        return status;
+    }
+
+    bool is_granted[LIMIT_TOKENS] = {0};
+    struct varve_slice rest = skip_byte_order_mark(buf_slice(&text));
+    while (!is_unreadable && rest.size > 0) {
+        struct token token;
+        if (parse_line(take_until(&rest, '\n'), &token) == NULL && token_list_has(list, &token))
+            is_granted[token_list_named(list, token.name) - list->tokens] = true;
+    }
+    buf_deinit(&text);
+
+    for (size_t i = 0; i < list->count; i++) {
+        struct token *token = &list->tokens[i];
+        if (token->source == TOKEN_FROM_FILE && !is_granted[i] && !token->is_withdrawn) {
+            token->is_withdrawn = true;
+            list->file_hash = hash_mix(list->file_hash + i + 1);
         }
     }
     return VARVE_OK;

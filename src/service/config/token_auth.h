@@ -60,6 +60,7 @@ struct token {
     struct token_prefix prefix;
     uint64_t expires_at_ms; /* Unix time; 0: never */
     bool is_anonymous;
+    bool is_withdrawn; /* true if token_list_withdraw has found that its file no longer grants it */
     enum token_source source;
 };
 
@@ -83,7 +84,14 @@ MUST_CHECK enum varve_status token_list_load(const char *path, struct varve_slic
                                              struct token_list **ret_list,
                                              struct varve_error *ret_error);
 
-/* Returns the hash of the file's contents that token_list_load has read. */
+/* Applies a file that token_list_load rejects to the `list` that was loaded from it earlier. Marks
+ * each of the file's tokens as withdrawn unless a line still grants it unchanged, and never adds or
+ * restores a token. A file that is missing or unreadable grants nothing. After an error that may be
+ * transient, returns the status of secret_file_read and leaves the list unchanged. */
+MUST_CHECK enum varve_status token_list_withdraw(struct token_list *list, const char *path);
+
+/* Returns a hash of the file's contents that token_list_load has read, and of the tokens that have
+ * been withdrawn since. */
 uint64_t token_list_file_hash(const struct token_list *list);
 
 void token_list_free(struct token_list *list); /* accepts NULL */

@@ -251,12 +251,26 @@ static void drop_expired_obstacles(const struct token *token, struct token_list 
     }
 }
 
+/* Rejects a change that clashes with `line` (may be NULL) of token_file, if that line is withdrawn.
+ * It would still shadow a new token, and might come back after a revocation. */
+static enum varve_status check_withdrawn(struct token_change *change, const struct token *line)
+{
+    if (line == NULL || !line->is_withdrawn)
+        return VARVE_OK;
+    return REFUSE(change, VARVE_CONFLICT,
+                  "%s was in token_file, which cannot be used now; correct that file first",
+                  line->name);
+}
+
 /* Adds the token to `managed`, and to `all` the server's tokens. A list that has the very same
  * token stays as it is. So an import can be repeated, and can take over the lines of token_file. */
 static enum varve_status add_token(struct token_change *change, const struct token *token,
-                                   struct token_list *managed, struct token_list *all)
+                                   struct token_list *managed, const struct token_list *fixed,
+                                   struct token_list *all)
 {
     RETURN_UNLESS_OK(check_grant(change, token));
+    RETURN_UNLESS_OK(check_withdrawn(change, token_list_named(fixed, token->name)));
+    RETURN_UNLESS_OK(check_withdrawn(change, token_list_alias(fixed, token)));
 
     /* Clients drop these names from the path of a URL, so such a token could not be revoked. */
     if (strcmp(token->name, ".") == 0 || strcmp(token->name, "..") == 0)
@@ -315,6 +329,8 @@ static enum varve_status remove_token(struct token_change *change, struct token_
     change->leaves_namesake = unmanaged != NULL && token != NULL && alias == NULL;
     if (alias != NULL)
         unmanaged = alias;
+    if (!change->leaves_namesake)
+        RETURN_UNLESS_OK(check_withdrawn(change, unmanaged));
     if (unmanaged != NULL && !change->leaves_namesake)
         return REFUSE(change, VARVE_CONFLICT, "%s %s%s", unmanaged->name,
                       unmanaged->source == TOKEN_FROM_SECRET
@@ -354,7 +370,7 @@ static enum varve_status edit_list(struct token_change *change, const struct set
         struct token token = *token_list_at(change->added, i);
         token.source = TOKEN_MANAGED;
         const bool was_listed = token_list_has(managed, &token);
-        status = add_token(change, &token, managed, all);
+        status = add_token(change, &token, managed, settings->base->tokens, all);
         change->is_new[i] |= !was_listed && token_list_has(managed, &token);
     }
     token_list_free(all);

@@ -50,7 +50,7 @@ policy = any
 [any]
 commonName = supplied
 """
-END_OF_RELOAD = re.compile(r"reload: done|reload failed, and nothing was changed")
+END_OF_RELOAD = re.compile(r"reload: done|reload failed, and .* changed")
 
 
 class ReloadCase(ProcessCase):
@@ -378,11 +378,11 @@ class Tokens(ReloadCase):
         self.assertNotEqual(result.returncode, VarvedExit.OK)
         self.assertIn("does not end with a line feed", result.stderr)
 
-    def test_a_bad_token_file_leaves_both_the_old_tokens_and_the_old_settings(self):
+    def test_unusable_token_file_keeps_unchanged_tokens_and_old_settings(self):
         self.configure(max_body_bytes="2MiB")  # the default is 32MiB
 
         for name, text, mode, in_error in (
-            ("malformed", "x\n", 0o600, "tokens: line 1"),
+            ("malformed", "x\n" + token_lines(TOKENS), 0o600, "tokens: line 1"),
             ("cut off", token_lines(TOKENS).rstrip(), 0o600, "does not end with a line feed"),
             ("others can read it", token_lines(TOKENS), 0o644, "0600"),
         ):
@@ -494,6 +494,7 @@ class WithoutSignal(CertificateCase):
     """The server reads its files every five seconds, so each change takes up to ten."""
 
     REFUSAL = "error a file cannot be used, and nothing was changed: "
+    REVOCATION = "error a file cannot be used, and only tokens were changed: "
 
     def prepare(self):
         super().prepare()
@@ -546,41 +547,46 @@ class WithoutSignal(CertificateCase):
         self.daemon.until(lambda: self.status_with("reader") == 401)
         self.assertEqual(self.status_with(None), 401)
 
-    def test_an_unusable_token_file_changes_nothing_and_is_logged_once(self):
+    def test_unusable_token_file_revokes_and_is_logged_once(self):
+        """Each file revokes one more token."""
         cut_off = "writer read,write " + digest(TOKENS["writer"][1])  # " prefix=a/" is missing
-        for name, text, reason in (
-            ("cut-off", cut_off, "does not end with a line feed"),
-            ("malformed", "x\n", "line 1"),
-            ("missing", None, "cannot be read"),
+        both, reader = (token_lines({name: TOKENS[name]}) for name in ("both", "reader"))
+        for name, text, reason, working in (
+            ("cut-off", both + reader + cut_off, "does not end with a line", ["both", "reader"]),
+            ("malformed", "x\n" + both, "line 1", ["both"]),
+            ("missing", None, "cannot be read", []),
         ):
             with self.subTest(name):
-                line = "%s%s: %s" % (self.REFUSAL, self.token_path, reason)
+                line = "%s: %s" % (self.token_path, reason)
                 if text is None:
                     os.unlink(self.token_path)
                 else:
                     self.replace_tokens(text)
 
-                self.daemon.wait_for_log_lines(line)
+                self.daemon.wait_for_log_lines(self.REVOCATION + line)
                 self.renew_certificate(name)  # so both files have been read again since
 
                 self.assertEqual(self.daemon.log().count(line), 1)
-                statuses = [self.status_with(token) for token in ("reader", "writer", None)]
-                self.assertEqual(statuses, [200, 403, 401])
-                self.assertEqual(self.unusable_files(), ["token_file"])
+                tokens = ("both", "reader", "writer", None)
+                self.assertEqual(
+                    [each for each in tokens if self.status_with(each) != 401], working
+                )
+
+        self.replace_tokens(token_lines(TOKENS))  # exactly what the server has loaded last
+        self.daemon.until(lambda: self.status_with("reader") == 200)
 
     @pytest.mark.quick
     @pytest.mark.lengthy
-    def test_a_gauge_shows_a_failed_revocation_until_the_mode_of_the_file_is_corrected(self):
+    def test_token_file_with_wrong_mode_revokes_and_sets_gauge(self):
         self.replace_tokens(token_lines({"both": TOKENS["both"]}), mode=0o644)
 
-        self.daemon.wait_for_log_lines(self.REFUSAL)
+        self.daemon.until(lambda: self.status_with("reader") == 401)
         self.assertEqual(self.unusable_files(), ["token_file"])
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
 
         os.chmod(self.token_path, 0o600)
 
-        self.daemon.until(lambda: self.status_with("reader") == 401)
-        self.assertEqual(self.unusable_files(), [])
+        self.daemon.until(lambda: self.unusable_files() == [])
 
     def test_a_gauge_shows_a_missing_key_of_the_certificate_until_it_is_back(self):
         os.rename(self.path("server.key"), self.path("away"))
