@@ -11,10 +11,10 @@ export const session = { name: "", scopes: [], prefix: "" };
 export const may = (scope) => session.scopes.includes(scope);
 
 let token = "";
-let clockOffset = 0;
+let pageOpenedAtMs = performance.timeOrigin; // by the server's clock, from the first response on
 
-// Unix seconds by the server's clock.
-export const now = () => (Date.now() + clockOffset) / 1000;
+// Unix seconds by the server's clock: the Date of its last response, plus the time since then.
+export const now = () => (pageOpenedAtMs + performance.now()) / 1000;
 
 // Revisions stay text, because they can exceed what a number holds.
 export const parse = (text) => JSON.parse(text.replace(/"revision":(\d+)/g, '"revision":"$1"'));
@@ -37,8 +37,8 @@ export async function request(path, query = {}, { headers, ...options } = {}) {
     const doubt = options.method ? " The write may or may not have happened." : "";
     throw new Error("The server does not respond." + doubt);
   });
-  const offset = Date.parse(response.headers.get("Date")) - Date.now();
-  clockOffset = Math.abs(offset) > 5000 ? offset : 0;
+  const serverMs = Date.parse(response.headers.get("Date"));
+  if (serverMs) pageOpenedAtMs = serverMs - performance.now();
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({}));
   const message = problem.title ? `${problem.title}: ${problem.detail}` : `HTTP ${response.status}`;

@@ -32,9 +32,11 @@ const SCREENS = new Map([
   ["tokens", { title: "Tokens", show: showTokens, scope: "admin" }],
 ]);
 const TOKEN_COMMAND = "sudo varve token create NAME --scopes read,write";
+const TICK_GAP_MS = 10000;
 
 const main = $("main");
 let visit = new AbortController();
+let tickedAt = Date.now();
 
 const offers = (name) =>
   SCREENS.has(name) && [undefined, ...session.scopes].includes(SCREENS.get(name).scope);
@@ -59,7 +61,7 @@ async function navigate() {
   visit = new AbortController();
 
   let [name, view] = readAddress();
-  if (!offers(name)) name = session.prefix && may("read") ? "keys" : "status";
+  if (!offers(name)) name = (session.prefix || name === "new") && may("read") ? "keys" : "status";
   const { title, show, tab } = SCREENS.get(name);
   drawTabs([name, tab]);
   document.title = `${title} · varve at ${location.host}`;
@@ -126,6 +128,16 @@ async function openApiDocument() {
   el("a", { href, target: "_blank" }).click();
 }
 
+// Redraws the relative times. The page's timer stands still while the machine sleeps, so a gap in
+// the browser's clock is a reason to get the server's time again, which any response includes.
+function tick() {
+  if (document.hidden) return;
+  const times = document.querySelectorAll("time");
+  for (const time of times) time.redraw();
+  if (times.length && Math.abs(Date.now() - tickedAt) > TICK_GAP_MS) request("token").catch(report);
+  tickedAt = Date.now();
+}
+
 $("#openapi").onclick = action(openApiDocument);
 $("#who").onclick = action(() => {
   keepToken("");
@@ -142,6 +154,7 @@ addEventListener("hashchange", ({ oldURL }) => {
 addEventListener("keydown", handleShortcut);
 addEventListener("beforeunload", (event) => $(".draft") && event.preventDefault());
 addEventListener("unauthorized", askForToken);
+setInterval(tick, 1000);
 history.scrollRestoration = "manual"; // the browser would scroll before a list has been read
 noteArrival();
 enter(keptToken()).catch(report);

@@ -1,7 +1,7 @@
 // What the screens share. Data reaches the page only as text nodes and as values of inputs.
 
-import { now } from "./api.js";
-import { duration, fromPercent, showKey, toPercent } from "./format.js";
+import { may, now, session } from "./api.js";
+import { duration, exactDuration, fromPercent, showKey, toPercent } from "./format.js";
 
 export const $ = (selector) => document.querySelector(selector);
 
@@ -39,10 +39,25 @@ export function table(kind, names, rows) {
 
 export const empty = (title, ...more) => el("div.empty", el("h2", title), ...more);
 
-export const expiry = (item) => item.expires_at && `in ${duration(item.expires_at - now())}`;
+// Shows the Unix time `ms` as `describe(seconds from now)`. app.js calls `redraw` every second.
+function relativeTime(ms, describe) {
+  const redraw = () => fill(time, describe(ms / 1000 - now()));
+  const time = el("time", { title: new Date(ms).toLocaleString(), redraw });
+  return redraw();
+}
 
-export const changed = ({ modified_at_ms: ms }) =>
-  el("time", { title: new Date(ms).toLocaleString() }, `${duration(now() - ms / 1000)} ago`);
+export function expiry({ expires_at, expires_at_ms = expires_at * 1000 }, lead = "in") {
+  const describe = (left) => (left > 0 ? `${lead} ${exactDuration(left)}` : "expired");
+  return expires_at && relativeTime(expires_at_ms, describe);
+}
+
+export const changed = (item) =>
+  relativeTime(item.modified_at_ms, (seconds) => `${duration(-seconds)} ago`);
+
+// Explains why a screen has no controls that write.
+export const readOnlyNotice = () =>
+  !may("write") &&
+  el("p.notice", `The token ${session.name} is read-only: it doesn't have the "write" scope.`);
 
 // The view is in the fragment: #keys?prefix=user/
 export function address(screen, view = {}) {
@@ -112,6 +127,8 @@ export function ask(title, body, submit, run) {
       reveal(failure, error.message);
     }),
   );
+  // The second half of a double click was aimed at the button that opened the dialog.
+  submit.addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
   const heading = el("h2", { id: "question" }, title);
   const buttons = el("div.bar.end", button("Cancel", close), submit);
   fill(dialog, el("form", { onsubmit }, heading, body, failure, buttons));

@@ -135,7 +135,14 @@ export function latency(seconds) {
 
 export function duration(seconds) {
   const [value, unit] = scale(Math.max(seconds, 0), ["s", 60], ["min", 60], ["h", 24], ["d"]);
-  return `${number(Math.round(value))} ${unit}`;
+  return `${number(Math.floor(value))} ${unit}`;
+}
+
+// Returns a text such as "1 d 12 h 00 min 05 s". The zeros keep its width steady as it counts down.
+export function exactDuration(seconds) {
+  const part = (unit, limit) => String(Math.floor(seconds / unit) % limit).padStart(2, "0");
+  const time = `${part(3600, 24)} h ${part(60, 60)} min ${part(1, 60)} s`;
+  return `${part(86400, Infinity)} d ${time}`.replace(/^(00 \w+ )*0?/, "");
 }
 
 const UNIT_MS = { ms: 1, s: 1e3, m: 60e3, h: 3600e3, d: 86400e3, w: 604800e3 };

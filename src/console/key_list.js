@@ -17,6 +17,7 @@ import {
   keyInput,
   keyLink,
   readAddress,
+  readOnlyNotice,
   report,
   row,
   table,
@@ -266,6 +267,7 @@ export async function showKeys(main, { prefix, by, has, reverse, after }, signal
       create,
       el("input", { type: "submit", hidden: true }),
     ),
+    readOnlyNotice(),
     list,
   );
   await load();

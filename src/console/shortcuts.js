@@ -70,6 +70,6 @@ export function handleShortcut(event) {
   const run = !event.isComposing && findShortcut(event);
   if (!run) return;
   event.preventDefault();
-  // A key that is held down must not go on to press "Save anyway", or leave one more screen.
+  // A key that is held down must not save again, or leave one more screen.
   if (!event.repeat) run(event.target);
 }

@@ -15,6 +15,7 @@ import {
   fill,
   keyInput,
   mayDiscardDraft,
+  readOnlyNotice,
   report,
   reveal,
 } from "./dom.js";
@@ -229,7 +230,7 @@ const drawFacts = (value) =>
     ` · revision ${value.revision} · changed `,
     changed(value),
     " · ",
-    value.expires_at ? `expires ${expiry(value)}` : "no expiry",
+    expiry(value, "expires in") ?? "no expiry",
   );
 
 // Says why a value cannot be edited as text.
@@ -258,8 +259,7 @@ function drawEditor(name, original, done, cancel) {
   const oneLine = el("input", { type: "checkbox", checked: editable?.isOneLineJson });
   const file = el("input", { type: "file", ariaLabel: "File" });
   file.onchange = () => (area.disabled = !editable || file.files.length > 0);
-  const keep = new Option("", "keep");
-  const nameExpiry = () => (keep.text = `Unchanged (${expiry(base) || "never"})`);
+  const keep = new Option("Unchanged", "keep");
   const ttl = el(
     "select",
     keep,
@@ -277,58 +277,94 @@ function drawEditor(name, original, done, cancel) {
   };
   const submit = withShortcut("Control+Enter", el("button.primary", "Save"));
   const conflict = el("div");
-  // What a save replaces. After a conflict, that is what somebody else has written.
-  let base = original;
-  let baseKey = name();
-  let warnedOf;
-  nameExpiry();
-  if (base === ABSENT) keep.remove();
+  let acceptedText; // a text that the user wants to save although it is not valid JSON
+  if (original === ABSENT) keep.remove();
 
-  // Returns what a save writes, unless a file has been chosen.
-  function readDraft(key) {
-    if (editable) return editable.toValue(area.value, oneLine.checked);
-    return original.cut ? readWhole(key) : original.bytes;
+  // Returns the new value, or undefined if the user has changed at most the expiry.
+  function readDraft() {
+    const upload = file.files[0];
+    if (upload?.size > UPLOAD_BYTES) throw new Error(`The file exceeds ${size(UPLOAD_BYTES)}.`);
+    const draft = upload ?? editable?.toValue(area.value, oneLine.checked);
+    return draft === original.text ? undefined : draft;
   }
 
-  function warn(...text) {
-    fill(submit, "Save anyway");
-    fill(conflict, el("p.notice.warn", { role: "alert" }, ...text));
+  // Only the button in a warning accepts it, so repeating Save never does. That button ignores the
+  // second half of a double click, which was aimed at whatever was there before.
+  function warn(text, label, accept, details) {
+    const run = action(accept);
+    const onclick = (event) => event.detail <= 1 && run(event);
+    const offer = label && el("button.risky", { type: "button", onclick }, label);
+    fill(conflict, el("p.notice.warn", { role: "alert" }, text, offer), details);
     conflict.scrollIntoView({ block: "nearest" });
   }
 
-  async function save() {
+  // Shows what has happened to the key, and offers to save on top of exactly that.
+  async function showConflict(key, isEdited) {
+    if (!may("read")) throw new Error("Not saved, because this key already exists.");
+    const base = await read(key, VIEW_BYTES);
+    const accept = () => saveLocked({ key, isEdited, base });
+    if (base !== ABSENT) {
+      const text = "Not saved, because somebody else has written this key. Its value is below.";
+      const label = isEdited ? "Overwrite it" : "Change only the expiry";
+      return warn(text, label, accept, [drawFacts(base), drawContent(base)]);
+    }
+
+    const text = "Not saved, because the key was deleted or has expired.";
+    if (!isEdited) return warn(text);
+    if (!original.expires_at) return warn(text, "Create it again", accept);
+    // An absent key has no expiry to keep, so "Unchanged" would make it permanent.
+    if (ttl.value === "keep") ttl.value = "other";
+    keep.remove();
+    ttl.onchange();
+    warn(`${text} To create it again, choose when it expires.`, "Create it again", accept);
+  }
+
+  // `accepted` is the conflict whose button the user has clicked, if any.
+  async function save(accepted) {
     const key = name();
-    const upload = file.files[0];
-    if (upload?.size > UPLOAD_BYTES) throw new Error(`The file exceeds ${size(UPLOAD_BYTES)}.`);
+    const draft = readDraft();
     const ttlMs = ttl.value === "other" ? readDuration(otherTtl.value) : ttl.value;
     if (ttl.value === "other" && !(ttlMs > 0 && Number.isSafeInteger(ttlMs))) {
       throw new Error("Give the time to live with units, such as 90s, 1h30m or 2w.");
     }
 
     const mistake =
-      !upload &&
-      area.value !== warnedOf &&
+      !file.files.length &&
+      area.value !== acceptedText &&
       findJsonMistake(key, area.value, original === ABSENT, editable?.isJson);
     if (mistake) {
-      warnedOf = area.value;
-      area.addEventListener("input", () => fill(submit, "Save"), { once: true });
-      return warn("Not saved, because this is not valid JSON: ", mistake);
+      const warnedText = area.value;
+      return warn(`Not saved, because this is not valid JSON: ${mistake}`, "Save anyway", () => {
+        acceptedText = warnedText;
+        return saveLocked(accepted);
+      });
     }
 
-    const content = upload ?? (await readDraft(key));
+    // The user's consent doesn't extend to another key, or to a value that was edited afterward.
+    const isEdited = draft !== undefined;
+    const base = accepted?.key === key && accepted.isEdited === isEdited ? accepted.base : original;
     try {
-      await write(key, content, key === baseKey ? base : ABSENT, ttlMs);
+      await write(key, draft ?? (base.cut ? await readWhole(key) : base.bytes), base, ttlMs);
     } catch (error) {
-      if (error.status !== 412) throw error;
-      if (!may("read")) throw new Error("Not saved, because this key already exists.");
-      base = await read(key, VIEW_BYTES);
-      baseKey = key;
-      nameExpiry();
-      if (base === ABSENT) return warn("Not saved, because the key was deleted or has expired.");
-      warn("Not saved, because somebody else has written this key. This is its value now:");
-      return conflict.append(drawFacts(base), drawContent(base));
+      if (error.status !== 412 && error.code !== "not_found") throw error;
+      return showConflict(key, isEdited);
     }
     await leave(done, key);
+  }
+
+  // Disables the form during a save, because anything typed in the meantime would be lost.
+  async function saveLocked(accepted) {
+    const focused = document.activeElement;
+    const controls = [...form.elements].filter((control) => !control.disabled);
+    const lock = (isLocked) => {
+      form.ariaBusy = isLocked;
+      for (const control of controls) control.disabled = isLocked;
+    };
+    lock(true);
+    await save(accepted).finally(() => {
+      lock(false);
+      focused.focus({ preventScroll: true });
+    });
   }
 
   function leave(next, key) {
@@ -342,7 +378,7 @@ function drawEditor(name, original, done, cancel) {
   );
   const form = el(
     "form",
-    { onsubmit: action(save), oninput: () => (form.className = "draft") },
+    { onsubmit: action(saveLocked), oninput: () => (form.className = "draft") },
     editable?.isTooLong && el("p.notice", "This JSON is too long to be shown indented."),
     area,
     el(
@@ -364,10 +400,17 @@ export async function showValue(main, { key, by }, signal) {
   const title = [
     el("div.trail", withShortcut("Escape", button("Back", goBack, "back")), crumbs(key, by)),
     el("div.name", el("h1.key", showKey(key)), copyKeyButton(key)),
+    readOnlyNotice(),
   ];
 
   async function edit() {
     const value = await read(key, EDIT_BYTES, signal);
+    if (value !== ABSENT) return openEditor(value);
+    await view();
+    throw new Error("The key was deleted or has expired.");
+  }
+
+  function openEditor(value) {
     const editor = drawEditor(() => key, value, view, view);
     fill(main, title, value !== ABSENT && drawFacts(value), editor);
     main.querySelector("textarea:enabled, input").focus();
@@ -403,7 +446,8 @@ export async function showValue(main, { key, by }, signal) {
   async function view() {
     const value = await read(key, VIEW_BYTES, signal);
     if (value === ABSENT) {
-      fill(main, title, empty("There is no such key", may("write") && button("Create it", edit)));
+      const create = may("write") && button("Create it", () => openEditor(ABSENT));
+      fill(main, title, empty("There is no such key", create));
       return;
     }
     const tools = el(

@@ -70,9 +70,9 @@ class ConsoleCase(Case):
         self.tab.click("Edit")
         self.tab.wait_for_text("Save")
 
-    def save(self):
-        """Clicks Save, and waits until the saved value is shown."""
-        self.tab.click("Save")
+    def save(self, label="Save"):
+        """Clicks Save, or the button of a warning, and waits until the saved value is shown."""
+        self.tab.click(label)
         self.tab.wait_for_text("Edit", "button")
 
     def item(self, key):

@@ -438,7 +438,7 @@ class Values(ConsoleCase):
         self.daemon.until(lambda: file.exists() and file.stat().st_size == len(value))
         self.assertEqual(file.read_bytes(), value)
 
-    def test_an_edit_that_breaks_json_is_saved_only_when_save_is_clicked_again(self):
+    def test_an_edit_that_breaks_json_is_saved_only_by_save_anyway(self):
         self.put(self.key(), b'{"on": true}')
         self.open()
         self.edit(self.key())
@@ -450,7 +450,7 @@ class Values(ConsoleCase):
             tab.wait_for_text("not valid JSON")
         self.assertEqual(self.sent_writes(), [])
 
-        self.save()
+        self.save("Save anyway")
         self.assertEqual(self.get(self.key()), b'{"on": tru}')
 
     def test_a_typed_time_to_live_must_be_a_positive_duration_with_units(self):
@@ -506,7 +506,7 @@ class Values(ConsoleCase):
             tab.wait_for_text(shown, "pre")
             self.assertEqual(tab.texts("main img"), [])
 
-    def test_a_save_after_another_writer_shows_their_value_and_only_a_second_one_overwrites(self):
+    def test_a_save_after_another_writer_shows_their_value_and_offers_to_overwrite_it(self):
         key = self.key("k")
         self.put(key, b"first")
         self.open()
@@ -521,7 +521,7 @@ class Values(ConsoleCase):
         self.assertEqual(tab.run("document.querySelector('textarea').value"), "mine")
         self.assertEqual(len(self.sent_writes()), 1)  # the page has not retried by itself
 
-        self.save()
+        self.save("Overwrite")
 
         self.assertEqual(self.get(key), b"mine")
         self.assertIn("expires_at", self.item(key))  # the other writer's expiry is kept

@@ -203,7 +203,7 @@ class Editor(LargeStoreCase):
         self.replace_in_editor('"b c"', "b c")
         tab.click("Save")
         tab.wait_for_text("not valid JSON")
-        self.save()
+        self.save("Save anyway")
 
         self.assertEqual(self.get(key), b'{\n  "a": b c\n}')  # as the editor had indented it
 
@@ -793,8 +793,8 @@ class Shortcuts(LargeStoreCase):
         self.assertFalse(has_asked)
 
     def test_holding_ctrl_enter_does_not_overwrite_another_writer(self):
-        """The first save is refused and shows the other value. A second one would overwrite that,
-        so the repeat of a held key must not count as one."""
+        """The save is rejected and shows the other value. The repeat of a held key must not send
+        another one."""
         self.edit_draft()
         self.put(self.key(), b"theirs")
 

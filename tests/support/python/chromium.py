@@ -238,6 +238,21 @@ class Tab:
         """Waits for a visible element that contains the text, and clicks it."""
         self.until("(%s.click(), true)" % self.finder(selector, text))
 
+    def locate(self, text, selector="a, button"):
+        """Waits for a visible element that contains the text, and returns its center."""
+        return self.until(
+            "((e) => (e.scrollIntoView({block: 'nearest'}), e = e.getBoundingClientRect(),"
+            " [e.x + e.width / 2, e.y + e.height / 2]))(%s)" % self.finder(selector, text)
+        )
+
+    def click_at(self, point, count=1):
+        """Clicks with the mouse. `count` is 2 for the second half of a double click."""
+        x, y = point
+        for kind in ("mousePressed", "mouseReleased"):
+            self.call(
+                "Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=count
+            )
+
     def type(self, selector, text):
         """Replaces the text of a field."""
         self.until("((e) => (e.focus(), e.select(), true))(%s)" % self.finder(selector, ""))
