@@ -344,7 +344,10 @@ function drawEditor(name, original, done, cancel) {
     const isEdited = draft !== undefined;
     const base = accepted?.key === key && accepted.isEdited === isEdited ? accepted.base : original;
     try {
-      await write(key, draft ?? (base.cut ? await readWhole(key) : base.bytes), base, ttlMs);
+      const content = draft ?? (base.cut ? await readWhole(key) : base.bytes);
+      // Read the expiry again, because it moves with the server's clock, which may have been set.
+      const current = ttlMs === "keep" && base.expires_at && (await readItem(key));
+      await write(key, content, { ...base, ...current, revision: base.revision }, ttlMs);
     } catch (error) {
       if (error.status !== 412 && error.code !== "not_found") throw error;
       return showConflict(key, isEdited);

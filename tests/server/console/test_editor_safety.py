@@ -7,6 +7,7 @@ import pytest
 
 from console_case import DAY_S, DESKTOP, PHONE, ConsoleCase
 from constants import MIB
+from nemesis import fault_switches
 from tokens import bearer_token, digest, use_token_file
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
@@ -276,6 +277,24 @@ class Lifetimes(EditorCase):
 
                 self.assertEqual(tab.texts(".warn button"), [])
                 self.assertIsNone(self.get(self.key()))
+
+    def test_step_of_server_clock_does_not_change_kept_expiry(self) -> None:
+        """The step comes while the editor is open, and moves the key's `expires_at` with it."""
+        switches = fault_switches(self.own_daemon().dir)
+        self.daemon.env = switches.env()
+        self.daemon.start()
+        for step_s in 2 * DAY_S, -2 * DAY_S:
+            with self.subTest(step_s=step_s):
+                switches.set("clock_set", 0)
+                self.open_editor(query="?ttl=%d" % HOUR_S)
+                tab.type("textarea", "mine")
+                switches.set("clock_set", step_s)
+
+                click("Save")
+
+                tab.until("!document.querySelector('textarea')")
+                self.assertEqual(self.get(self.key()), b"mine")
+                self.assert_expires_in(step_s + HOUR_S)
 
 
 class Countdown(EditorCase):
