@@ -835,6 +835,7 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
 struct plain_restore {
     const char *backup_path;
     uint64_t above;
+    struct env *env;
     struct varve_backup_info *info;
 };
 
@@ -847,13 +848,16 @@ static enum varve_status plain_build(void *context, const char *path, struct var
     enum varve_status status =
         varve_backup_restore(restore->backup_path, path, restore->info, ret_error);
     if (status == VARVE_OK)
-        status = store_open(path, restore->above, /* creates */ false, env_posix(), &db, ret_error);
+        status =
+            store_open(path, restore->above, /* creates */ false, restore->env, &db, ret_error);
     return restore_close_store(path, db, status, ret_error);
 }
 
 enum varve_status restore_above(const char *backup_path, const char *store_path, uint64_t above,
-                                struct varve_backup_info *ret_info, struct varve_error *ret_error)
+                                struct env *env, struct varve_backup_info *ret_info,
+                                struct varve_error *ret_error)
 {
-    struct plain_restore restore = {.backup_path = backup_path, .above = above, .info = ret_info};
+    struct plain_restore restore = {
+        .backup_path = backup_path, .above = above, .env = env, .info = ret_info};
     return staged_dir_build_store(env_posix(), store_path, plain_build, &restore, ret_error);
 }

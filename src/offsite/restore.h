@@ -89,9 +89,11 @@ MUST_CHECK enum varve_status restore_close_store(const char *path, struct varve_
 MUST_CHECK enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t bytes,
                                                 struct varve_error *ret_error);
 
-/* Like varve_backup_restore, but revisions continue far above `above`. */
+/* Like varve_backup_restore, but revisions continue far above `above`. To set them, it opens the
+ * store once with `env`. */
 MUST_CHECK enum varve_status restore_above(const char *backup_path, const char *store_path,
-                                           uint64_t above, struct varve_backup_info *ret_info,
+                                           uint64_t above, struct env *env,
+                                           struct varve_backup_info *ret_info,
                                            struct varve_error *ret_error);
 
 #endif

@@ -1,12 +1,13 @@
 """Commands on a machine whose clock is wrong. Only the server's clock decides what has expired."""
 
+import subprocess
 import time
 
 import pytest
 
 import harness
 from buckets import export
-from cli_case import HOUR_S, RunsVarve, json_lines
+from cli_case import HOUR_S, RunsVarve, json_lines, program_path
 from nemesis import fault_switches
 from offsite_case import OffsiteCase
 
@@ -98,6 +99,19 @@ class WrongClock(RunsVarve, OffsiteCase):
             self.varve("backup", "undo", "monday", "s/", "--yes", env=self.wrong_clock(error_s))
 
             self.assert_expire_in_an_hour(self.daemon, [b"s/1"])
+
+    def test_restore_above_revision_keeps_live_keys(self):
+        """With --above or --replace, the restore opens the store instead of only copying it."""
+        self.put_session("s/1")
+        backup = self.varve_json("backup", "create", "monday", "--json")["path"]
+
+        for error_s in AHEAD_S, BEHIND_S:
+            store = self.dir / ("restored%d" % error_s)
+            restore = program_path("varve-tool"), "restore", "--above=1", backup, store
+
+            subprocess.run(restore, env=harness.clean_env(self.wrong_clock(error_s)), check=True)
+
+            self.assertEqual(export(store), export(self.daemon))
 
     @pytest.mark.lengthy
     def test_undo_from_bucket_restores_live_keys(self):

@@ -119,13 +119,19 @@ static int restore_backup(struct restoration *job)
             "used to be a bucket, somebody has replaced it, so do not trust it");
 
     /* Check the size first. If the backup cannot be read, the restore below says why. */
-    if (job->scratch != NULL && varve_backup_read(job->source, &info, NULL) == VARVE_OK &&
+    const bool is_readable = varve_backup_read(job->source, &info, NULL) == VARVE_OK;
+    if (job->scratch != NULL && is_readable &&
         restore_check_room(job->scratch, job->scratch_dir, info.bytes, &error) != VARVE_OK)
         return tool_fail("the restore failed", error.status, &error);
 
+    /* Opening the store saves the time, so a wrong local clock would expire live keys for good. */
+    struct scratch_env backup_time;
+    scratch_env_init_clock(&backup_time, server_clock_starting_at(info.store_time_ms));
+
     enum varve_status status;
     if (job->above != 0)
-        status = restore_above(job->source, job->store, job->above, &info, &error);
+        status =
+            restore_above(job->source, job->store, job->above, &backup_time.env, &info, &error);
     else
         status = varve_backup_restore(job->source, job->store, &info, &error);
     if (status != VARVE_OK)
