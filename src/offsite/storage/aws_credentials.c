@@ -16,6 +16,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "base/text/shell_quote.h"
 #include "format/filename.h"
 #include "os/clock.h"
 #include "os/secret_file.h"
@@ -282,11 +283,12 @@ static enum varve_status profile_read(struct search *search)
 static enum varve_status profile_keys_use(struct search *search)
 {
     /* Any keys in such a profile belong to the user who assumes the role. */
+    char word[SHELL_WORD_BYTES];
     if (search->has_role)
         return error_set(search->error, VARVE_INVALID,
                          "for a role, use a second profile with credential_process = aws configure "
                          "export-credentials --profile %s",
-                         search->profile);
+                         shell_quote(search->profile, "PROFILE", word));
     search->found.is_renewable = true;
     if (search->found.key_id[0] != '\0' || search->command[0] == '\0')
         return VARVE_OK;
