@@ -368,8 +368,8 @@ The guides are _cluster.md_ and _shards.md_.
 *cluster shard* _URL_...
 	Combine several clusters into one sharded store. Each _URL_ names one cluster, which becomes a
 	group. The first gets all 16,384 slots, and the others must be empty. If the first is empty too,
-	the command rebalances. The store can stay in use, but first release all locks under /raw/,
-	because they change their names.
+	the command rebalances. The store can stay in use. Locks under /raw/ change their names, so the
+	command reads all key names and refuses while one is held. Take none until it has ended.
 
 *cluster add* _URL_...
 	Add empty clusters as groups without slots. Groups that were restored are joined to the store at

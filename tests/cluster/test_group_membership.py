@@ -21,6 +21,7 @@ from cluster import (
     start_varve,
     varve,
 )
+from contention import LOCKED, lock_info
 from exit_status import VarveExit
 from harness import RAW, until
 from tokens import bearer_token, token_lines, write_private
@@ -377,8 +378,7 @@ class SoleOwner(StoreCase):
         ]
 
     def test_applications_lose_features_only_while_the_slots_are_spread(self):
-        messages = messages_of(self.b, "cluster", "shard", self.a.url, self.b.url)
-        self.assertIn("locks under /raw/", messages)
+        varve(self.b, "cluster", "shard", self.a.url, self.b.url)
         self.assertEqual(self.statuses_of_requests_over_all_slots(), [200, 200])
         answer = self.a.nodes[0].request("GET", "/kv/range")
         self.assertEqual(answer.header("X-Varve-Slots"), "0-%d" % (SLOTS - 1))
@@ -392,6 +392,19 @@ class SoleOwner(StoreCase):
         varve(self.a, "cluster", "remove", "b")
         self.assertEqual(self.statuses_of_requests_over_all_slots(), [200, 200])
         varve(self.a, "mv", "--prefix=k", "{k}")
+
+    def test_held_terraform_lock_prevents_sharding(self):
+        """A lock with a tag keeps its name, and a file that is named like a lock is none."""
+        node, shard = self.a.nodes[0], ("cluster", "shard", self.a.url, self.b.url)
+        self.put(self.a, "Cargo.lock")
+        for key in "state", "%7Btag%7Dstate":
+            self.assertEqual(node.request("LOCK", "/raw/" + key, lock_info("one")).status, 200)
+
+        varve(self.a, *shard, code=VarveExit.CONDITION_FAILED)
+
+        self.assertEqual(node.request("LOCK", "/raw/state", lock_info("two")).status, LOCKED)
+        self.assertEqual(node.request("UNLOCK", "/raw/state", lock_info("one")).status, 200)
+        varve(self.a, *shard)
 
     def test_revisions_keep_growing_when_a_store_without_keys_is_sharded(self):
         """They are the fencing tokens of locks, which exist only while they are held."""

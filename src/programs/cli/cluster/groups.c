@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "programs/cli/cluster/held_locks.h"
 #include "programs/cli/cluster/nodes.h"
 #include "programs/cli/token.h"
 
@@ -423,8 +424,7 @@ static enum varve_status write_first_map(struct varve_client *client)
                 group->listed.name);
     }
 
-    cli_note("locks under /raw/, such as Terraform's, get new names now. One that is still held no "
-             "longer keeps anybody out, so let its holder finish before another run begins");
+    RETURN_UNLESS_OK(held_locks_check(client, &first->nodes));
     struct slot_map *map = calloc(1, sizeof *map); /* all slots have the owner 0 */
     if (map == NULL)
         return request_no_memory(client);
