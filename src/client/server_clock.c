@@ -20,24 +20,30 @@ int64_t server_clock_last_date_s(const struct varve_client *client)
     return date != NULL ? curl_getdate(date, NULL) : -1;
 }
 
+struct server_clock server_clock_of_response(const struct varve_client *client, uint64_t sent_ms)
+{
+    const int64_t date_s = server_clock_last_date_s(client);
+    const uint64_t date_ms = (uint64_t)date_s * 1000, now_ms = env_wall_ms(env_posix());
+
+    /* If the date confirms the local clock, that supplies the milliseconds. */
+    if (date_s < 0 || (sent_ms < date_ms + DATE_ERROR_MS && now_ms >= date_ms))
+        return server_clock_starting_at(now_ms);
+    struct server_clock clock = server_clock_starting_at(date_ms);
+    clock.error_ms = DATE_ERROR_MS;
+    return clock;
+}
+
 enum varve_status server_clock_read(struct varve_client *client, struct server_clock *ret_clock)
 {
     struct request request = {.method = "GET", .headers = {"Cache-Control: no-cache"}};
     RETURN_UNLESS_OK(target_begin(client, "/health/live"));
     const uint64_t sent_ms = env_wall_ms(env_posix());
     const enum varve_status status = request_perform(client, &request);
-    const uint64_t received_ms = env_wall_ms(env_posix());
 
     /* Any response will do, even an error from a proxy that doesn't pass this route on. */
-    const int64_t date_s = server_clock_last_date_s(client);
-    if (date_s < 0)
+    if (server_clock_last_date_s(client) < 0)
         return status != VARVE_OK ? status : request_unexpected_response(client);
-
-    /* If the date confirms the local clock, that supplies the milliseconds. */
-    const uint64_t date_ms = (uint64_t)date_s * 1000;
-    const bool is_confirmed = sent_ms < date_ms + DATE_ERROR_MS && received_ms >= date_ms;
-    *ret_clock = server_clock_starting_at(is_confirmed ? env_wall_ms(env_posix()) : date_ms);
-    ret_clock->error_ms = is_confirmed ? 0 : DATE_ERROR_MS;
+    *ret_clock = server_clock_of_response(client, sent_ms);
     return VARVE_OK;
 }
 

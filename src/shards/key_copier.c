@@ -15,7 +15,9 @@
 #include <varve/iterator.h>
 
 #include "base/slice.h"
+#include "client/server_clock.h"
 #include "engine/replica/api.h"
+#include "os/env.h"
 #include "shards/move_page.h"
 #include "json/base64.h"
 
@@ -123,10 +125,17 @@ static enum varve_status add_write(struct copier *copier, const struct batch_op 
     return submit(copier);
 }
 
+/* Adds an operation of the last page, with its expiry converted to this machine's wall clock. */
 static enum varve_status add_copy(struct copier *copier, const struct batch_op *op)
 {
+    struct batch_op copy = *op;
+    if (op->attributes.expires_at_ms != 0) {
+        const int64_t expires_at_ms =
+            (int64_t)op->attributes.expires_at_ms - copier->source_lead_ms;
+        copy.attributes.expires_at_ms = expires_at_ms > 0 ? (uint64_t)expires_at_ms : 1;
+    }
     copier->bytes += op->key.size + op->value.size;
-    return add_write(copier, op);
+    return add_write(copier, &copy);
 }
 
 /* Requests to the source */
@@ -158,6 +167,7 @@ static enum varve_status read_page(struct copier *copier, const char *path, cons
     if (value[0] != '\0' && buf_append_format(&client->target, "&%s=%s", name, value) != VARVE_OK)
         return request_no_memory(client);
 
+    const uint64_t sent_ms = env_wall_ms(env_posix());
     client->nodes = &copier->source->nodes; /* only for this request */
     const enum varve_status status = request_perform(client, &request);
     client->nodes = &client->named;
@@ -165,6 +175,12 @@ static enum varve_status read_page(struct copier *copier, const char *path, cons
         return status;
     if (!move_page_read(buf_slice(&client->response), ret_page))
         return fail_malformed(copier);
+
+    /* The lower bound makes a key expire late rather than early. */
+    const struct server_clock source = server_clock_of_response(client, sent_ms);
+    const int64_t lead_ms = (int64_t)(server_clock_earliest_ms(&source) - env_wall_ms(env_posix()));
+    const bool clocks_agree = source.error_ms == 0;
+    copier->source_lead_ms = clocks_agree ? 0 : lead_ms;
     return VARVE_OK;
 }
 

@@ -36,7 +36,8 @@ struct copier {
     uint64_t wal_bytes;   /* about what its writes add to the WAL; the caller may reset it */
 
     /* private */
-    struct buf last_key; /* `resume.after64`, decoded */
+    struct buf last_key;    /* `resume.after64`, decoded */
+    int64_t source_lead_ms; /* how far the wall clock of the last page is ahead of the local one */
     struct varve_batch *filling;
     size_t filled_bytes;
     struct varve_write_request write; /* of the batch that was submitted last */

@@ -8,7 +8,7 @@
  *   history     fixed64
  *   revision    fixed64
  *
- * Expiries are wall-clock times. Thread safe.
+ * Expiries are by the wall clock that the response's Date shows. Thread safe.
  */
 #ifndef SHARDS_MOVE_PAGE_H
 #define SHARDS_MOVE_PAGE_H

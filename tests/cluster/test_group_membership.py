@@ -1,6 +1,7 @@
 """How the groups of a sharded store find and keep each other: after new machines, restores and
 removals. Also the first and the last step in the life of such a store."""
 
+import email.utils
 import json
 import os
 import re
@@ -416,3 +417,23 @@ class SoleOwner(StoreCase):
         self.assertEqual(len(settled_claims([self.a, self.b])["b"]), SLOTS // 2)
         after = json.loads(varve(self.a, "put", KEY_OF_B, "v", "--json"))["revision"]
         self.assertGreater(after, before)
+
+
+class Clocks(StoreCase):
+    def test_moved_key_keeps_its_time_to_live_although_clocks_differ(self):
+        """The key lives for an hour. It moves to a clock that is two hours ahead, and back."""
+        hour_s, slack_s = 3600, 600
+        varve(self.a, "cluster", "shard", self.a.url, self.b.url)
+        varve(self.a, "put", "lock", "mine", "--ttl=1h")
+        self.b.nodes[0].switches.set("clock_set", 2 * hour_s)
+
+        for owner, other in (self.b, self.a), (self.a, self.b):
+            varve(self.a, "cluster", "move", str(slot_of("lock")), "--to=" + owner.name)
+
+            with owner.nodes[0].resp() as conn:
+                self.assertAlmostEqual(conn.call("ttl", "lock"), hour_s, delta=slack_s)
+
+            # A node that forwards the read passes on the owner's Date, which the expiry refers to.
+            answer = other.nodes[0].request("GET", "/kv/lock")
+            date_s = email.utils.parsedate_to_datetime(answer.header("Date")).timestamp()
+            self.assertAlmostEqual(answer.json()["expires_at"] - date_s, hour_s, delta=slack_s)

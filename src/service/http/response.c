@@ -249,7 +249,7 @@ static bool add_connection_headers(struct MHD_Response *out, const struct exchan
 static bool add_relayed_headers(struct MHD_Response *out, struct varve_slice fields)
 {
     static const char own[] =
-        "Connection,Keep-Alive,Content-Length,Transfer-Encoding,Date,Vary,X-Request-Id";
+        "Connection,Keep-Alive,Content-Length,Transfer-Encoding,Vary,X-Request-Id";
     const char *name = (const char *)fields.data, *end = name + fields.size;
     while (name < end) {
         const char *value = name + strlen(name) + 1;

@@ -312,6 +312,17 @@ int clock_gettime(clockid_t id, struct timespec *now)
     return result;
 }
 
+/* libmicrohttpd takes a response's Date from here. */
+time_t time(time_t *ret_now)
+{
+    struct timespec now = {0};
+    (void)clock_gettime(CLOCK_REALTIME_COARSE, &now); /* cannot fail */
+    now.tv_sec += (int32_t)atomic_load(&switches[CLOCK_SET].per_million);
+    if (ret_now != NULL)
+        *ret_now = now.tv_sec;
+    return now.tv_sec;
+}
+
 int sched_getaffinity(pid_t pid, size_t size, cpu_set_t *set)
 {
     NEXT(sched_getaffinity);
