@@ -12,6 +12,7 @@
 
 #define PROBE_KEYS 100u        /* in one request */
 #define PROBE_INTERVAL_MS 500u /* shorter than the heartbeat, so that each one brings a probe */
+#define CLOCK_SLACK_MS 3000u   /* a smaller step of the server's clock could be rounding or delay */
 #define REVISION_UNKNOWN UINT64_MAX /* no feed passes it, so nothing is reported */
 
 struct expiring_key {
@@ -19,7 +20,8 @@ struct expiring_key {
     uint64_t revision;
     struct varve_attributes attributes;
     size_t heap_index;
-    bool is_absent; /* a probe has not found it: it has expired, or its delete is on its way */
+    bool is_absent;   /* a probe has not found it: it has expired, or its delete is on its way */
+    bool is_outdated; /* true if the server's clock was set after `attributes` were read */
     uint8_t bytes[];
 };
 
@@ -35,6 +37,8 @@ static bool comes_first(const struct expiring_key *one, const struct expiring_ke
 {
     if (one->is_absent != other->is_absent)
         return one->is_absent;
+    if (one->is_outdated != other->is_outdated)
+        return one->is_outdated;
     return one->attributes.expires_at_ms < other->attributes.expires_at_ms;
 }
 
@@ -141,9 +145,8 @@ void expirations_deinit(struct expirations *tracker)
 
 /* Changes */
 
-/* Forgets all keys, and tracks those that the range has now. The feed has begun already, so it
- * brings every change that this scan misses. */
-static enum varve_status track_present_keys(struct expirations *tracker)
+/* Calls `each` for the keys that the followed range has now. */
+static enum varve_status scan_keys(struct expirations *tracker, varve_client_item_fn each)
 {
     const struct varve_client_follow *follow = tracker->follow;
     const struct varve_client_range range = {.prefix = follow->prefix,
@@ -152,21 +155,34 @@ static enum varve_status track_present_keys(struct expirations *tracker)
                                              .group = follow->group,
                                              .keys_only = true,
                                              .paged = true};
+    return varve_client_range(tracker->client, &range, each, tracker, NULL);
+}
+
+/* Forgets all keys, and tracks those that the range has now. The feed has begun already, so it
+ * brings every change that this scan misses. */
+static enum varve_status track_present_keys(struct expirations *tracker)
+{
     expirations_deinit(tracker);
-    if (follow->initial) /* the feed itself sends them */
+    RETURN_UNLESS_OK(server_clock_read(tracker->client, &tracker->clock));
+    if (tracker->follow->initial) /* the feed itself sends them */
         return VARVE_OK;
-    return varve_client_range(tracker->client, &range, track_item, tracker, NULL);
+    return scan_keys(tracker, track_item);
 }
 
 /* Returns whether the key had expired when `change` overwrote or deleted it. No probe can tell that
  * afterwards. */
-static bool expired_before(const struct expiring_key *entry,
+static bool expired_before(const struct expirations *tracker, const struct expiring_key *entry,
                            const struct varve_client_change *change)
 {
     /* A touch keeps the time of change, and an add keeps the expiry. Both prove that the key was
      * there, even if their commit is stamped a moment after its expiry. */
     const struct varve_attributes *old = &entry->attributes, *now = &change->item.attributes;
     if (now->modified_at_ms == old->modified_at_ms || now->expires_at_ms == old->expires_at_ms)
+        return false;
+
+    /* If the server's clock was set in between, the two times can't be compared. */
+    const uint64_t latest_ms = server_clock_latest_ms(&tracker->clock) + CLOCK_SLACK_MS;
+    if (entry->is_outdated || change->time_ms > latest_ms)
         return false;
     return change->time_ms > old->expires_at_ms;
 }
@@ -177,7 +193,7 @@ static enum varve_status untrack_changed_key(struct expirations *tracker,
                                              const struct varve_client_change *change)
 {
     enum varve_status status = VARVE_OK;
-    if (expired_before(entry, change))
+    if (expired_before(tracker, entry, change))
         status = tracker->each(tracker->context, entry->key, entry->attributes.expires_at_ms);
     forget_key(tracker, entry);
     return status;
@@ -227,6 +243,38 @@ enum varve_status expirations_take(struct expirations *tracker,
     default:
         return VARVE_OK;
     }
+}
+
+/* Steps of the server's clock */
+
+static enum varve_status update_expiry(void *context, const struct varve_client_item *item)
+{
+    struct expirations *tracker = context;
+    struct expiring_key *entry = find_key(tracker, item->key);
+    if (entry != NULL && entry->revision == item->revision) {
+        entry->attributes = item->attributes;
+        entry->is_outdated = false;
+        heap_restore(tracker, entry->heap_index);
+    }
+    return VARVE_OK;
+}
+
+/* Reads the expiries again if the last response shows that the server's clock was set, because that
+ * has moved them all. A key that stays outdated is gone or has changed, so it is probed first. */
+static enum varve_status follow_clock_step(struct expirations *tracker)
+{
+    const int64_t date_ms = server_clock_last_date_s(tracker->client) * 1000;
+    const int64_t step_ms = date_ms - (int64_t)server_clock_earliest_ms(&tracker->clock);
+    if (date_ms < 0 || llabs(step_ms) <= CLOCK_SLACK_MS)
+        return VARVE_OK;
+
+    const struct server_clock clock = server_clock_starting_at((uint64_t)date_ms);
+    const size_t count = tracker->count;
+    for (tracker->count = 0; tracker->count < count; heap_extend(tracker))
+        tracker->heap[tracker->count]->is_outdated = true;
+    RETURN_UNLESS_OK(scan_keys(tracker, update_expiry));
+    tracker->clock = clock;
+    return VARVE_OK;
 }
 
 /* Probes */
@@ -325,7 +373,9 @@ enum varve_status expirations_check(struct expirations *tracker, uint64_t feed_r
     if (has_absent_keys(tracker) && tracker->absent_at_revision != REVISION_UNKNOWN)
         return VARVE_OK;
 
-    const enum varve_status status = probe(tracker);
+    enum varve_status status = probe(tracker);
+    if (status == VARVE_OK && tracker->count > 0) /* otherwise it has sent no request */
+        status = follow_clock_step(tracker);
     tracker->next_probe_ms = monotonic_ms() + PROBE_INTERVAL_MS;
     if (status != VARVE_OK)
         return request_failure_is_transient(tracker->client) ? VARVE_OK : status;

@@ -9,6 +9,7 @@
 #include <varve/client.h>
 
 #include "base/status.h"
+#include "client/server_clock.h"
 
 /* Called once for each key that has expired. `key` is borrowed until the callback returns, and
  * `expires_at_ms` is a Unix time. Any status but VARVE_OK is returned to the tracker's caller. */
@@ -31,6 +32,7 @@ struct expirations {
     struct expiring_key **heap; /* owns them; absent keys come first, then the earliest expiry */
     size_t count, capacity;
 
+    struct server_clock clock;   /* the one to which the keys' expiries refer */
     uint64_t absent_at_revision; /* the keys that are marked absent were so at or before it */
     uint64_t next_probe_ms;      /* on the monotonic clock */
 };

@@ -142,9 +142,10 @@ class BrokenFeed(unittest.TestCase):
         start = {"op": "start", "history": HISTORY, "revision": 5}
         item = {"key": "a", "revision": 5, "expires_at_ms": 1000}
         page = {"items": [item, item], "count": 2, "revision": 5}
+        clock = http_response(200, headers=[("Date", "Thu, 01 Jan 2026 00:00:00 GMT")])
 
         done, _ = run_on_scripted_server(
-            [stream(json_lines(start)), stream(json_lines(page))], "watch", "--expirations"
+            [stream(json_lines(start)), clock, stream(json_lines(page))], "watch", "--expirations"
         )
 
         self.assertEqual(done.returncode, VarveExit.OTHER_FAILURE, done.stderr)
@@ -173,7 +174,9 @@ class Writes(Case):
                     code=VarveExit.USAGE,
                 )
 
-            self.assertEqual(self.varve("ls", url=url).split(), [b"\0", b"a", b"c", b"e"])
+            items = map(json.loads, self.varve("ls", "--json", url=url).splitlines())
+            keys = [item.get("key") or item["key64"] for item in items]
+            self.assertEqual(keys, [harness.url64(b"\0"), "a", "c", "e"])
 
     def test_del_all_removes_even_the_least_and_the_greatest_key(self):
         keys = b"\0", b"a", b"\xff" * KEY_BYTES_MAX
@@ -294,6 +297,24 @@ class Expirations(Case):
         runs = [[(line["op"], line["key"]) for line in next_run()] for _ in range(3)]
         self.assertEqual(runs[0], [("put", "a"), ("put", "b")])
         self.assertCountEqual(runs[1:], [[("expire", "a")], [("expire", "b")]])
+
+    def test_step_of_server_clock_neither_hides_nor_invents_an_expiry(self):
+        """One key is renewed before the watch can have noticed the step, and one afterward. The
+        third is older than the sentinels, so after a step ahead it seems to expire before them."""
+        switches = fault_switches(self.dir)
+        self.daemon = start_daemon(self, env=switches.env())
+        self.url = self.daemon.url
+        self.put(["early", "late", "untouched"], ttl=LONG_TTL_S)
+        _, next_line = self.start_watch("--expirations")
+        next_line()  # "start"
+        self.assertEqual(self.expirations_so_far(next_line, "before"), [])
+
+        for offset_s in DAY_S, -DAY_S:
+            switches.set("clock_set", offset_s)
+
+            for key in "early", "late":
+                self.put([key], ttl=LONG_TTL_S)
+                self.assertEqual(self.expirations_so_far(next_line, "after " + key), [])
 
     def test_a_wrong_local_clock_neither_hides_nor_invents_an_expiry(self):
         switches = fault_switches(self.dir)
