@@ -17,11 +17,14 @@
 
 /* Like varve_batch_check, but saves varve_write_async_list a lookup. Unless `read_since` is 0, the
  * caller asserts that it has read the key at this revision of the store or later, and that the key
- * then had the revision revisions[0] and no expiry. If the key was absent, the condition then also
- * fails if it may have been written since. */
+ * then had the revision revisions[0] and no expiry. */
 MUST_CHECK enum varve_status varve_batch_check_since(struct varve_batch *batch,
                                                      const struct varve_check *check,
                                                      uint64_t read_since);
+
+/* Makes the condition that varve_batch_check_since has just added fail if its key may have been
+ * written after `read_since`, even if the key is absent again. A replica ignores this. */
+void varve_batch_watch_last_check(struct varve_batch *batch);
 
 /* Lets the caller cancel a write that takes long. The callback runs before each read of a
  * condition's key, and receives the number of bytes read so far. It also runs, with 0, just before

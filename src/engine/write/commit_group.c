@@ -92,7 +92,7 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
     bool hold = false;
     RETURN_UNLESS_OK(
         conditions_validate(batch, state->read_state, &state->pending, state->time_ms, &hold));
-    hold = hold && !absent_key_may_be_written(batch, recent_writes_of(state));
+    hold = hold && !watched_key_may_be_written(batch, recent_writes_of(state));
     pending->decision = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
     return VARVE_OK;
 }

@@ -149,6 +149,11 @@ enum varve_status varve_batch_check_since(struct varve_batch *batch,
     return VARVE_OK;
 }
 
+void varve_batch_watch_last_check(struct varve_batch *batch)
+{
+    condition_at(batch, batch->conditions.count - 1)->is_watched = true;
+}
+
 enum varve_status varve_batch_check(struct varve_batch *batch, const struct varve_check *check)
 {
     return varve_batch_check_since(batch, check, /* read_since */ 0);

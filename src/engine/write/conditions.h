@@ -51,6 +51,7 @@ struct condition {
     uint32_t key_bytes;
     bool negated;
     bool held;
+    bool is_watched;           /* see varve_batch_watch_last_check */
     uint64_t read_since;       /* see varve_batch_check_since */
     struct key_state observed; /* the key's state as of conditions.sequence */
     uint64_t current;          /* the key's revision at validation */

@@ -12,11 +12,11 @@ bool key_may_be_written_since(struct recent_writes recent, struct varve_slice ke
            lookup_memtables_state(recent.read_state, key, revision - 1, &state) != VARVE_NOT_FOUND;
 }
 
-bool absent_key_may_be_written(const struct varve_batch *batch, struct recent_writes recent)
+bool watched_key_may_be_written(const struct varve_batch *batch, struct recent_writes recent)
 {
     for (size_t i = 0; i < batch->conditions.count; i++) {
         const struct condition *condition = condition_at(batch, i);
-        if (condition->read_since != 0 && condition->current == 0 &&
+        if (condition->is_watched &&
             key_may_be_written_since(recent, condition_key(batch, condition),
                                      condition->read_since + 1))
             return true;

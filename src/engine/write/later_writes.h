@@ -21,8 +21,8 @@ struct recent_writes {
 bool key_may_be_written_since(struct recent_writes recent, struct varve_slice key,
                               uint64_t revision);
 
-/* Returns whether a key that the batch's author has read as absent may have been written since. */
-bool absent_key_may_be_written(const struct varve_batch *batch, struct recent_writes recent);
+/* Returns whether the key of a watched condition may have been written since it was read. */
+bool watched_key_may_be_written(const struct varve_batch *batch, struct recent_writes recent);
 
 /* Returns whether the batch has a sender, and has been held back. */
 static inline bool batch_is_held_back(const struct varve_batch *batch)

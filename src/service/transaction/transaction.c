@@ -31,6 +31,7 @@ struct transaction_condition {
     uint64_t revision;
     uint64_t read_since; /* see varve_batch_check_since */
     bool was_read;       /* a read has added it, so the request was charged for the lookup */
+    bool is_watched;     /* see varve_batch_watch_last_check */
     bool is_evaluated;   /* `found` is already known from a read of the snapshot */
     uint64_t found;      /* the revision that the key has; 0: it is absent */
 };
@@ -650,6 +651,10 @@ enum varve_status transaction_check_unwritten(struct transaction *transaction,
     RETURN_UNLESS_OK(find_last_write(earlier, work, key, &position));
     if (position != 0 || varve_key_may_be_written_since(transaction->db, key, revision))
         return VARVE_CONFLICT;
+
+    /* The key has no pending write, so read_committed has just added its condition. */
+    if (transaction->will_write && !work_is_rerun(work))
+        conditions_of(transaction)[condition_count(transaction) - 1].is_watched = true;
     return VARVE_OK;
 }
 
@@ -826,6 +831,8 @@ enum varve_status transaction_fill(const struct transaction *transaction,
         const struct transaction_condition *condition = &conditions_of(transaction)[i];
         const struct varve_check check = check_of(condition);
         RETURN_UNLESS_OK(varve_batch_check_since(*batch, &check, condition->read_since));
+        if (condition->is_watched)
+            varve_batch_watch_last_check(*batch);
     }
     for (size_t i = begin.writes; i < end.writes; i++) {
         const struct transaction_write *write = &writes_of(transaction)[i];

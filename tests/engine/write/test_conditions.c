@@ -121,6 +121,41 @@ TEST_EACH(condition_that_the_caller_has_read_fails_if_the_key_changed_since, mea
     ck_status(put_k_after_own_read(revision, before_k), VARVE_CONFLICT);
 }
 
+static const struct absence {
+    const char *name;
+    const char *transient_key; /* is put and deleted again after the read */
+    bool is_watched, flushes;
+    enum varve_status expected;
+} absences[] = {
+    {"not watched", "k", .expected = VARVE_OK},
+    {"not watched, flush", "k", .flushes = true, .expected = VARVE_OK},
+    {"watched", "k", .is_watched = true, .expected = VARVE_CONFLICT},
+    {"watched, flush", "k", .is_watched = true, .flushes = true, .expected = VARVE_CONFLICT},
+    {"watched, other key", "other", .is_watched = true, .expected = VARVE_OK},
+};
+
+TEST_EACH(only_watched_condition_notices_transient_key, absence, absences)
+{
+    const struct varve_slice key = varve_slice_str("k");
+    const struct varve_slice transient = varve_slice_str(absence->transient_key);
+    const uint64_t revision = ABSENT;
+    const struct varve_check check = {.key = key, .revisions = &revision, .revision_count = 1};
+    uint64_t read_at = 0;
+    must_ok(varve_put(db, varve_slice_str("first"), key, VARVE_SYNC_OFF, &read_at));
+    varve_batch_clear(batch);
+    must_ok(varve_batch_check_since(batch, &check, read_at));
+    if (absence->is_watched)
+        varve_batch_watch_last_check(batch);
+    must_ok(varve_batch_put(batch, key, key));
+
+    must_ok(varve_put(db, transient, key, VARVE_SYNC_OFF, NULL));
+    must_ok(varve_delete(db, transient, VARVE_SYNC_OFF, NULL));
+    if (absence->flushes)
+        rig_flush(db);
+
+    ck_status(varve_write(db, batch, VARVE_SYNC_OFF, NULL), absence->expected);
+}
+
 TEST(put_if_absent_succeeds_only_while_the_key_is_absent)
 {
     const size_t only_condition = 0;

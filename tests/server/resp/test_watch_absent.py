@@ -86,6 +86,11 @@ class WatchAbsent(CommandCase):
 
         self.assertEqual(self.exec_after(self.flush_memtable), list(TRANSACTIONS))
 
+    def test_changes_before_watch_in_same_pipeline_do_not_fail_exec(self):
+        commands = [("set", "lock", 1), ("del", "lock"), ("watch", "lock")]
+
+        self.assertEqual(self.watcher.pipeline(commands + TRANSACTIONS["writing"])[-1], ["OK"])
+
     def test_del_of_the_absent_key_does_not_fail_exec(self):
         self.assertEqual(
             self.exec_after(lambda: self.other.call("del", "lock")), list(TRANSACTIONS)
