@@ -152,7 +152,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	another key is reported on standard error instead, the listing continues, and the exit status is
 	7. This applies to a key with a line break or a NUL byte, and with *-v* to one with a tab. With
 	*-0*, it applies only to a NUL byte in the key or the printed value. *--json* lists every key, and
-	so does a terminal, which shows such bytes as \\xNN.
+	so does a terminal, which shows such bytes as \\xNN. Line breaks include a carriage return, a form
+	feed, and Unicode's line separators.
 
 *count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_]
 	Print how many keys there are.
@@ -503,6 +504,9 @@ The guide is _backup.md_.
 	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in
 	*sh*(1). A JSON object or array needs no quotes, and is taken as it is typed, as in
 	*PUT user:1 {"name": "Alice"}*. Lines may end with CR LF. To leave, type *quit* or Ctrl-D.
+
+	A line that begins with # is a comment. Each other line is exactly one command, so *del* rejects
+	an unquoted word that looks like a comment or an operator, such as # or &&.
 
 	*STATS*, in upper case, prints a summary of one screen. It begins with *memtable_size*, in bytes,
 	and *num_sstables*. *stats* prints all statistics.

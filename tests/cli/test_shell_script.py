@@ -22,6 +22,9 @@ class Script(FolderCase):
             (b"cp report 'copy", VarveExit.USAGE),
             (b"put copy {'a':1}", VarveExit.USAGE),
             (b"cp report co\0py", VarveExit.USAGE),
+            (b"del copy # but keep the report", VarveExit.USAGE),
+            (b"DEL copy && get report", VarveExit.USAGE),
+            (b"del copy; get report", VarveExit.USAGE),
         ):
             with self.subTest(line):
                 script = b"get none\n%s\ndel report\n" % line
@@ -38,6 +41,12 @@ class Script(FolderCase):
         output = self.varve("shell", given=script, code=VarveExit.NO_SUCH_KEY)
 
         self.assertEqual(output, b"(nil)\n1\n")
+
+    @pytest.mark.quick
+    def test_script_may_have_comments_and_keys_that_resemble_them(self):
+        script = b"  # it's a comment\nput '#a' #fff\nget '#a'\nput b|c 1\ndel '#a' b|c\ncount\n"
+
+        self.assertEqual(self.varve("shell", given=script), b"#fff\n0\n")
 
     @pytest.mark.quick
     def test_script_rejects_backslash_at_its_end(self):

@@ -29,6 +29,7 @@ struct shell {
     /* At the prompt, that of the last command; otherwise that of the last failure. */
     enum cli_exit result;
     bool has_read_absent_key; /* true if the last line was a get or ttl of an absent key */
+    bool has_sh_syntax;       /* true if sh would see a comment or an operator in the last line */
     bool has_ended;
 };
 
@@ -50,6 +51,11 @@ static bool is_quit(const char *word)
 static enum cli_exit run_command(struct shell *shell, const struct cli_command *command, int count,
                                  char **words, bool is_upper_case)
 {
+    /* Other commands reject the extra words, but del would take them for keys. */
+    if (command == &command_del && shell->has_sh_syntax)
+        return cli_fail(CLI_USAGE, "nothing was deleted: a comment or a second command needs a "
+                                   "line of its own; if that word is a key, quote it");
+
     struct cli own = {.commands = shell->cli->commands,
                       .shell = shell->cli,
                       .in_shell = true,
@@ -139,9 +145,12 @@ static enum varve_status append_quoted(struct buf *out, const char *text, size_t
 }
 
 /* Copies the line to `out` with a NUL, and quotes each word that is JSON, such as {"on": true}.
- * VARVE_INVALID: a word like {'on':True} is no JSON, and would silently lose its quotes. */
-static enum varve_status quote_json_words(const char *line, struct buf *out)
+ * Sets `ret_has_sh_syntax` if a word looks like a comment or an operator of sh. VARVE_INVALID: a
+ * word like {'on':True} is no JSON, and would silently lose its quotes. */
+static enum varve_status quote_json_words(const char *line, struct buf *out,
+                                          bool *ret_has_sh_syntax)
 {
+    *ret_has_sh_syntax = false;
     char quote = '\0';       /* the quote that is open, if any */
     bool in_word = false;    /* a word has begun */
     bool in_bracket = false; /* that word has had an unquoted { or [ */
@@ -154,6 +163,10 @@ static enum varve_status quote_json_words(const char *line, struct buf *out)
             at += json_size;
             continue;
         }
+
+        const bool ends_command = *at == ';' && (at[1] == ' ' || at[1] == '\t');
+        if (quote == '\0' && (ends_command || (!in_word && strchr("#;&|<>", *at) != NULL)))
+            *ret_has_sh_syntax = true;
 
         const bool is_quote = *at == '"' || *at == '\'';
         const bool is_escape = *at == '\\' && quote != '\'' && at[1] != '\0';
@@ -178,20 +191,21 @@ static enum varve_status quote_json_words(const char *line, struct buf *out)
 }
 
 /* Splits the line into words, which stay valid until the next line. Prints a failure. */
-static enum cli_exit split_line(Tokenizer *tokens, const char *line, int *ret_count,
+static enum cli_exit split_line(struct shell *shell, const char *line, int *ret_count,
                                 const char ***ret_words)
 {
     struct buf quoted = {0};
     enum cli_exit result = CLI_OK;
-    const enum varve_status status = quote_json_words(line, &quoted);
-    tok_reset(tokens);
+    const enum varve_status status = quote_json_words(line, &quoted, &shell->has_sh_syntax);
+    tok_reset(shell->tokens);
     if (status == VARVE_INVALID)
         result =
             cli_fail(CLI_USAGE, "this is not valid JSON on one line; as text, it needs quotes");
     else if (status != VARVE_OK)
         result = cli_fail(CLI_OTHER, "out of memory");
-    else if (tok_str(tokens, (const char *)quoted.data, ret_count, ret_words) != 0)
-        result = cli_fail(CLI_USAGE, "the closing quote is missing");
+    else if (tok_str(shell->tokens, (const char *)quoted.data, ret_count, ret_words) != 0)
+        result =
+            cli_fail(CLI_USAGE, "the closing quote is missing, or the line ends with a backslash");
     buf_deinit(&quoted);
     return result;
 }
@@ -199,9 +213,12 @@ static enum cli_exit split_line(Tokenizer *tokens, const char *line, int *ret_co
 /* Runs the line as a command, and flushes its output. If that cannot be written, the shell ends. */
 static enum cli_exit run_line(struct shell *shell, const char *line)
 {
+    if (line[strspn(line, " \t")] == '#') /* a comment */
+        return CLI_OK;
+
     int count = 0;
     const char **words = NULL;
-    enum cli_exit result = split_line(shell->tokens, line, &count, &words);
+    enum cli_exit result = split_line(shell, line, &count, &words);
     if (result != CLI_OK)
         return result;
 
