@@ -103,8 +103,8 @@ export class Batch {
    * @param {{ ttlMs: number }} options
    */
   touch(key, options) {
-    const { ttlMs } = checkOptions(options, "ttlMs");
-    if (ttlMs === undefined) {
+    const { ttlMs } = checkOptions(options ?? {}, "ttlMs");
+    if (ttlMs === undefined || ttlMs === null) {
       throw new TypeError("touch() needs a ttlMs; pass Infinity to remove the expiry");
     }
     return this.#append("touch", key, ttlMs === Infinity ? {} : encodeTtl(ttlMs));

@@ -41,7 +41,7 @@ function requireJson(original, name) {
   } else if (typeof value !== "string" && typeof value !== "boolean" && !Number.isFinite(value)) {
     // That includes null from `toJSON`, which is what an invalid Date gives.
     const isObject = Object(original) === original;
-    const what = isObject ? `this ${original.constructor?.name}` : String(original);
+    const what = isObject ? `this ${original.constructor?.name || "object"}` : String(original);
     const place = name === "" ? "" : ` at "${name}"`;
     throw new TypeError(`Cannot store ${what}${place} as JSON; await or convert it first`);
   }
