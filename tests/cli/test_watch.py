@@ -311,6 +311,7 @@ class Expirations(Case):
 
         for offset_s in DAY_S, -DAY_S:
             switches.set("clock_set", offset_s)
+            switches.set("date_set", offset_s)
 
             for key in "early", "late":
                 self.put([key], ttl=LONG_TTL_S)

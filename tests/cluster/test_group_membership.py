@@ -425,7 +425,8 @@ class Clocks(StoreCase):
         hour_s, slack_s = 3600, 600
         varve(self.a, "cluster", "shard", self.a.url, self.b.url)
         varve(self.a, "put", "lock", "mine", "--ttl=1h")
-        self.b.nodes[0].switches.set("clock_set", 2 * hour_s)
+        for switch in "clock_set", "date_set":
+            self.b.nodes[0].switches.set(switch, 2 * hour_s)
 
         for owner, other in (self.b, self.a), (self.a, self.b):
             varve(self.a, "cluster", "move", str(slot_of("lock")), "--to=" + owner.name)

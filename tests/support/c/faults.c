@@ -47,6 +47,7 @@ enum kind {
     OPEN_FAILS,   /* opening any file fails with EMFILE */
     CLOCK_JUMPS,  /* the wall clock jumps ahead by a minute whenever it is read */
     CLOCK_SET,    /* the wall clock is off by `per_million` seconds, as a signed number */
+    DATE_SET,     /* the same for time(), which Date headers and certificate checks use */
     UPTIME_LOST,  /* the uptime is behind by `per_million` milliseconds, likewise */
     NAME_FAILS,   /* getaddrinfo fails with EAI_AGAIN */
     FREE_MIB,     /* statvfs shows `per_million` MiB as free */
@@ -312,12 +313,11 @@ int clock_gettime(clockid_t id, struct timespec *now)
     return result;
 }
 
-/* libmicrohttpd takes a response's Date from here. */
 time_t time(time_t *ret_now)
 {
     struct timespec now = {0};
     (void)clock_gettime(CLOCK_REALTIME_COARSE, &now); /* cannot fail */
-    now.tv_sec += (int32_t)atomic_load(&switches[CLOCK_SET].per_million);
+    now.tv_sec += (int32_t)atomic_load(&switches[DATE_SET].per_million);
     if (ret_now != NULL)
         *ret_now = now.tv_sec;
     return now.tv_sec;

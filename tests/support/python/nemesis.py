@@ -37,6 +37,7 @@ SWITCHES = (
     "open_fails",
     "clock_jumps",
     "clock_set",
+    "date_set",
     "uptime_lost",
     "name_fails",
     "free_mib",
