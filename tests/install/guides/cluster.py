@@ -32,6 +32,8 @@ Guide = collections.namedtuple("Guide", "name page before")
 MACHINES = "abcdef"
 NETWORK = "10.70.0"  # exists only in this program's own namespace
 BLOCK_S = 240  # a hung command fails after this time
+# The prompt's machine, the command, and its output. A line that ends in an operator continues.
+COMMAND = re.compile(r"^([a-f]?)\$ ((?:.*(?:&&|\||\\)\n)*.*)\n((?:(?![a-f]?\$ ).*\n)*)", re.M)
 
 # The functions that the commands of BEFORE use. A writer puts keys until it is stopped, and
 # check_keys fails if one of those that were acknowledged is missing.
@@ -345,7 +347,7 @@ def read_commands(path):
     for block in re.finditer(r"^( *)```console\n(.*?)^ *```", page, re.M | re.S):
         heading = re.findall(r"^## (.*)", page[: block.start()], re.M)[-1]
         text = re.sub("^" + block[1], "", block[2], flags=re.M)
-        for found in re.finditer(r"^([a-f]?)\$ (.*)\n((?:(?![a-f]?\$ ).*\n)*)", text, re.M):
+        for found in COMMAND.finditer(text):
             number = page.count("\n", 0, block.start(2)) + text.count("\n", 0, found.start()) + 1
             yield number, heading, found[1], found[2], found[3].rstrip()
 
