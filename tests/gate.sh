@@ -65,7 +65,7 @@ packages_of() {
         ;;
     install) echo check clang-19 python3 bash-completion zsh fish ;;
     readme)
-        echo python3 curl openssl
+        echo python3 curl openssl zsh mount
         has_node || echo nodejs
         ;;
     cluster) packages_of integration ;;

@@ -27,7 +27,7 @@ from tokens import TOKENS
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
-GUIDES = runpy.run_path(path_of("tests/install/guides/run.py"))
+read_blocks = runpy.run_path(path_of("tests/install/guides/pages.py"))["read_blocks"]
 DEFAULT_URL = "http://127.0.0.1:7070"
 ROUTE = re.compile(r"[A-Z]+ /\S*")
 # A reader copies these members from a response into a later command.
@@ -105,8 +105,8 @@ def statuses_on_page(route):
 
 def examples_in(section):
     """A list of (command, response), read in the same way as those of the guides."""
-    blocks = GUIDES["pair_blocks"](GUIDES["read_blocks"](SECTIONS[section]))
-    return [(command, response) for _, _, command, response in blocks]
+    blocks = read_blocks(SECTIONS[section])
+    return [(block.text, block.answer) for block in blocks if block.language == "sh"]
 
 
 # What OpenAPI says
