@@ -14,6 +14,8 @@ from tokens import TOKENS, bearer, token_lines, use_token_file, write_private
 
 pytestmark = pytest.mark.gate
 
+PAGE = TOP / "config/guides/troubleshooting.md"
+
 # Functions of the shell that stand in for the programs of an installed system.
 STAND_INS = """sudo() { "$@"; }
 journalctl() { cat "$LOG"; }
@@ -46,7 +48,7 @@ class Questions(ProcessCase):
         self.assertLess(answer.status, 300, answer)
 
     def commands_in_guide(self, heading):
-        page = (TOP / "config/guides/troubleshooting.md").read_text(encoding="utf-8")
+        page = PAGE.read_text(encoding="utf-8")
         return re.findall(r"(?m)^ *\$ (.*)", page.split("\n## %s\n" % heading)[1].split("\n## ")[0])
 
     def run_command(self, command):
@@ -73,9 +75,7 @@ class Questions(ProcessCase):
         self.daemon.until(lambda: re.search(pattern, self.run_command(command)), command)
 
     def test_the_commands_of_the_guide_find_who_deleted_a_range_or_a_key(self):
-        find_range, log_writes, reload, find_key = self.commands_in_guide(
-            "Who changed or deleted a key"
-        )
+        find_range, reload, find_key = self.commands_in_guide("Who changed or deleted a key")
 
         # Range deletions are always logged.
         self.request("both", "DELETE", "/kv?prefix=invoice/")
@@ -85,7 +85,9 @@ class Questions(ProcessCase):
 
         # Single keys are logged once that is turned on. The guide looks for invoice/7, so it must
         # print the third commit and nothing else.
-        self.run_command(log_writes + " && " + reload)
+        setting = re.search(r"`(request_log = \w+)`", PAGE.read_text(encoding="utf-8"))[1]
+        write_private(self.daemon.dir + "/varved.conf", setting + "\n")
+        self.run_command(reload)
         self.daemon.wait_for_log_lines("reload: done")
         self.request("both", "DELETE", "/kv/invoice/77")
         self.request("writer", "DELETE", "/kv/invoice/7")

@@ -16,11 +16,11 @@ is_refused() {
     ! varve "$@"
 }
 
-# block GUIDE TEXT: the first block that contains TEXT in an installed guide, without prompts.
-# It fails if there is none.
+# block GUIDE TEXT: the first block that contains TEXT in an installed guide, without sudo and
+# without the prompts "$" and "a$". It fails if there is none.
 block() {
     awk -v text="$2" '/^ *```/ { if (is_open && index(lines, text)) { printf "%s", lines; exit }
                                  is_open = !is_open; lines = ""; next }
-                      { sub(/^ *(\$ )?(sudo )?/, ""); lines = lines $0 "\n" }' \
+                      { sub(/^ *(a?\$ )?/, ""); gsub(/sudo /, ""); lines = lines $0 "\n" }' \
         "/usr/share/doc/varve/config/guides/$1" | grep .
 }

@@ -28,16 +28,20 @@ add_drop_ins_for_backups() {
     done
 }
 
-# follow TEXT: runs the commands for root in that block of backup.md, with our encrypted bucket.
+# follow TEXT...: runs the commands for root in those blocks of backup.md, in one shell and with our
+# encrypted bucket. A line that ends in && continues on the next one.
 follow() {
-    block backup.md "$1" | sed -n "s/^# //p" | grep . >/commands
+    for text; do
+        block backup.md "$text" >/block
+        awk 'sub(/^# /, "") || continues { print; continues = /&&$/ }' /block | grep .
+    done >/commands
     sed -i "s|s3://my-bucket/shop|$bucket --key-file $key|" /commands
     sh -ex /commands
 }
 
 # ask TEXT: runs that command of troubleshooting.md.
 ask() {
-    block troubleshooting.md "$1" | grep -F -m1 "$1" | sed 's/sudo //' >/command
+    block troubleshooting.md "$1" | grep -F -m1 "$1" >/command
     sh -e /command
 }
 
@@ -104,8 +108,7 @@ make_local_backups() {
 }
 
 answer_questions() {
-    ask "request_log = writes"
-    echo 'slow_request = 1ms' >>/etc/varve/varved.conf
+    printf '%s\n' 'request_log = writes' 'slow_request = 1ms' >>/etc/varve/varved.conf
     ask "systemctl reload varved"
     wait_until sh -c "journalctl -u varved | grep 'reload: done'"
     varve del invoice/7
@@ -129,10 +132,8 @@ lose_machine() {
 
 # The numbered steps of "Replace the whole store".
 replace_store() {
-    follow 'systemctl stop varve-backup varved'
-    follow 'restored s3://my-bucket/shop to'
     add_drop_ins_for_backups
-    follow 'systemctl enable --now varve-backup varve-drill.timer'
+    follow 'systemctl stop varve-backup varved' 'systemctl enable --now varve-backup varve-drill.timer'
     wait_until sh -c "[ \$(varve backup ls $bucket --key-file $key | grep -c ' to ') = 2 ]"
     history=$(varve backup ls $bucket --key-file $key | tail -1 | cut -d' ' -f1)
     sed -i /^DRILL_OPTIONS/d /etc/varve/backup.env
