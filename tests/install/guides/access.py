@@ -11,6 +11,7 @@ from cluster import Guide, run_apart
 
 # PRELUDE in cluster.py defines `on` and `refused`.
 GROW_AND_SHRINK = r"""
+on a varve --token-file shop.token put shop/greeting hello
 shop() { varve --token-file shop.token "$@" get shop/greeting; }
 [ "$(on a varve get before-the-cluster)" = kept ]
 varve get shop/greeting 2>&1 | grep -q Authorization
@@ -55,20 +56,33 @@ on b varve-tool cluster leave
 shop --url https://b.example:7070 2>&1 | grep -q certificate
 on b varve get shop/greeting
 """
-# The guide expects that the operator has prepared a new token file.
-TOKEN_FILE = r"""
-on a 'cp /etc/varve/tokens tokens
+# The guide expects an editor. This one adds a line to the token file.
+EDITOR = r"""
+on a "mkdir -p $MACHINES/bin && cat >$MACHINES/bin/sudoedit && chmod +x $MACHINES/bin/sudoedit" <<'END'
+#!/bin/sh
+echo "added read sha256:$(printf added | sha256sum | cut -c-64)" >>"$1"
+END
+on a 'echo "earlier read sha256:$(printf earlier | sha256sum | cut -c-64)" >>/etc/varve/tokens
     # Without systemd, groupadd is only a stand-in.
     grep -q ^varve-tokens: /etc/group || echo varve-tokens:x:0: >>/etc/group'
 """
-# The guide expects that the operator has a certificate.
+# What the section "Manage tokens" has left behind.
+CHECK_TOKENS = r"""
+on a 'varve token ls | grep "^shop-2 .* shop/"'
+on a varve --token-file shop.token get shop/greeting
+on a 'grep ^earlier /etc/varve/tokens && grep ^added /etc/varve/tokens'
+on a 'varve token revoke shop && varve token import tokens-*.txt'
+shop
+"""
+# The guide expects that the operator has a certificate, and edits the settings.
 CERTIFICATE = r"""
 on a 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:*.db.test \
-    -keyout server.key -out server.pem 2>/dev/null'
+    -keyout server.key -out server.pem 2>/dev/null
+    printf "%s = /etc/varve/server.%s\n" tls_cert_file pem tls_key_file key >>/etc/varve/varved.conf'
 """
 BEFORE = {
-    "Manage tokens": (GROW_AND_SHRINK + TOKEN_FILE, ""),
-    "Use your own certificate": (CERTIFICATE, ""),
+    "Manage tokens": (GROW_AND_SHRINK + EDITOR, ""),
+    "Use your own certificate": (CHECK_TOKENS + CERTIFICATE, ""),
 }
 
 if __name__ == "__main__":

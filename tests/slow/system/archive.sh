@@ -40,8 +40,8 @@ grep -q 'Debian 12' "$bare/opt/my varve/share/doc/varve/licenses/SOURCES" || rel
 start_system $release archive
 install systemd systemd-sysv dbus openssl
 cp "$1" "$system"
-commands=$(sed -n '/^## Install it as/,/daemon-reload/s/^\$ //p' "$root/config/guides/archive.md" |
-    sed 's/sudo //; s/daemon-reload/enable varved/')
+commands=$(sed -n '/^\$ sudo tar /,/daemon-reload/p' "$root/config/guides/archive.md" |
+    sed 's/^\$ //; s/sudo //; s/daemon-reload &&/enable varved/')
 as root sh -ec "$commands" || fail "the commands of archive.md"
 : >"$system/etc/machine-id"
 PATH="$bare/opt/my varve/bin:$PATH" python3 -B "$root/tests/install/guides/access.py" "$system" ||

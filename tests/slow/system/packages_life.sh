@@ -122,7 +122,8 @@ wait_until sh -c "journalctl -u varved | grep 'data in /srv/varve'"
 
 # TLS and tokens, as in access.md.
 run_block() {
-    block access.md "$1" | sed -n 's/sudo //; s/^a\$ //p' | grep . >commands
+    block access.md "$1" >commands
+    sed -i '/^ok$/d' commands # the output of `varve health`
     sh -e commands
 }
 make_certificate() {
@@ -139,10 +140,12 @@ varve get user/2
 
 # The operator's own certificate, which a reload renews.
 make_certificate
-run_block 'tls_key_file ='
+run_block server.key.new
+block access.md 'tls_key_file =' >>/etc/varve/varved.conf
+run_block 'systemctl restart varved'
 make_certificate
 is_refused --url https://localhost:7070 --cacert server.pem health
-install -m 640 -g varve-tokens server.key server.pem /etc/varve
+run_block server.key.new
 systemctl reload varved
 wait_until varve --url https://localhost:7070 --cacert server.pem health
 

@@ -94,7 +94,7 @@ class GuestCase(unittest.TestCase):
     def serve_from_mounted_disk(self):
         """Follows "Keep the data in another folder" of operate.md, and serves the network."""
         add_drop_in("varved.service", "block operate.md DynamicUser=no")
-        guest.run(f"""block operate.md useradd | grep -v useradd | sh -e
+        guest.run(f"""block operate.md useradd | sh -e
             sync -f /srv/varve
             {OPEN_WITHOUT_TOKENS}
             systemctl start varved""")
@@ -119,7 +119,7 @@ class Network(GuestCase):
         self.assertEqual(request("PUT", "/raw/k", b"v").status, 200)
 
     def test_the_guide_opens_an_instance(self):
-        guest.run("block operate.md 'tee /etc/varve/orders.conf' | sed 's/sudo //' | sh -e")
+        guest.run("block operate.md '> /etc/varve/orders.conf' | sh -e")
 
         guest.run("block operate.md 'cluster secret' | sh -e")
         add_drop_in("varved@orders.service", "block operate.md LoadCredential")
