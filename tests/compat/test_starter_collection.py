@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 COLLECTION = "api/postman/varve.postman_collection.json"
 ENVIRONMENT = "api/postman/varve.postman_environment.json"
-PREFIX = "postman-demo/"
+PREFIX = "example/postman/"
 FOLDERS = [folder["name"] for folder in read_json(COLLECTION)["item"]]
 REQUESTS = dict(requests_of(read_json(COLLECTION)))
 
@@ -90,8 +90,8 @@ class Runs(ProcessCase):
         return self.daemon.request("GET", "/kv/range").json()["items"]
 
     def test_two_runs_leave_the_store_as_it_was(self):
-        # The collection writes under postman-demo/. These keys are next to that, or like its own.
-        for key in ("greeting", "postman-demo", "postman-demo0", "user/1/settings"):
+        # The collection writes under PREFIX. These keys are next to that, or like its own.
+        for key in ("greeting", "example/postman", "example/postman0", "user/1/settings"):
             self.daemon.request("PUT", "/kv/" + key, b"of somebody else", RAW)
         before = self.stored_items()
 
