@@ -7,6 +7,7 @@ import os
 import pathlib
 import random
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -28,6 +29,7 @@ from harness import (
 )
 from processes import start_process
 from programs import varve_path
+from recipes import READERS_KEYS, READERS_VALUE, store_readers_keys
 from resp import Resp
 from tokens import digest, use_token_file
 
@@ -72,7 +74,8 @@ class GuideCase(ProcessCase):
         return done
 
     def shell(self, command):
-        return self.run_program("sh", "-ec", command)
+        """Like a reader's shell, this one continues after a failure."""
+        return self.run_program("sh", "-c", command)
 
     def start_server(self, *command, **options):
         start_process(
@@ -87,6 +90,10 @@ class GuideCase(ProcessCase):
 
 @pytest.mark.gate
 class MovingIn(GuideCase):
+    def setUp(self):
+        super().setUp()
+        store_readers_keys(self)
+
     def stored_items(self):
         def key_of(item):
             if "key" in item:
@@ -97,19 +104,77 @@ class MovingIn(GuideCase):
         return {key_of(item): item for item in page["items"]}
 
     def assert_store_has_exactly(self, pairs):
+        """Besides the reader's own keys, which must be unchanged."""
         values = {key: base64.b64decode(item["value"]) for key, item in self.stored_items().items()}
-        self.assertTrue(values == pairs, sorted(values))
+        own = {key.encode(): READERS_VALUE for key in READERS_KEYS}
+        self.assertTrue(values == pairs | own, sorted(values))
+
+    def assert_repeat_keeps_newer_value(self, command, pairs):
+        key = next(iter(pairs))
+        self.run_program("varve", "put", key, "newer")
+
+        self.shell(command)
+
+        self.assert_store_has_exactly(pairs | {key: b"newer"})
+
+    def test_csv_example_writes_only_example_keys(self):
+        page = (TOP / "api/guides/migration.md").read_text()
+        rows, command = re.search(r"\$ cat users.csv\n(.*?) *\$ (.*?)\n", page, re.S).groups()
+        (self.dir / "users.csv").write_text(textwrap.dedent(rows))
+
+        self.shell(command + "\n" + command)
+
+        self.assert_store_has_exactly(
+            {b"example/user/uk/7": b'{"id":"7","country":"uk","name":"Ada"}'}
+        )
+
+    def test_followed_log_is_imported_completely_across_rotation(self):
+        """tail would start with the last ten lines. The log also repeats an ID."""
+        records = ['{"id":%d}' % number for number in range(25)]
+        log = self.dir / "events.jsonl"
+        log.write_text("\n".join([*records[:-1], records[0], ""]))
+        (command,) = self.blocks("migration.md", "Import a CSV or JSON file")
+        follower = subprocess.Popen(
+            ["sh", "-c", command], cwd=self.dir, env=self.env, start_new_session=True
+        )
+        self.enterContext(follower)
+        self.addCleanup(os.killpg, follower.pid, signal.SIGKILL)
+        until(lambda: b"example/events/23" in self.stored_items())
+
+        log.rename(self.dir / "events.jsonl.1")
+        log.write_text(records[-1] + "\n")
+        until(lambda: b"example/events/24" in self.stored_items())
+
+        self.assert_store_has_exactly(
+            {b"example/events/%d" % number: text.encode() for number, text in enumerate(records)}
+        )
+
+    def install_consul(self, script):
+        """Debian has no Consul."""
+        (self.dir / "consul").write_text("#!/bin/sh\n" + script)
+        (self.dir / "consul").chmod(0o755)
+        self.env["PATH"] = "%s:%s" % (self.dir, self.env["PATH"])
 
     def test_the_guides_command_imports_an_export_of_consul(self):
-        """Debian has no Consul, so this writes the format of `consul kv export`."""
         require_program("jq")
         pairs = {b"folder/": b"", b"folder/binary": bytes(range(256))}
         items = [{"key": key.decode(), "flags": 7, "value": b64(pairs[key])} for key in pairs]
-        (self.dir / "consul.json").write_text(json.dumps(items, indent="\t"))
+        self.install_consul("echo '%s'" % json.dumps(items, indent="\t"))
+        (command,) = self.blocks("migration.md", "Move in from Consul")
 
-        self.shell(*self.blocks("migration.md", "Move in from Consul"))
+        self.shell(command)
 
         self.assert_store_has_exactly(pairs)
+        self.assert_repeat_keeps_newer_value(command, pairs)
+
+    def test_failed_export_fails_the_import(self):
+        require_program("jq")
+        self.install_consul("exit 1")
+        (command,) = self.blocks("migration.md", "Move in from Consul")
+
+        done = self.shell("! " + command)
+
+        self.assertIn(b"the input is empty", done.stderr)
 
     def start_etcd(self):
         """Returns when it serves etcdctl."""
@@ -135,12 +200,12 @@ class MovingIn(GuideCase):
         require_program("jq")
         require_program("etcdctl")
         self.start_etcd()
-        export, list_leased_keys, convert_and_import = self.blocks(
-            "migration.md", "Move in from etcd"
-        )
+        list_leased_keys, convert_and_import = self.blocks("migration.md", "Move in from etcd")
 
         # The commands also work while etcd is empty.
-        self.assertEqual(self.shell(export + convert_and_import).stderr, b"0 keys written\n")
+        self.assertEqual(
+            self.shell(convert_and_import).stderr, b"0 keys written, 0 existing ones kept\n"
+        )
 
         # etcdctl takes a value from its input, and an empty one only as an argument.
         for key, value in PAIRS.items():
@@ -148,11 +213,13 @@ class MovingIn(GuideCase):
         _, lease_id, *_ = self.run_program("etcdctl", "lease", "grant", "9000").stdout.split()
         self.run_program("etcdctl", "put", "lock", "holder", "--lease", lease_id)
 
-        self.assertEqual(self.shell(export + list_leased_keys).stdout, b"lock\n")
+        self.assertEqual(self.shell(list_leased_keys).stdout, b"lock\n")
         # Without the conversion, the import fails and points to the guide.
-        self.assertIn(b"migration.md", self.shell("! varve import etcd.json").stderr)
+        export = convert_and_import.partition("|")[0]
+        self.assertIn(b"migration.md", self.shell("! %s | varve import" % export).stderr)
         self.shell(convert_and_import)
         self.assert_store_has_exactly(PAIRS)
+        self.assert_repeat_keeps_newer_value(convert_and_import, PAIRS)
 
     def start_redis(self, port):
         """Returns a client, once it responds."""
@@ -188,8 +255,9 @@ class MovingIn(GuideCase):
         source.hset("hash", "field", "value")
         program, command = self.blocks("migration.md", "Move in from Redis")
         (self.dir / "export_redis.py").write_text(program)
+        command = command.replace("6379", str(port))
 
-        done = self.shell(command.replace("6379", str(port)))
+        done = self.shell(command)
 
         self.assertIn(b"left out: b'hash'", done.stderr)
         self.assert_store_has_exactly(strings)
@@ -202,16 +270,20 @@ class MovingIn(GuideCase):
         self.assertAlmostEqual(
             expiries[b"counter"], time.time() + ttl_s, delta=600
         )  # allows for a slow machine
+        self.assert_repeat_keeps_newer_value(command, strings)
 
 
 class OtherLanguages(GuideCase):
     def test_the_description_for_a_generator_gets_the_servers_url(self):
-        fetch, *_ = self.blocks("languages.md", "Generate a client")
+        """The reader's directory has a description of another API, which must stay."""
+        fetch, simplify, _ = self.blocks("languages.md", "Generate a client")
+        (self.dir / "openapi.json").write_text("mine")
 
-        self.shell(fetch)
+        self.shell(fetch + simplify)
 
-        saved = json.loads((self.dir / "openapi.json").read_text())
-        self.assertEqual(saved["servers"], [{"url": self.daemon.url}])
+        (saved,) = self.dir.glob("varve-client.*/simple.json")
+        self.assertEqual(json.loads(saved.read_text())["servers"], [{"url": self.daemon.url}])
+        self.assertEqual((self.dir / "openapi.json").read_text(), "mine")
 
     def test_the_guides_go_program_prints_what_it_says_with_revisions_beyond_32_bits(self):
         require_program("go")
@@ -221,10 +293,12 @@ class OtherLanguages(GuideCase):
         program, command, promised_output = self.blocks("languages.md", "Use varve from Go")
         (self.dir / "main.go").write_text(program)
         self.env["GOCACHE"] = str(self.dir / "cache")
+        assert_other_keys_unchanged = store_readers_keys(self)
 
-        done = self.shell(command)
+        outputs = [self.shell(command).stdout.decode() for _ in range(2)]
 
-        self.assertEqual(done.stdout.decode(), promised_output)
+        self.assertEqual(outputs, [promised_output] * 2)
+        assert_other_keys_unchanged()
 
 
 FILL_AND_CLEAR_DJANGOS_CACHE = """
@@ -246,12 +320,13 @@ class ClearACache(GuideCase):
         self.daemon.args += ["--resp-listen", "127.0.0.1:%d" % port]
         use_token_file(
             self.daemon,
-            "site read,write %s prefix=site:\nshop read,write %s\n"
+            "site read,write %s prefix=example/site:\nshop read,write %s\n"
             % (digest("site-token"), digest("shop-token")),
         )
         self.daemon.start()
         shop = self.enterContext(Resp(port))
-        shop.pipeline([("auth", "shop-token"), ("mset", "orders/1", "", "site", "", "sites", "")])
+        others = [b"example/site", b"example/sites", b"site:1", b"user/1", b"users/1"]
+        shop.pipeline([("auth", "shop-token"), *(("set", key, "") for key in others)])
         (self.dir / "settings.py").write_text(self.blocks("redis.md", "Clear a cache")[0])
         self.env["DJANGO_SETTINGS_MODULE"] = "settings"
         self.env["CACHE_URL"] = "redis://:site-token@127.0.0.1:%d/0" % port
@@ -259,4 +334,4 @@ class ClearACache(GuideCase):
         done = self.run_program(sys.executable, "-c", FILL_AND_CLEAR_DJANGOS_CACHE)
 
         self.assertEqual(done.stdout, b"<html> ['other', 'page', 'visits']\nNone []\n")
-        self.assertEqual(shop.call("keys", "*"), [b"orders/1", b"site", b"sites"])
+        self.assertEqual(shop.call("keys", "*"), others)

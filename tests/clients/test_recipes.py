@@ -3,14 +3,17 @@
 import concurrent.futures
 import contextlib
 import http.client
+import http.server
 import os
 import random
+import re
 import shutil
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import types
 import unittest.mock
 
@@ -23,7 +26,7 @@ from harness import TOP, WAIT_TIMEOUT_S, require_module, require_program, until
 from lossy import LossyProxy
 from processes import start_process
 from programs import varve_path
-from recipes import RecipeCase
+from recipes import PAGE, RecipeCase
 from tokens import bearer_token
 
 pytestmark = pytest.mark.integration
@@ -37,16 +40,16 @@ APP_THAT_COUNTS_VISITS = """
 import varve
 
 db = varve.connect(timeout=60)
-db.put("shop/visits", "0")
-flags = db.mirror("shop/flags/")
+db.put("example/shop/visits", "0")
+flags = db.mirror("example/shop/flags/")
 
 def app(request, respond):
-    key = "shop" + request["PATH_INFO"]
+    key = "example/shop" + request["PATH_INFO"]
     db.put(key, key)
     assert db.get(key).text == key
-    with db.lock("shop/lock", ttl=3600):
-        db.put_json("shop/visits", db.get("shop/visits").json() + 1)
-    respond("403 Forbidden" if "shop/flags/closed" in flags else "200 OK", [])
+    with db.lock("example/shop/lock", ttl=3600):
+        db.put_json("example/shop/visits", db.get("example/shop/visits").json() + 1)
+    respond("403 Forbidden" if "example/shop/flags/closed" in flags else "200 OK", [])
     return []
 """
 
@@ -54,7 +57,7 @@ def app(request, respond):
 class Open(RecipeCase):
     def assert_downloads_photo(self, command, resumes_after=b""):
         """The file has the bytes `resumes_after` at first, which must stay."""
-        self.assertEqual(self.request("PUT", "files/photo.jpg", PHOTO).status, 200)
+        self.assertEqual(self.request("PUT", "example/photo.jpg", PHOTO).status, 200)
         if resumes_after:
             (self.home / "photo.jpg").write_bytes(resumes_after)
 
@@ -63,25 +66,39 @@ class Open(RecipeCase):
         expected = resumes_after + PHOTO[len(resumes_after) :]
         self.assertTrue((self.home / "photo.jpg").read_bytes() == expected)
 
+    def assert_keeps_another_photo(self, download):
+        """The reader has a different file of the same name."""
+        self.write("photo.jpg", "mine")
+
+        self.shell(download)
+
+        self.assertEqual((self.home / "photo.jpg").read_bytes(), b"mine")
+
     def test_curl_uploads_a_file_and_resumes_its_download(self):
         require_program("curl")
-        settings, upload = self.recipe("curl", token="files")
-        self.write(".curlrc", settings)
-        self.request("DELETE", "files/photo.jpg")
+        _, upload = self.recipe("curl")
+        self.write_netrc()
+        self.request("DELETE", "example/photo.jpg")
         (self.home / "photo.jpg").write_bytes(PHOTO)
 
         self.shell(upload)
 
-        self.assertTrue(self.request("GET", "files/photo.jpg").body == PHOTO)
-        folder_url = upload.split()[-1]
+        self.assertTrue(self.request("GET", "example/photo.jpg").body == PHOTO)
         self.assert_downloads_photo(
-            "curl -f -C - -O %sphoto.jpg" % folder_url, resumes_after=PARTIAL_FILE
+            upload.replace("-T photo.jpg", "-O -C -"), resumes_after=PARTIAL_FILE
         )
+        self.assert_keeps_another_photo(upload.replace("-T photo.jpg", "-O --no-clobber"))
+
+    def test_curl_upload_names_its_key(self):
+        """Before a query such as ?ttl=, curl 8 doesn't append the file's name to the URL."""
+        _, upload = self.recipe("curl")
+
+        self.assertRegex(upload, r"-T (\S+) \S+/\1$")
 
     def test_wget_downloads_only_what_is_missing_of_a_file(self):
         require_program("wget")
-        settings, download = self.recipe("wget", token="files")
-        self.write(".wgetrc", settings)
+        (download,) = self.recipe("wget")
+        self.write_netrc()
 
         for missing, present in (
             ("all", b""),
@@ -89,14 +106,16 @@ class Open(RecipeCase):
             ("nothing", bytes(len(PHOTO))),
         ):
             with self.subTest(missing=missing):
-                self.assert_downloads_photo(download, resumes_after=present)
+                self.assert_downloads_photo(download.strip() + " --continue", resumes_after=present)
+        self.assert_keeps_another_photo(download)
 
     def test_rclone_downloads_a_file(self):
         require_program("rclone")
-        settings, download = self.recipe("rclone", token="files")
+        settings, download = self.recipe("rclone")
         self.write(".config/rclone/rclone.conf", settings)
 
         self.assert_downloads_photo(download)
+        self.assert_keeps_another_photo(download)
 
     def compile_without_local_cache(self):
         """Returns the figures of ccache, and the object file."""
@@ -129,13 +148,25 @@ class Open(RecipeCase):
         self.assertEqual(fetched, compiled)
 
     def test_the_rate_limiter_refuses_only_the_third_call_of_a_user_with_a_limit_of_two(self):
+        self.pass_token("VARVE_CLIENT_TOKEN")
         self.write(
             "limit.py",
-            self.recipe("A rate limiter", token="rate")[0]
+            self.recipe("A rate limiter")[0]
             + 'print(*(is_allowed(user, limit=2, window_s=3600) for user in "aabab"))',
         )
 
         self.assertEqual(self.shell(sys.executable + " limit.py"), "True True True False True\n")
+
+
+class AsksForPassword(http.server.BaseHTTPRequestHandler):
+    """Records the Authorization header of each request in its server's list `seen`."""
+
+    def do_GET(self):
+        self.server.seen.append(self.headers["Authorization"])
+        self.send_response(401)
+        self.send_header("WWW-Authenticate", 'Basic realm="downloads"')
+        self.send_header("Content-Length", "0")
+        self.end_headers()
 
 
 class WithTokens(Open):
@@ -148,26 +179,51 @@ class WithTokens(Open):
             "commit -q --allow-empty -m first && git update-server-info"
         )
         top = self.home / "source/.git"
-        for path in filter(lambda path: path.is_file(), top.rglob("*")):
-            self.request("PUT", "files/project.git/%s" % path.relative_to(top), path.read_bytes())
+        paths = [top / "HEAD", top / "info/refs", *top.glob("objects/*/*")]
+        for path in paths:
+            self.request("PUT", "example/project.git/%s" % path.relative_to(top), path.read_bytes())
+        self.write_netrc()
 
-        self.shell(self.recipe("git", token="files")[0])  # clones it as "project"
+        self.shell(self.recipe("git")[0])  # clones it as "project"
 
         self.assertEqual(self.shell("git -C project log --format=%s"), "first\n")
+        self.assertNotIn("@", self.shell("git -C project config remote.origin.url"))
+
+    def test_curl_and_wget_send_no_token_to_another_host(self):
+        """The home directory has all the settings files that the page puts there."""
+        for settings, name in re.findall(r"^(# ~/(\S*\w).*?)^```", PAGE.read_text(), re.S | re.M):
+            self.write(name, settings).chmod(0o600)
+        other = self.enterContext(http.server.HTTPServer(("127.0.0.2", 0), AsksForPassword))
+        other.seen = []
+        threading.Thread(target=other.serve_forever).start()
+        self.addCleanup(other.shutdown)
+
+        for program in ("curl -f --netrc-optional", "wget"):
+            require_program(program.split()[0])
+            self.shell("%s http://127.0.0.2:%d/" % (program, other.server_port), succeeds=False)
+
+        self.assertEqual(other.seen, [None, None])
+
+
+@pytest.mark.gate
+class Page(unittest.TestCase):
+    def test_token_appears_only_in_private_settings_files(self):
+        """Any other block is a command, or a file that people commit or publish."""
+        blocks = re.findall(r"^```\w+\n(.*?)^```", PAGE.read_text(), re.S | re.M)
+
+        files = [block.split()[1].rstrip(".") for block in blocks if "SECRET" in block]
+
+        self.assertEqual(
+            files, ["~/.netrc", "~/.config/rclone/rclone.conf", "~/.config/ccache/ccache.conf"]
+        )
 
 
 @pytest.mark.gate
 class ManyKeys(RecipeCase):
-    """There are two documents, of which the second expires in an hour, and the recipe's backup."""
+    """There are two documents, of which the second expires in an hour. Blocks that are joined run
+    in one shell, which continues after a failure."""
 
     OLD_MS = 1_600_000_000_000  # their modification time, in 2020
-
-    @classmethod
-    def setUpClass(cls):
-        backups = tempfile.mkdtemp()
-        cls.addClassCleanup(shutil.rmtree, backups)
-        cls.args = ["--backup-dir", backups]
-        super().setUpClass()
 
     def setUp(self):
         super().setUp()
@@ -175,16 +231,15 @@ class ManyKeys(RecipeCase):
         self.env["VARVE_URL"] = self.daemon.url
         self.env["PATH"] = os.path.dirname(varve_path()) + ":" + self.env["PATH"]
         put = {"op": "put", "value": {"id": 7}, "encoding": "json", "modified_at_ms": self.OLD_MS}
-        ops = [put | {"key": "users/1"}, put | {"key": "users/2", "ttl": 3600}]
+        ops = [put | {"key": "example/users/1"}, put | {"key": "example/users/2", "ttl": 3600}]
         self.daemon.request("POST", "/kv/batch", {"ops": ops})
+        self.addCleanup(self.daemon.request, "DELETE", "/kv?prefix=example/")
 
-        back_up, self.change, self.expire, self.undo = self.recipe("Change many keys", token="")
-        self.shell(back_up)
-        self.addCleanup(self.daemon.request, "DELETE", "/admin/backups/before-change")
+        self.change, self.expire, self.undo = self.recipe("Change many keys")
 
     def stored(self, member):
-        items = self.daemon.request("GET", "/kv/range?encoding=json").json()["items"]
-        return [item.get(member) for item in items]
+        page = self.daemon.request("GET", "/kv/range?prefix=example/&encoding=json").json()
+        return [item.get(member) for item in page["items"]]
 
     def test_all_values_change_and_get_a_new_modification_time(self):
         expiries = self.stored("expires_at")
@@ -195,6 +250,32 @@ class ManyKeys(RecipeCase):
         self.assertGreater(min(self.stored("modified_at_ms")), self.OLD_MS)
         self.assertEqual(self.stored("expires_at"), expiries)
 
+    def test_documents_with_line_breaks_change_too(self):
+        self.request("PUT", "example/users/1", b'{"id": 7}\n')
+        self.request("PUT", "example/users/2", b'{\n  "id": 7\n}')
+
+        self.shell(self.change)
+
+        self.assertEqual(self.stored("value"), [{"id": 7, "plan": "free"}] * 2)
+
+    def test_one_bad_value_leaves_all_keys_unchanged(self):
+        self.request("PUT", "example/users/15", b"not JSON")  # sorts between the two documents
+        revisions = self.stored("revision")
+
+        self.shell(self.change, succeeds=False)
+
+        self.assertEqual(self.stored("revision"), revisions)
+
+    def test_large_integer_is_never_rounded(self):
+        """jq 1.7 keeps the number, and with an older one the recipe has to fail."""
+        number = 2**53 + 1
+        self.request("PUT", "example/users/1", b'{"id":%d}' % number)
+        is_exact = self.shell("echo %d | jq ." % number) == "%d\n" % number
+
+        self.shell(self.change, succeeds=is_exact)
+
+        self.assertEqual(self.stored("value")[0]["id"], number)
+
     def test_all_keys_get_the_new_expiry_whether_they_had_one_or_not(self):
         _, in_an_hour = self.stored("expires_at")
 
@@ -203,14 +284,33 @@ class ManyKeys(RecipeCase):
         self.assertGreater(min(self.stored("expires_at")), in_an_hour)
         self.assertEqual(self.stored("value"), [{"id": 7}] * 2)
 
-    def test_the_backup_undoes_both_changes(self):
+    def test_undo_restores_values_and_expiry(self):
         before = self.stored("value"), self.stored("expires_at")
-        self.shell(self.change)
-        self.shell(self.expire)
 
-        self.shell(self.undo)
+        for name, change in (("values", self.change), ("expiry", self.expire)):
+            with self.subTest(name):
+                self.shell(change + self.undo)
 
-        self.assertEqual((self.stored("value"), self.stored("expires_at")), before)
+                self.assertEqual((self.stored("value"), self.stored("expires_at")), before)
+
+    def test_undo_keeps_writes_from_before_the_latest_change(self):
+        write = """varve put example/users/1 '{"id":8}'\n"""
+
+        self.shell(self.change + write + self.change + self.undo)
+
+        self.assertEqual(self.stored("value")[0], {"id": 8})
+
+    def test_stale_undo_writes_nothing(self):
+        write = """varve put example/users/1 '{"id":8}'\n"""
+
+        for name, script in (
+            ("repeated", self.change + self.undo + write + self.undo),
+            ("in a new shell", write + self.undo),
+        ):
+            with self.subTest(name):
+                self.shell(script, succeeds=False)
+
+                self.assertEqual(self.stored("value")[0], {"id": 8})
 
 
 class Applications(RecipeCase):
@@ -235,7 +335,7 @@ class Applications(RecipeCase):
             "PATH": os.path.dirname(varve_path()) + ":" + os.environ["PATH"],
         }
 
-    def recipe(self, heading, token):
+    def recipe(self, heading, token="example"):
         self.use_token(token)
         return super().recipe(heading, token)
 
@@ -271,7 +371,7 @@ class Applications(RecipeCase):
     def test_the_leader_outlasts_an_outage_and_hands_over_to_a_waiter_on_sigint(self):
         """The first is the recipe's program, and the second its `varve lock`. Each prints its
         fencing token when it leads."""
-        program, command = self.recipe("Leader election", token="leader")
+        program, command = self.recipe("Leader election")
         self.assertLessEqual(
             len([line for line in program.splitlines() if line]),
             10,
@@ -281,25 +381,25 @@ class Applications(RecipeCase):
         first_token = int(first.stdout.readline())
         self.write("scheduler", "#!/bin/sh\necho $VARVE_LOCK_REVISION\n").chmod(0o755)
         second = self.start("sh", "-c", command)
-        self.daemon.until(lambda: self.count_keys("leader/scheduler.queue/") == 1, "it waits")
+        self.daemon.until(lambda: self.count_keys("example/leader.queue/") == 1, "it waits")
 
         first.send_signal(signal.SIGINT)
 
         self.assertGreater(int(second.stdout.readline()), first_token)
 
-    def load_recipe(self, heading, token, url=None):
+    def load_recipe(self, heading, url=None):
         """Runs a recipe in this process, and returns what it defines."""
-        program = self.recipe(heading, token)[0]
-        variables = {"VARVE_URL": url or self.env["VARVE_URL"], "VARVE_CLIENT_TOKEN": token}
+        program = self.recipe(heading)[0]
+        variables = {"VARVE_URL": url or self.env["VARVE_URL"], "VARVE_CLIENT_TOKEN": "example"}
         names = {}
         with unittest.mock.patch.dict(os.environ, variables):
             exec(program.replace("connect()", "connect(timeout=%d)" % WAIT_TIMEOUT_S), names)
         self.addCleanup(names["db"].close)
-        self.addCleanup(self.shell, "varve del --prefix %s/ --yes" % token)
+        self.addCleanup(self.shell, "varve del --prefix example/ --yes")
         return types.SimpleNamespace(**names)
 
     def test_an_index_follows_its_record(self):
-        recipe = self.load_recipe("A secondary index", token="users")
+        recipe = self.load_recipe("A secondary index")
         recipe.save_user("1", {"email": "old"})
         recipe.save_user("2", {"email": "gone"})
 
@@ -312,10 +412,13 @@ class Applications(RecipeCase):
             [None, None, {"email": "new", "name": "Ada"}],
         )
         self.assertRaisesRegex(ValueError, "another user", recipe.save_user, "3", {"email": "new"})
-        self.assertEqual(list(recipe.db.keys("users/")), ["users/by-email/new", "users/by-id/1"])
+        self.assertEqual(
+            list(recipe.db.keys("example/users/")),
+            ["example/users/by-email/new", "example/users/by-id/1"],
+        )
 
     def test_the_id_of_a_user_may_be_a_number(self):
-        recipe = self.load_recipe("A secondary index", token="users")
+        recipe = self.load_recipe("A secondary index")
 
         recipe.save_user(42, {"email": "ada"})
 
@@ -328,22 +431,22 @@ class Applications(RecipeCase):
                 recipe.save_user(user_id, random.choice([None, {"email": email}]))  # None deletes
             self.assertIn(recipe.find_user(email), (None, {"email": email}))
 
-        recipe = self.load_recipe("A secondary index", token="users")
+        recipe = self.load_recipe("A secondary index")
 
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             list(pool.map(change_a_user_and_find_one, range(200)))
 
         # The index has exactly one entry for each user, whose value is the user's id.
-        index = [(item.key, item.text) for item in recipe.db.range("users/by-email/")]
+        index = [(item.key, item.text) for item in recipe.db.range("example/users/by-email/")]
         expected = [
-            ("users/by-email/" + user.json()["email"], user.key.rpartition("/")[2])
-            for user in recipe.db.range("users/by-id/")
+            ("example/users/by-email/" + user.json()["email"], user.key.rpartition("/")[2])
+            for user in recipe.db.range("example/users/by-id/")
         ]
         self.assertCountEqual(index, expected)
 
     def test_transfers_never_overdraw_a_balance(self):
-        recipe = self.load_recipe("A transfer between two balances", token="bank")
-        recipe.db.put("bank/balances/ada", "100")
+        recipe = self.load_recipe("A transfer between two balances")
+        recipe.db.put("example/bank/balances/ada", "100")
 
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             transfers = [pool.submit(recipe.transfer, "ada", "grace", 30) for _ in range(8)]
@@ -357,8 +460,8 @@ class Applications(RecipeCase):
         self.assertEqual((recipe.total("ada"), recipe.total("ada", "grace")), (10, 100))
 
     def test_a_transfer_refuses_a_fraction(self):
-        recipe = self.load_recipe("A transfer between two balances", token="bank")
-        recipe.db.put("bank/balances/ada", "100")
+        recipe = self.load_recipe("A transfer between two balances")
+        recipe.db.put("example/bank/balances/ada", "100")
 
         self.assertRaises(TypeError, recipe.transfer, "ada", "grace", 0.5)
 
@@ -366,60 +469,64 @@ class Applications(RecipeCase):
 
     def test_a_write_with_a_marker_happens_once_although_its_response_is_lost(self):
         proxy = self.enterContext(LossyProxy(self.daemon.port))
-        bank = self.load_recipe("A transfer between two balances", token="bank")
-        recipe = self.load_recipe("A write that is safe to repeat", token="bank", url=proxy.url)
-        bank.db.put("bank/balances/ada", "100")
+        bank = self.load_recipe("A transfer between two balances")
+        recipe = self.load_recipe("A write that is safe to repeat", url=proxy.url)
+        bank.db.put("example/bank/balances/ada", "100")
         proxy.lose_next(b"POST /kv/batch")
 
         for _ in range(2):
             recipe.run_once("order-17", lambda tx: bank.move(tx, "ada", "grace", 30))
 
         self.assertEqual((proxy.lost, bank.total("grace")), (1, 30))
-        self.assertIsNotNone(bank.db.get("bank/done/order-17").expires_at)  # the marker
+        self.assertIsNotNone(bank.db.get("example/bank/done/order-17").expires_at)  # the marker
 
     def test_no_marker_is_written_for_a_function_that_nobody_would_await(self):
         async def pay(tx):
-            tx.put("bank/paid", "")
+            tx.put("example/bank/paid", "")
 
-        recipe = self.load_recipe("A write that is safe to repeat", token="bank")
+        recipe = self.load_recipe("A write that is safe to repeat")
 
         self.assertRaises(TypeError, recipe.run_once, "order-17", pay)
 
-        self.assertEqual(list(recipe.db.keys("bank/")), [])
+        self.assertEqual(list(recipe.db.keys("example/bank/")), [])
 
     def test_a_batch_with_a_marker_happens_once_although_curl_repeats_it(self):
         """The recipe's command deposits 100 under the id deposit-18, and prints the last status.
         A 412 means that an earlier try has written the id's marker."""
         require_program("curl")
         proxy = self.enterContext(LossyProxy(self.daemon.port))
-        bank = self.load_recipe("A transfer between two balances", token="bank")
-        command = self.recipe("A write that is safe to repeat", token="bank")[1]
+        bank = self.load_recipe("A transfer between two balances")
+        command = self.recipe("A write that is safe to repeat")[1]
+        self.write_netrc()
         proxy.lose_next(b"POST /kv/batch")
 
         after_a_loss = self.shell(command.replace(self.env["VARVE_URL"], proxy.url))
         with_another_id = self.shell(command.replace("deposit-18", "deposit-19"))
 
-        self.assertEqual((after_a_loss, with_another_id), ("412\n", "200\n"))
+        self.assertEqual((after_a_loss.split()[-1], with_another_id.split()[-1]), ("412", "200"))
         self.assertEqual(bank.total("ada"), 200)  # each of the two ids deposits 100
-        self.assertIsNotNone(bank.db.get("bank/done/deposit-18").expires_at)
+        self.assertIsNotNone(bank.db.get("example/bank/done/deposit-18").expires_at)
 
     def test_curl_repeats_a_batch_with_a_marker_after_a_503_with_a_body(self):
-        """It would fail instead if the recipe sent its output to /dev/null."""
+        """It would fail instead if the recipe had --output /dev/null."""
         require_program("curl")
         proxy = self.enterContext(LossyProxy(self.daemon.port))
-        bank = self.load_recipe("A transfer between two balances", token="bank")
-        command = self.recipe("A write that is safe to repeat", token="bank")[1]
+        bank = self.load_recipe("A transfer between two balances")
+        command = self.recipe("A write that is safe to repeat")[1]
+        self.write_netrc()
         proxy.refuse_next(b"POST /kv/batch")
 
         printed = self.shell(command.replace(self.env["VARVE_URL"], proxy.url))
 
-        self.assertEqual((printed, proxy.marks_to_refuse), ("200\n", []))
+        self.assertEqual((printed.split()[-1], proxy.marks_to_refuse), ("200", []))
         self.assertEqual(bank.total("ada"), 100)  # the recipe's deposit
 
     def test_the_job_queue_finishes_all_jobs_although_a_worker_dies_in_the_middle_of_one(self):
         jobs, exit_in_job = 12, 7
         # The dead worker's claim on its job expires after this ttl.
-        program = self.recipe("A job queue", token="jobs")[0].replace("ttl=15", "ttl=2")
+        program = self.recipe("A job queue")[0].replace("ttl=15", "ttl=2")
+        program += "RETRY_DELAY_S = 1\n"
+        self.addCleanup(self.shell, "varve del --prefix example/jobs/ --yes")
         submits_and_dies = (
             "for i in range(%d): submit(str(i))\n"
             "import os; work(lambda job: os._exit(%d))" % (jobs, exit_in_job)
@@ -430,22 +537,22 @@ class Applications(RecipeCase):
         for _ in range(2):
             self.start_while_server_is_down(program + "work(str.upper)")
 
-        self.daemon.until(lambda: self.count_keys("jobs/todo/") == 0)
-        self.assertEqual(self.count_keys("jobs/done/"), jobs)
+        self.daemon.until(lambda: self.count_keys("example/jobs/todo/") == 0)
+        self.assertEqual(self.count_keys("example/jobs/done/"), jobs)
 
     def test_bad_jobs_do_not_stop_a_worker(self):
         """The worker multiplies a number by 6. One job is no number, and one not even text. The
         recipe tries each three times, and then moves it to jobs/failed/."""
-        program = self.recipe("A job queue", token="jobs")[0].replace("ttl=15", "ttl=3600")
-        self.addCleanup(self.shell, "varve del --prefix jobs/ --yes")
+        program = self.recipe("A job queue")[0].replace("ttl=15", "ttl=3600")
+        self.addCleanup(self.shell, "varve del --prefix example/jobs/ --yes")
         self.write(
             "worker.py",
             program
             + """
-db.delete_range("jobs/")
+RETRY_DELAY_S = 0.01
 for job in ("bad", b"\\xff", "7"): submit(job)
-for _ in range(TRIES + 1): work_once(lambda job: str(int(job) * 6))
-print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""",
+while names("todo"): work_once(lambda job: str(int(job) * 6))
+print(sorted((item.key.split("/")[2], item.value) for item in db.range("example/jobs/")))""",
         )
 
         output = self.shell(sys.executable + " worker.py")
@@ -453,8 +560,60 @@ print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""",
         self.assertIn(str([("done", b"42"), ("failed", b"bad"), ("failed", b"\xff")]), output)
         self.assertEqual(output.count("has failed"), 2 * 3)  # each try of the two is logged
 
+    def test_failed_jobs_wait_and_do_not_block_newer_ones(self):
+        """More jobs fail than a worker chooses from at a time."""
+        bad_jobs, tried = 60, []
+
+        def handle(job):
+            tried.append(job)
+            return str(int(job))
+
+        recipe = self.load_recipe("A job queue")
+        recipe.run.__globals__["RETRY_DELAY_S"] = 3600  # outlasts a slow test
+        jobs = ["bad %d" % number for number in range(bad_jobs)] + ["7"]
+        for job in jobs:
+            recipe.submit(job)
+
+        while recipe.work_once(handle):
+            pass
+
+        self.assertCountEqual(tried, jobs)
+        self.assertEqual((len(recipe.names("todo")), len(recipe.names("done"))), (bad_jobs, 1))
+
+    def test_worker_does_not_try_to_lock_claimed_jobs(self):
+        """Other workers have claimed all jobs but the newest."""
+        claimed_jobs = 60
+        recipe = self.load_recipe("A job queue")
+        for _ in range(claimed_jobs):
+            recipe.submit("claimed")
+        for name in recipe.names("todo"):
+            recipe.db.put("example/jobs/claims/" + name, "another worker")
+        recipe.submit("free")
+
+        with unittest.mock.patch.object(recipe.db, "lock", wraps=recipe.db.lock) as lock:
+            recipe.work_once(str.upper)
+
+        self.assertEqual(lock.call_count, 1)
+        self.assertEqual([item.text for item in recipe.db.range("example/jobs/done/")], ["FREE"])
+
+    def test_concurrent_workers_run_each_job_once(self):
+        def drain(_):
+            while recipe.work_once(handled.append):
+                pass
+
+        recipe = self.load_recipe("A job queue")
+        jobs, handled, workers = [str(number) for number in range(100)], [], 8
+        for job in jobs:
+            recipe.submit(job)
+
+        with concurrent.futures.ThreadPoolExecutor(workers) as pool:
+            list(pool.map(drain, range(workers)))
+
+        self.assertCountEqual(handled, jobs)
+        self.assertEqual(self.count_keys("example/jobs/"), len(jobs))  # only the results are left
+
     def test_a_cron_job_runs_on_only_one_of_several_machines_and_fails_on_none(self):
-        line = self.recipe("A cron job on several machines", token="cron")[0]
+        line = self.recipe("A cron job on several machines")[0]
         *_schedule, command = line.split(maxsplit=5)
         command = command.replace("1m", "1h")  # the lock must outlast a slow test
         self.write("report", "#!/bin/sh\necho ran >>runs\n").chmod(0o755)
@@ -500,22 +659,22 @@ print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""",
             self.assertEqual([*before, *during], [200] * len(paths))
 
     def assert_shop_closes_when_its_flag_is_set(self, post):
-        self.request("PUT", "shop/flags/closed", b"")
-        self.addCleanup(self.request, "DELETE", "shop/flags/closed")
+        self.request("PUT", "example/shop/flags/closed", b"")
+        self.addCleanup(self.request, "DELETE", "example/shop/flags/closed")
         until(lambda: post("/carts/eve/tea") == 403)
 
     def test_the_fastapi_service_loses_no_product_of_a_cart_when_the_store_restarts(self):
         """The recipe's POST /carts/USER/PRODUCT adds to a list in one key. It responds with 403
         while its mirror of the feature flags has the key shop/flags/closed."""
         require_module("fastapi")
-        program = self.recipe("A FastAPI service", token="shop")[0]
+        program = self.recipe("A FastAPI service")[0]
         self.write("shop.py", program.replace("connect()", "connect(timeout=60)"))
         post = self.serve("uvicorn", "--fd=0", "shop:app")
         products = [str(number) for number in range(40)]
 
         self.assert_all_succeed_through_a_restart(post, ["/carts/ada/" + one for one in products])
 
-        self.assertCountEqual(self.request("GET", "shop/carts/ada").json(), products)
+        self.assertCountEqual(self.request("GET", "example/shop/carts/ada").json(), products)
         self.assert_shop_closes_when_its_flag_is_set(post)
 
     def test_fastapi_starts_again_in_each_test(self):
@@ -523,7 +682,7 @@ print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""",
         require_module("fastapi")
         self.write(
             "twice.py",
-            self.recipe("A FastAPI service", token="shop")[0]
+            self.recipe("A FastAPI service")[0]
             + """
 import asyncio
 
@@ -537,22 +696,22 @@ asyncio.run(test())""",
 
         self.shell(sys.executable + " twice.py")
 
-        self.assertEqual(self.request("GET", "shop/carts/twice").json(), ["tea", "tea"])
+        self.assertEqual(self.request("GET", "example/shop/carts/twice").json(), ["tea", "tea"])
 
     def test_workers_that_gunicorn_forks_can_use_a_client_and_a_mirror_from_before(self):
         """Each request to the application counts a visit, under a lock."""
-        self.use_token("shop")
+        self.use_token("example")
         self.write("shop.py", APP_THAT_COUNTS_VISITS)
         post = self.serve("gunicorn", "--bind=fd://0", "--preload", "--workers=3", "shop:app")
         paths = ["/carts/ada/%d" % number for number in range(40)]
 
         self.assert_all_succeed_through_a_restart(post, paths)
 
-        self.assertEqual(int(self.request("GET", "shop/visits").body), len(paths))
+        self.assertEqual(int(self.request("GET", "example/shop/visits").body), len(paths))
         self.assert_shop_closes_when_its_flag_is_set(post)
 
     def test_a_page_shows_its_button_only_while_the_feature_flag_is_on(self):
-        page, turn_on = self.recipe("Feature flags in a browser", token="flags")
+        page, turn_on = self.recipe("Feature flags in a browser")
         self.write(self.pages + "/index.html", page)
         os.symlink(TOP / "api/clients/js/src", self.pages + "/varve")
         browser = Browser()
@@ -567,7 +726,7 @@ asyncio.run(test())""",
 
         self.shell(turn_on)
         tab.until(is_hidden + " == false")
-        self.shell("varve del --prefix flags/ --yes")
+        self.shell("varve del --prefix example/flags/ --yes")
         tab.until(is_hidden + " == true")
 
         # A flag also turns off when it expires.

@@ -28,6 +28,7 @@ start_varved
 sed -n '/^## Generate a client/,$p' "$root/api/guides/languages.md" |
     sed -n '/```sh/,/```$/{/```/!p}' | sed "s/127.0.0.1:7070/$address/" >generate.sh
 PATH=$work/bin:$PATH sh -e generate.sh >generate.log 2>&1 || fail "$(tail generate.log)"
+mv varve-client.*/client . || fail "no client was generated"
 
 # The generator's jar has all libraries that the client needs, except a module for nullable members.
 # With openApiNullable=false the client does not use that module, but still registers it.

@@ -4,6 +4,7 @@ raw_clients.sh."""
 import concurrent.futures
 import random
 import unittest
+import zipfile
 
 from recipes import RecipeCase
 
@@ -43,12 +44,12 @@ class Open(RecipeCase):
             first = pool.submit(self.shell, "tofu apply -auto-approve", succeeds)
             try:
                 self.daemon.until((self.home / "begun").exists)
-                meanwhile(self.request("GET", "tofu/production.lock").json()["ID"])
+                meanwhile(self.request("GET", "example/tofu.lock").json()["ID"])
             finally:
                 self.write("go", "")
             first.result()
-        self.assertEqual(self.request("GET", "tofu/production.lock").status, 404)
-        state = self.request("GET", "tofu/production").json()
+        self.assertEqual(self.request("GET", "example/tofu.lock").status, 404)
+        state = self.request("GET", "example/tofu").json()
         self.assertEqual([each["name"] for each in state["resources"] if each["instances"]], ["a"])
 
     def test_tofu(self):
@@ -58,12 +59,20 @@ class Open(RecipeCase):
         def apply_too(holder):
             self.assertIn(holder, self.shell("tofu apply -auto-approve", succeeds=False))
 
-        self.write("backend.tf", self.recipe("OpenTofu and Terraform", "tofu")[0])
+        self.write("backend.tf", self.recipe("OpenTofu and Terraform")[0])
+        self.pass_token("TF_HTTP_PASSWORD")
         self.shell("tofu init")
         self.apply_while("a", apply_too, succeeds=True)
         self.apply_while(
             "b", lambda holder: self.shell("tofu force-unlock -force " + holder), succeeds=False
         )
+
+        # The token, "example", isn't saved. That word appears only in the state's key.
+        self.shell("tofu plan -out plan")
+        with zipfile.ZipFile(self.home / "plan") as plan:
+            saved = b"".join(map(plan.read, plan.namelist()))
+        saved += (self.home / ".terraform/terraform.tfstate").read_bytes()
+        self.assertNotRegex(saved, rb"example(?!/tofu)")
 
     def assert_second_build_is_a_hit(self, build, clean, result, hit):
         """The result is random, so only a cache can give it twice."""
@@ -77,8 +86,9 @@ class Open(RecipeCase):
         """A build after a clean takes its result from varved, since there is no local cache."""
         self.write(
             "settings.gradle",
-            self.recipe("Gradle", "gradle")[0] + "buildCache { local { enabled = false } }\n",
+            self.recipe("Gradle")[0] + "buildCache { local { enabled = false } }\n",
         )
+        self.pass_token("VARVE_CLIENT_TOKEN", "gradle")
         self.write("build.gradle", GRADLE_TASK)
         self.assert_second_build_is_a_hit(
             "gradle -g home --no-daemon --build-cache make",
@@ -89,7 +99,8 @@ class Open(RecipeCase):
 
     def test_bazel(self):
         """A build after `bazel clean` takes its result from varved."""
-        self.write("project/.bazelrc", self.recipe("Bazel", "bazel")[0])
+        self.write("project/.bazelrc", self.recipe("Bazel")[0])
+        self.write_netrc("bazel")
         self.write("project/WORKSPACE", "")
         self.write("project/make.bzl", BAZEL_RULE)
         self.write(
@@ -106,10 +117,10 @@ class Open(RecipeCase):
 
     def test_nix(self):
         """A path that one nix store has copied to varved arrives unchanged in another."""
-        netrc, copy = self.recipe("nix", "nix")
+        (copy,) = self.recipe("nix")
+        self.write_netrc("nix")
         self.env["NIX_CONFIG"] = (
-            "experimental-features = nix-command\nbuild-users-group =\n"
-            "substituters =\nnetrc-file = %s" % self.write("netrc", netrc)
+            "experimental-features = nix-command\nbuild-users-group =\nsubstituters ="
         )
         data = random.randbytes(2 << 20)
         (self.home / "data").write_bytes(data)
