@@ -34,7 +34,7 @@ if [ $# -eq 0 ] && [ -z "${VARVE_BACKUP_DIR:-}${VARVE_CONFIG:-}" ]; then
 fi
 address=$("$build/src/programs/varved" "$@" --print-config 2>/dev/null | sed -n 's/^listen = //p')
 if [ -n "$address" ]; then
-    url=$(shell_quote "http://$address/raw/hello") # IPv6 has brackets
+    url=$(shell_quote "http://$address/raw/example/hello") # IPv6 has brackets
     echo "To try it, in another terminal:"
     echo "  curl -X PUT $url -d world"
     echo "  curl $url"

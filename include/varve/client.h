@@ -13,7 +13,7 @@
  *     struct varve_error error;
  *     if (varve_client_open(NULL, &client, &error) != VARVE_OK)
  *         ...
- *     enum varve_status status = varve_client_put(client, varve_slice_str("user/1"),
+ *     enum varve_status status = varve_client_put(client, varve_slice_str("example/1"),
  *                                                 varve_slice_str("Ada"), NULL, NULL);
  *     if (status != VARVE_OK)
  *         fprintf(stderr, "%s\n", varve_client_failure(client)->text);

@@ -28,6 +28,7 @@ from tokens import TOKENS
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 read_blocks = runpy.run_path(path_of("tests/install/guides/pages.py"))["read_blocks"]
+RealKeys = runpy.run_path(path_of("tests/install/guides/real_keys.py"))["RealKeys"]
 DEFAULT_URL = "http://127.0.0.1:7070"
 ROUTE = re.compile(r"[A-Z]+ /\S*")
 # A reader copies these members from a response into a later command.
@@ -292,8 +293,12 @@ class Examples(unittest.TestCase):
         daemon = ordinary()
         self.addCleanup(daemon.remove)
         chapters = [chapter for chapter in CHAPTERS if chapter not in ("Tokens", "Clusters")]
+        url = "http://127.0.0.1:%d" % daemon.port
+        keys = RealKeys(url)
 
-        self.run_examples(chapters, "http://127.0.0.1:%d" % daemon.port)
+        self.run_examples(chapters, url)
+
+        self.assertIsNone(keys.check())
 
     def test_examples_of_tokens_work_on_a_server_with_tls_and_tokens(self):
         daemon = secured("root")
@@ -308,7 +313,7 @@ class Examples(unittest.TestCase):
 
     def test_examples_of_clusters_work_on_three_nodes(self):
         site = open_site(self)
-        first_node = site.group("shop", nodes=3, **LONG_TIMEOUTS).start().nodes[0]
+        first_node = site.group("example", nodes=3, **LONG_TIMEOUTS).start().nodes[0]
 
         self.run_examples(
             ["Clusters"], first_node.address_url, TOKEN=site.token, CURL_CA_BUNDLE=site.ca_file
@@ -317,4 +322,4 @@ class Examples(unittest.TestCase):
         def names():
             return {node["name"] for node in first_node.request("GET", "/cluster").json()["nodes"]}
 
-        first_node.until(lambda: len(names()) == 2 and "shop2" not in names(), "shop2 is removed")
+        first_node.until(lambda: names() == {"example0", "example1"}, "example2 is removed")

@@ -48,7 +48,7 @@ for release; do
 
     expect_output '{"status":"ok"}' "$(blocks_of 'sh|shell' | tail -n +2)"
     expect_output "$(blocks_of text | tail -1)" ".venv/bin/python example.py"
-    expect_output "user/1 Ada" "node example.mjs"
+    expect_output "example/user/1 Ada" "node example.mjs"
 
     kill "$daemon" && wait $quickstart || fail "$release: $(tail -20 "$layer/quickstart")"
     daemon=
