@@ -269,6 +269,15 @@ class OneNodeWithTls(OneNode):
         self.connect(self.urls, timeout=ENDLESS_S)
         self.assert_every_kind_of_call_is_refused("untrusted_certificate")
 
+    def test_plain_http_to_tls_port_hints_at_https(self):
+        self.connect([self.owner_url.replace("https:", "http:")], timeout=1)
+
+        write = self.assert_fails("OutcomeUnknown", "put", self.prefix + "k", "v")
+        read = self.assert_fails("Unavailable", "get", self.prefix + "k")
+
+        self.assertIn("write https://", str(write))
+        self.assertIn("write https://", str(read))
+
     def test_writes_and_a_mirror_wait_out_a_restart(self):
         counter, writes = self.prefix + "k", 3
         self.call("mirror", self.prefix)

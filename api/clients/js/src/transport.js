@@ -508,7 +508,9 @@ function errorOfFetch(request, url, cause) {
 
   const isSent = !NOT_SENT.some((sign) => [syscall, code, message].some((one) => sign.test(one)));
   const Kind = isWrite(request) && isSent ? OutcomeUnknownError : UnavailableError;
-  return new Kind(`No response from ${url}: ${message || code}`, { cause });
+  // A TLS port closes the connection when it receives plain HTTP.
+  const hint = isSent && url.startsWith("http:") ? "; if the server uses TLS, write https://" : "";
+  return new Kind(`No response from ${url}: ${message || code}${hint}`, { cause });
 }
 
 /**

@@ -267,7 +267,9 @@ class Transport:
             raise Unavailable(f"{url}: {error}") from error
         except NoResponse as error:
             kind = OutcomeUnknown if request.is_write else Unavailable
-            raise kind(f"no response from {url}: {error}") from error
+            # A TLS port closes the connection when it receives plain HTTP.
+            hint = "; if the server uses TLS, write https://" if url.startswith("http:") else ""
+            raise kind(f"no response from {url}: {error}{hint}") from error
 
         self._clock = clock = ServerClock(reply.headers.get("Date", ""))
         if reply.status < 500 and "Retry-After" not in reply.headers:
