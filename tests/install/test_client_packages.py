@@ -101,6 +101,10 @@ class Packages(Case):
         require_program("tsc")
         self.copy_client("js")
         self.save_readme_examples("js", ending="mts")
+        (self.dir / "body.mts").write_text(
+            'import { connect } from "varve";\nconst item = await connect().get("k");\n'
+            "if (item) [new Response(item.value), new Blob([item.keyBytes, item.value])];\n"
+        )
         (self.dir / "package.json").write_text("{}")
         (self.dir / "older.ts").write_text('import { connect } from "varve";\nconnect();\n')
         # get may return null, which a type checker only knows from the package's types.
@@ -117,7 +121,7 @@ class Packages(Case):
         )
         # The older resolution, which many projects still have, does not read "exports".
         self.shell("tsc --strict --noEmit --target es2022 --moduleResolution node10 older.ts")
-        # The mistake in line 2 is the only error, so the README's examples are right.
+        # The mistake in line 2 is the only error, so body.mts and the README's examples are right.
         errors = self.shell(
             "tsc --strict --noEmit --target es2022 --module nodenext *.mts", succeeds=False
         )

@@ -95,8 +95,9 @@ export function encodeValue(data) {
 }
 
 /**
+ * The result's type is inferred, because a plain `Uint8Array` may be in shared memory, and so
+ * TypeScript would not accept it as the body of a `Response`.
  * @param {string} base64
- * @returns {Uint8Array}
  */
 export function decodeValue(base64) {
   const binary = atob(base64);
@@ -134,7 +135,7 @@ export function encodeBounds(bounds) {
  * @param {Record<string, any>} document
  */
 export function decodeKey(document, name = "key") {
-  if (name in document) return toBytes(document[name]);
+  if (name in document) return encoder.encode(document[name]);
   return decodeValue((document[`${name}64`] ?? "").replaceAll("-", "+").replaceAll("_", "/"));
 }
 
