@@ -285,20 +285,17 @@ export async function showStatus(main, _view, signal) {
     const health = await json(get("health")).catch((error) =>
       error.body?.status in STATES ? error.body : Promise.reject(error),
     );
-    if (!may("read") || session.prefix) {
+    if (!may("metrics") && (!may("read") || session.prefix)) {
       fill(head, drawHeadline(findTroubles({ health })));
       return fill(
         body,
-        el(
-          "p.notice",
-          "To see statistics, and the state of other nodes and ",
-          "groups, sign in with a token that may read all keys.",
-        ),
+        el("p.notice", 'To see statistics, sign in with a token that has the "metrics" scope.'),
       );
     }
     const text = await (await get("metrics")).text();
     const m = readMetrics(text);
-    const cluster = "cluster_nodes" in m && (await json(get("cluster")));
+    const isNode = "cluster_nodes" in m;
+    const cluster = isNode && may("read") && (await json(get("cluster")));
     const nodes = cluster ? readNodes(cluster) : [];
     // The map needs a quorum, so the screen hardly waits for it. Without shards it is a 404.
     if (cluster.state === "ready") {
@@ -319,6 +316,9 @@ export async function showStatus(main, _view, signal) {
     const focused = [...body.querySelectorAll("a")].indexOf(document.activeElement);
     fill(
       body,
+      isNode &&
+        !cluster &&
+        el("p.notice", "To see the other nodes, sign in with a token that may read all keys."),
       cluster && drawNodes(cluster, nodes),
       map && drawGroups(map, cluster),
       drawTraffic(),

@@ -141,9 +141,9 @@ class Status(ConsoleCase):
 
 
 class Clusters(ConsoleCase):
-    def sign_in_at(self, node):
+    def sign_in_at(self, node, token=None):
         self.origins.append(node.address_url)
-        tab.sign_in_at(node)
+        tab.sign_in_at(node, token)
 
     def assert_status_shows_three_ready_nodes_and_one_leader(self):
         self.wait_for_texts(".nodes td:nth-child(2)", ["ready"] * 3)
@@ -190,6 +190,18 @@ class Clusters(ConsoleCase):
         tab.wait_for_text("Group east is down", "h1.bad")
         tab.wait_for_text("About 50 % of the keys")
         self.assertEqual(tab.texts(".groups td:first-child"), ["east down", "west this one"])
+
+    def test_metrics_token_sees_statistics_of_one_node(self):
+        """Such a token may not read /cluster, so the page says that it can't show the others."""
+        (node,) = open_site(self).group("east", 1, **LONG_TIMEOUTS).start().nodes
+        self.daemon = node
+        created = node.request("POST", "/admin/tokens", {"name": "oncall", "scopes": ["metrics"]})
+
+        self.sign_in_at(node, created.json()["token"])
+
+        tab.wait_for_text("Traffic")
+        self.assertIn("To see the other nodes", tab.text("main"))
+        self.assertNotRegex(tab.text("main"), "NaN|undefined|null|false")
 
     def test_the_console_follows_a_cluster_that_loses_a_node_is_sharded_and_loses_a_group(self):
         """The steps share one test, because a cluster takes many seconds to start."""

@@ -36,6 +36,7 @@ class Tokens(ConsoleCase):
             ("root", "read,write,admin", ""),
             ("reader", "read", ""),
             ("writer", "write", ""),
+            ("oncall", "metrics", ""),
             (editor, "read,write", ""),
             ("shop", "read,write", "prefix=shop/"),
             ("late", "read", "expires=2020-06-01T00:00:00Z"),
@@ -164,6 +165,14 @@ class Tokens(ConsoleCase):
         tab.wait_for_text("To see statistics")
         self.assertIn("Ready", tab.text("h1"))
         self.assert_never_requested("/metrics")
+
+    def test_metrics_token_sees_statistics_but_no_keys(self):
+        self.open()
+
+        self.sign_in("oncall")
+
+        tab.wait_for_text("Traffic")
+        self.assertEqual(tab.texts("nav a"), ["Status"])
 
     def test_a_draft_survives_the_revocation_of_its_token_and_is_saved_with_another(self):
         self.open()

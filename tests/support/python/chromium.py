@@ -131,13 +131,13 @@ class Tab:
     def call(self, method, **params):
         return self.browser.call(method, self.session, **params)
 
-    def sign_in_at(self, node):
+    def sign_in_at(self, node, token=None):
         """Opens the console of a cluster's node. Chromium takes no CA from a file, so this tab
         checks no certificates from now on."""
         self.call("Security.setIgnoreCertificateErrors", ignore=True)
         self.open(node.address_url + "/ui")
         self.wait_for_text("Paste a token")
-        self.type("dialog input", node.token)
+        self.type("dialog input", token or node.token)
         self.press("Enter")
         self.until("!document.querySelector('dialog[open]')")
 
