@@ -56,6 +56,8 @@ class Procedures(unittest.TestCase):
 
     def paste(self, script):
         """Runs a script with the system's directories moved under `self.root`."""
+        # A command that names the default address must not reach a server of this machine.
+        script = script.replace("http://127.0.0.1:7070", self.url)
         path = f"{pathlib.Path(varve_path()).parent}:/usr/bin:/bin"
         return subprocess.run(
             ["bash", "-c", STAND_INS + SYSTEM_PATH.sub(f"{self.root}/", script)],

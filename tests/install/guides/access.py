@@ -58,7 +58,7 @@ on b varve get shop/greeting
 """
 # The guide expects an editor. This one adds a line to the token file.
 EDITOR = r"""
-on a "mkdir -p $MACHINES/bin && cat >$MACHINES/bin/sudoedit && chmod +x $MACHINES/bin/sudoedit" <<'END'
+on a "mkdir -p $MACHINES/bin && cd $MACHINES/bin && cat >sudoedit && chmod +x sudoedit" <<'END'
 #!/bin/sh
 echo "added read sha256:$(printf added | sha256sum | cut -c-64)" >>"$1"
 END
@@ -78,7 +78,8 @@ shop
 CERTIFICATE = r"""
 on a 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:*.db.test \
     -keyout server.key -out server.pem 2>/dev/null
-    printf "%s = /etc/varve/server.%s\n" tls_cert_file pem tls_key_file key >>/etc/varve/varved.conf'
+    printf "%s = /etc/varve/server.%s\n" tls_cert_file pem tls_key_file key \
+        >>/etc/varve/varved.conf'
 """
 BEFORE = {
     "Manage tokens": (GROW_AND_SHRINK + EDITOR, ""),

@@ -133,7 +133,7 @@ lose_machine() {
 # The numbered steps of "Replace the whole store".
 replace_store() {
     add_drop_ins_for_backups
-    follow 'systemctl stop varve-backup varved' 'systemctl enable --now varve-backup varve-drill.timer'
+    follow 'systemctl stop varve-backup varved' 'systemctl start varved'
     wait_until sh -c "[ \$(varve backup ls $bucket --key-file $key | grep -c ' to ') = 2 ]"
     history=$(varve backup ls $bucket --key-file $key | tail -1 | cut -d' ' -f1)
     sed -i /^DRILL_OPTIONS/d /etc/varve/backup.env
