@@ -2,10 +2,10 @@
 stand-ins of containers.py. Keys that are written before a recovery must be there after it."""
 
 import contextlib
+import functools
 import os
 import pathlib
 import re
-import shlex
 import shutil
 import subprocess
 import tempfile
@@ -15,8 +15,9 @@ import unittest
 import pytest
 
 from buckets import FolderAsS3, backup_variables
+from cluster.commands import tool_path
 from cluster.isolation import become_router
-from documents import container_commands
+from documents import container_backup_options, container_commands
 from harness import TOP, require, require_module
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
@@ -42,39 +43,35 @@ class Containers(unittest.TestCase):
             ignore=shutil.ignore_patterns("secrets"),
         )
         self.engine = containers.Engine(work, undo)
-        self.bare = containers.Spec({}, [], None)
         kind = containers.Kubernetes if example == "kubernetes" else containers.Compose
-        self.system, self.keys, self.variables = kind(self.engine, self.dir), [], {}
+        self.system, self.keys = kind(self.engine, self.dir), []
+        self.paste = functools.partial(containers.paste, self.system)
         self.follow_guide("Make the secret")
 
     def run_line(self, line):
-        """Runs a command line. Returns its errors if it fails, and otherwise None."""
-        if assignment := re.fullmatch(r"(\w+)=\$\((.*)\)", line):
-            done = self.system.perform(shlex.split(assignment[2]))
-            self.variables[assignment[1]] = done.stdout.rstrip("\n")
-            return done.stderr if done.returncode != 0 else None
-        if not line.startswith(("docker", "kubectl")):
-            env = os.environ | self.variables
-            subprocess.run(line, shell=True, cwd=self.dir, env=env, check=True)
-            return None
-
-        line, _, output = line.partition(" > ")
-        words = shlex.split(line)
-        if words[:4] == ["docker", "run", "--rm", "--entrypoint"]:
-            done = self.engine.run(self.bare._replace(command=[words[4], *words[6:]]))
-        else:
-            done = self.system.perform(words)
-        if output:
-            (self.dir / output).write_text(done.stdout)
-        return done.stderr if done and done.returncode != 0 else None
+        """Runs a command line. Returns its output if it fails, and otherwise None."""
+        done = self.paste(line)
+        return done.stdout if done.returncode != 0 else None
 
     def follow_guide(self, heading):
-        """Runs the commands of this section, each of which must succeed."""
+        """Runs the commands of this section, each of which must succeed. In between, it does what
+        the text asks for: it writes backup.env, and waits for the first base backup."""
         for line in container_commands(heading):
-            if loop := re.fullmatch("until (.*); do sleep 1; done", line):
-                self.engine.until(lambda loop=loop: self.run_line(loop[1]) is None)
-            else:
-                self.assertIsNone(self.run_line(line), line)
+            if " drill" in line:
+                self.engine.until(lambda line=line: self.run_line(line) is None)
+                continue
+            done = self.paste(line)
+            self.assertEqual(done.returncode, 0, line + "\n" + done.stdout)
+            if "token create" in line:
+                self.start_bucket(token=done.stdout.strip())
+
+    def paste_again(self, heading):
+        """Runs the commands of this section, whether or not they succeed."""
+        self.paste("\n".join(container_commands(heading)))
+
+    def secret_files(self):
+        paths = (self.dir / "ca.pem", *(self.dir / "secrets").rglob("*"))
+        return {path: path.read_text() for path in paths if path.is_file()}
 
     def varve(self, container, *args):
         done = self.engine.execute(container, ["varve", "--timeout=50s", *args])
@@ -89,26 +86,49 @@ class Containers(unittest.TestCase):
         for name in self.engine.running:
             self.assertEqual(self.varve(name, "ls", "model/").split(), self.keys)
 
-    def start_bucket(self):
+    def start_bucket(self, token):
         """Serves the guide's bucket on the router, and writes secrets/backup.env for it."""
         (self.dir / "bucket").mkdir()
         server = self.enterContext(FolderAsS3(self.dir / "bucket", "0.0.0.0", bucket="my-bucket"))
         threading.Thread(target=server.serve_forever).start()
         self.addCleanup(server.shutdown)
         router = "10.0.1.1"  # on the link to the first container
-        (self.dir / "secrets/backup.env").write_text(backup_variables(server, router))
+        settings = backup_variables(server, router) + container_backup_options()
+        (self.dir / "secrets/backup.env").write_text(settings + "VARVE_CLIENT_TOKEN=%s\n" % token)
+
+    def assert_bucket_is_encrypted(self):
+        done = subprocess.run(
+            [tool_path(), "drill", self.dir / "bucket/shop"],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        self.assertNotEqual(done.returncode, 0, done.stdout)
+        self.assertIn("--key-file", done.stderr)
 
     def test_one_server_with_compose_is_restored_from_its_bucket_and_keeps_its_tokens(self):
-        """The guide puts the key `greeting`, and creates the token `backup`."""
+        """The guide puts the key `example/greeting`, and creates the token `backup`."""
         self.set_up_example("single")
         self.follow_guide("Run one server with Compose")
-        self.start_bucket()
 
         self.follow_guide("Back up the server, and restore it")
 
         self.assertTrue((self.engine.dir / "volumes/data/store.old-1").is_dir())
-        self.assertEqual(self.varve("varve", "get", "greeting").strip(), "hello")
+        self.assertEqual(self.varve("varve", "get", "example/greeting").strip(), "hello")
         self.assertIn("backup", self.varve("varve", "token", "ls"))
+        self.assert_bucket_is_encrypted()
+
+    def test_second_paste_keeps_secrets_of_compose(self):
+        self.set_up_example("single")
+        sections = ("Run one server with Compose", "Back up the server, and restore it")
+        for heading in sections:
+            self.follow_guide(heading)
+        before = self.secret_files()
+
+        for heading in ("Make the secret", *sections):
+            self.paste_again(heading)
+
+        self.assertEqual(self.secret_files(), before)
 
     def test_a_backup_that_belongs_to_root_can_be_restored_into_a_new_volume(self):
         """That is how `docker compose cp` leaves a backup."""
@@ -125,7 +145,7 @@ class Containers(unittest.TestCase):
         self.assertIsNone(self.run_line(restore + " --replace"))
         self.run_line("docker compose up -d --wait")
 
-        self.assertEqual(self.varve("varve", "get", "greeting").strip(), "hello")
+        self.assertEqual(self.varve("varve", "get", "example/greeting").strip(), "hello")
 
     def test_one_server_with_compose_guards_its_secret(self):
         self.set_up_example("single")
@@ -146,6 +166,10 @@ class Containers(unittest.TestCase):
         ):
             self.follow_guide(heading)
             self.write_at_each_node_and_assert_all_keys()
+
+        # The backup from the first paste is missing the newest keys, and must not be restored.
+        self.paste_again("Restore a backup")
+        self.write_at_each_node_and_assert_all_keys()
 
         # Only b keeps its data.
         self.run_line("docker compose stop a c")
@@ -193,6 +217,37 @@ class Containers(unittest.TestCase):
         ):
             self.follow_guide(heading)
             self.write_at_each_node_and_assert_all_keys()
+
+    def test_kubernetes_restores_encrypted_backup_and_survives_failed_restore(self):
+        self.set_up_example("kubernetes")
+        self.follow_guide("Run three nodes in Kubernetes")
+        self.write_at_each_node_and_assert_all_keys()
+        self.follow_guide("Back up the cluster")
+        self.assert_bucket_is_encrypted()
+
+        (restore,) = container_commands("Restore the cluster")
+        self.assertIsNotNone(self.run_line(restore.replace("my-bucket/shop", "my-bucket/missing")))
+        for number in range(3):
+            self.assertTrue((self.engine.dir / f"volumes/data-varve-{number}/store").is_dir())
+
+        self.run_line("kubectl delete pod varve-recovery")
+        self.follow_guide("Restore the cluster")
+        self.assertTrue((self.engine.dir / "volumes/data-varve-0/store.old-1").is_dir())
+        self.assertEqual(self.varve("varve-2.varve-nodes", "ls", "model/").split(), self.keys)
+
+
+class BuildContext(unittest.TestCase):
+    def test_context_has_only_copied_paths_and_no_secrets(self):
+        """In an ignore file, the last pattern that matches a path decides."""
+        containerfile = TOP / "config/packaging/Containerfile"
+        copies = re.findall(r"^COPY (?!--from)(.*) \S+$", containerfile.read_text(), re.M)
+        copied = {path.split("/")[0] for paths in copies for path in paths.split()}
+
+        ignored = containerfile.with_suffix(".dockerignore").read_text()
+        first, *exceptions, last = re.findall(r"^[^#].*", ignored, re.M)
+
+        self.assertEqual((first, last), ("*", "**/secrets"))
+        self.assertCountEqual(exceptions, ["!" + path for path in copied])
 
 
 class KubernetesObjects(unittest.TestCase):

@@ -22,7 +22,12 @@ spec:
         - name: backup
           image: varve
           imagePullPolicy: IfNotPresent
-          command: [varve, backup, to, $(BACKUP_TO), --keep, 14d]
+          # kubectl keeps the quotes of an env file, so eval removes them. A --keep in
+          # BACKUP_OPTIONS replaces this one, because the last value counts.
+          command:
+            - sh
+            - -c
+            - eval "set -- $BACKUP_OPTIONS" && exec varve backup to "$BACKUP_TO" --keep 14d $*
           envFrom:
             - secretRef: {name: varve-backup}
           env:
@@ -37,6 +42,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: ca, mountPath: /etc/varve, readOnly: true}
+            - {name: files, mountPath: /run/secrets/backup, readOnly: true}
       volumes:
         - name: ca
           configMap: {name: varve-ca}
+        # The key, and other files that backup.env names.
+        - name: files
+          secret: {secretName: varve-backup-files, optional: true}

@@ -35,6 +35,7 @@ spec:
         - {name: data, mountPath: /data}
         - {name: backups, mountPath: /backups}
         - {name: secret, mountPath: /run/secrets/varve, readOnly: true}
+        - {name: files, mountPath: /run/secrets/backup, readOnly: true}
   volumes:
     - name: data
       persistentVolumeClaim: {claimName: data-POD}
@@ -42,3 +43,6 @@ spec:
       persistentVolumeClaim: {claimName: backups-POD}
     - name: secret
       secret: {secretName: varve}
+    # The bucket's encryption key, for a restore.
+    - name: files
+      secret: {secretName: varve-backup-files, optional: true}

@@ -23,14 +23,25 @@ services:
     image: varve
     profiles: [backup]
     restart: unless-stopped
-    entrypoint: [sh, -c, 'exec varve backup to "$$BACKUP_TO" --keep 14d']
+    # A --keep in BACKUP_OPTIONS replaces this one, because the last value counts.
+    entrypoint: [sh, -c, 'exec varve backup to "$$BACKUP_TO" --keep 14d $$BACKUP_OPTIONS']
     env_file: [secrets/backup.env]
     environment:
       VARVE_URL: https://varve:7070
       VARVE_CACERT: /run/secrets/ca
     secrets: [ca]
+    # The key, and other files that backup.env names.
+    volumes: ["./secrets/backup:/run/secrets/backup:ro"]
     # The image's check is that of a server.
     healthcheck: {disable: true}
+
+  # For `docker compose run`: restores the bucket to a temporary store, and checks every byte.
+  drill:
+    image: varve
+    profiles: [tool]
+    entrypoint: [sh, -c, 'exec varve-tool drill "$$BACKUP_TO" --max-age 2d $$DRILL_OPTIONS']
+    env_file: [{path: secrets/backup.env, required: false}]
+    volumes: ["./secrets/backup:/run/secrets/backup:ro"]
 
   # For `docker compose run`: varve-tool, with the server's volumes and the bucket's access keys.
   tool:
@@ -38,7 +49,7 @@ services:
     profiles: [tool]
     entrypoint: [varve-tool]
     env_file: [{path: secrets/backup.env, required: false}]
-    volumes: ["data:/data", "backups:/backups"]
+    volumes: ["data:/data", "backups:/backups", "./secrets/backup:/run/secrets/backup:ro"]
 
 secrets:
   varve:

@@ -16,7 +16,7 @@ import threading
 import time
 
 from buckets import FolderAsS3, backup_variables
-from documents import container_commands
+from documents import container_backup_options, container_commands
 from harness import TOP, make_certificate
 from tokens import token_lines
 
@@ -76,12 +76,27 @@ def until(holds, what):
         time.sleep(1)
 
 
-def follow_guide(heading):
-    """Runs the commands of this section of containers.md, each of which must succeed."""
-    script = "\n".join(container_commands(heading))
+def run_command(script):
+    """Runs a command of the guide, and returns the CompletedProcess."""
     # timeout also ends the commands that the shell has started.
-    command = ["timeout", str(STEP_TIMEOUT_S), "sh", "-exc", script]
-    subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=True)
+    command = ["timeout", str(STEP_TIMEOUT_S), "sh", "-xc", script]
+    return subprocess.run(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, check=False
+    )
+
+
+def follow_guide(heading):
+    """Runs the commands of this section of containers.md, each of which must succeed. In between,
+    it puts the new token into backup.env, and waits for the first base backup."""
+    for script in container_commands(heading):
+        if " drill" in script:
+            until(lambda script=script: run_command(script).returncode == 0, "the drill passes")
+            continue
+        done = run_command(script)
+        assert done.returncode == 0, done.stdout
+        if "token create" in script:
+            with open("secrets/backup.env", "a", encoding="ascii") as file:
+                file.write("VARVE_CLIENT_TOKEN=" + done.stdout)
 
 
 @contextlib.contextmanager
@@ -283,14 +298,15 @@ def start_bucket(folder):
     folder.mkdir()
     server = FolderAsS3(folder, address, bucket="my-bucket")
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    pathlib.Path("secrets/backup.env").write_text(backup_variables(server, address))
+    settings = backup_variables(server, address) + container_backup_options()
+    pathlib.Path("secrets/backup.env").write_text(settings)
 
 
 def await_complete_backup():
     """A restore has only what the backup has sent, which takes up to its --interval."""
     ending = ", %s keys" % in_pod("varve-0", "varve", "count").strip()
-    drill = ["exec", "deploy/varve-backup", "--", "varve-tool", "drill", "s3://my-bucket/shop"]
-    until(lambda: ending in attempt(*drill).stdout, "the bucket has all keys")
+    drill = container_commands("Back up the cluster")[-1]
+    until(lambda: ending in run_command(drill).stdout, "the bucket has all keys")
 
 
 def copy_single_backup():
@@ -306,6 +322,7 @@ def run_steps(image, work):
     enter_copy_of_manifests(work / "manifests", image)
     start_client(image)
     os.mkdir("secrets", 0o700)
+    os.mkdir("secrets/backup")
     pathlib.Path("secrets/varve").write_text(in_pod("client", "varve-tool", "cluster", "secret"))
     follow_guide("Run three nodes in Kubernetes")
     give_client("admin.token", in_pod("varve-0", "varve-tool", "cluster", "token"))

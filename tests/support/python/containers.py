@@ -10,12 +10,16 @@ import contextlib
 import http.client
 import json
 import os
+import pathlib
 import re
 import shlex
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
+import sys
+import tempfile
 
 import yaml
 
@@ -31,6 +35,74 @@ HOST_USER = 1000  # owns the secret's file, as the user who runs Compose does
 # user id and a group id, that of the image applies.
 Spec = collections.namedtuple("Spec", "env mounts command user", defaults=[None])
 Running = collections.namedtuple("Running", "spec host process")
+
+# Stands in for docker and kubectl in a shell. It passes its arguments to `paste`.
+CLIENT = """#!%s -S
+import json, os, socket, sys
+words = [os.path.basename(sys.argv[0]), *sys.argv[1:]]
+if words[-1] == "-":
+    words.append(sys.stdin.read())
+with socket.socket(socket.AF_UNIX) as server:
+    server.connect(os.environ["CONTAINERS_SOCKET"])
+    server.sendall(json.dumps(words).encode() + b"\\n")
+    status, output, errors = json.load(server.makefile())
+sys.stdout.write(output)
+sys.stderr.write(errors)
+sys.exit(status)
+"""
+
+
+def paste(system, script):
+    """Runs a script in the directory of a Compose or a Kubernetes, which performs its calls of
+    docker and kubectl in this thread. Returns the CompletedProcess, with all output in stdout."""
+    with contextlib.ExitStack() as undo:
+        work = undo.enter_context(tempfile.TemporaryDirectory(dir=system.engine.dir))
+        for name in ("docker", "kubectl"):
+            with open(os.path.join(work, name), "w", encoding="utf-8") as file:
+                file.write(CLIENT % sys.executable)
+            os.chmod(file.name, 0o755)
+        server = undo.enter_context(socket.create_server(work + "/socket", family=socket.AF_UNIX))
+        server.settimeout(0.05)
+        output = undo.enter_context(tempfile.TemporaryFile("w+"))
+        shell = subprocess.Popen(
+            ["sh", "-c", script],
+            cwd=system.dir,
+            env={"PATH": work + ":/usr/bin:/bin", "CONTAINERS_SOCKET": work + "/socket"},
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+        )
+        undo.callback(shell.wait)
+        undo.callback(shell.kill)
+
+        while shell.poll() is None:
+            try:
+                client, _ = server.accept()
+            except TimeoutError:
+                continue
+            with client, client.makefile() as request:
+                done = perform(system, json.loads(request.readline()))
+                result = (done.returncode, done.stdout, done.stderr) if done else (0, "", "")
+                client.sendall(json.dumps(result).encode())
+        output.seek(0)
+        return subprocess.CompletedProcess(script, shell.returncode, output.read())
+
+
+def perform(system, words):
+    """Like Compose.perform, and also knows `docker run`."""
+    match words:
+        case ["docker", "run", "--rm", "--log-driver", "none", "--entrypoint", program, _, *rest]:
+            return system.engine.run(Spec({}, [], [program, *rest]))
+    return system.perform(words)
+
+
+def failure(message):
+    return subprocess.CompletedProcess([], 1, "", message + "\n")
+
+
+def read_env_file(path):
+    """Returns the variables as kubectl reads them, with any quotes as part of the values."""
+    return dict(line.split("=", 1) for line in path.read_text().splitlines())
 
 
 def instruction(name):
@@ -190,7 +262,12 @@ class Compose:
 
     def spec(self, name, command=None):
         service, mounts = self.services[name], []
-        for volume, target in (text.split(":") for text in service.get("volumes", [])):
+        for volume, target, *mode in (text.split(":") for text in service.get("volumes", [])):
+            if volume.startswith("./"):
+                for path in (self.dir / volume, *(self.dir / volume).iterdir()):
+                    os.chown(path, HOST_USER, HOST_USER)
+                mounts.append((self.dir / volume, target, *mode))
+                continue
             # A new volume gets the owner of the image's folder.
             assert volume in self.file["volumes"] and target in instruction("VOLUME").split()
             mounts.append((self.engine.volume(volume, self.engine.user, 0o1777), target, "rw"))
@@ -212,7 +289,7 @@ class Compose:
             options = {"path": entry} if isinstance(entry, str) else entry
             path = self.dir / options["path"]
             if path.exists() or options.get("required", True):
-                env |= dict(line.split("=", 1) for line in path.read_text().splitlines())
+                env |= {name: text.strip("\"'") for name, text in read_env_file(path).items()}
         return env
 
     def run_service(self, name, arguments, user=None):
@@ -235,7 +312,7 @@ class Compose:
                 if "--wait" in rest:
                     self.engine.until(lambda: all(map(self.is_healthy, names)))
             case ["docker", "compose", "stop", *_]:
-                for name in reversed(names):
+                for name in filter(self.engine.running.__contains__, reversed(names)):
                     grace = self.services[name].get("stop_grace_period", "10s")
                     self.engine.stop(name, int(grace.removesuffix("s")))
             case ["docker", "compose", "exec", "-T", name, *command] | [
@@ -257,57 +334,86 @@ class Compose:
         return None
 
 
-class Kubernetes:
-    """Only for the StatefulSet. slow/system/kubernetes.sh also runs the backup and the restore."""
+def expand(text, env):
+    """Replaces references to variables as Kubernetes does."""
+    return re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], text)
 
+
+class Kubernetes:
     def __init__(self, engine, folder):
         self.engine, self.dir = engine, folder
         self.objects = {}  # by (kind, name)
-        self.pods = {}  # name: (host name, the pod's spec)
+        self.pods = {}  # of the StatefulSet; name: (host name, the pod's spec)
+        self.finished_pods = {}  # name: CompletedProcess
         self.deleted_claims = []  # their volumes go with the pod that uses them
 
-    def create_secret(self, name, key, path):
-        """The kubelet links each key into a hidden folder. Files are root's, with the mode 0644."""
-        folder = self.engine.volume("secret-" + name, (0, 0), 0o755)
+    def create(self, kind, name, source):
+        """Creates a Secret or a ConfigMap from kubectl's option `source`."""
+        if (kind, name) in self.objects:
+            return failure("%s %s already exists" % (kind, name))
+        match source.split("="):
+            case ["--from-env-file", path]:
+                data = read_env_file(self.dir / path)
+            case ["--from-file", key, path]:
+                data = {key: (self.dir / path).read_text()}
+            case ["--from-file", path]:
+                path = self.dir / path
+                files = path.iterdir() if path.is_dir() else [path]
+                data = {file.name: file.read_text() for file in files}
+        self.objects[kind, name] = {"data": data}
+        return None
+
+    def data_of(self, kind, reference):
+        key = kind, reference.get("name") or reference["secretName"]
+        if key not in self.objects and reference.get("optional"):
+            return {}
+        return self.objects[key]["data"]
+
+    def project(self, kind, reference):
+        """Returns a new directory with the keys of a Secret or a ConfigMap. The kubelet links each
+        key into a hidden directory. Files are root's, with the mode 0644."""
+        folder = pathlib.Path(tempfile.mkdtemp(dir=self.engine.dir))
+        folder.chmod(0o755)
         (folder / "..1").mkdir()
-        os.chmod(shutil.copyfile(path, folder / "..1" / key), 0o644)
         (folder / "..data").symlink_to("..1")
-        (folder / key).symlink_to("..data/" + key)
+        for key, text in self.data_of(kind, reference).items():
+            (folder / "..1" / key).write_text(text)
+            (folder / key).symlink_to("..data/" + key)
+        return folder
 
     def variables(self, name, container):
         env = {}
         for source in container["envFrom"]:
-            env |= self.objects["ConfigMap", source["configMapRef"]["name"]]["data"]
+            ((field, reference),) = source.items()
+            env |= self.data_of("Secret" if field == "secretRef" else "ConfigMap", reference)
         for one in container["env"]:
             is_name = one.get("valueFrom") == {"fieldRef": {"fieldPath": "metadata.name"}}
-            env[one["name"]] = (
-                name
-                if is_name
-                else re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], one["value"])
-            )
+            env[one["name"]] = name if is_name else expand(one["value"], env)
         return env
 
-    def spec(self, name, pod, claims):
-        sources = {claim: "%s-%s" % (claim, name) for claim in claims}
-        for one in pod["volumes"]:
-            sources[one["name"]] = "secret-" + one["secret"]["secretName"]
-
+    def spec(self, name, pod, claims=()):
         # A new volume belongs to root, and only fsGroup lets the pod write to it.
+        def claim(claim_name):
+            owner = (0, pod["securityContext"].get("fsGroup", 0))
+            return self.engine.volume(claim_name, owner, 0o2775)
+
+        sources = {one: claim("%s-%s" % (one, name)) for one in claims}
+        for one in pod["volumes"]:
+            if "secret" in one:
+                sources[one["name"]] = self.project("Secret", one["secret"])
+            elif "configMap" in one:
+                sources[one["name"]] = self.project("ConfigMap", one["configMap"])
+            else:
+                sources[one["name"]] = claim(one["persistentVolumeClaim"]["claimName"])
+
         (container,) = pod["containers"]
-        owner = (0, pod["securityContext"].get("fsGroup", 0))
         mounts = [
-            (
-                self.engine.volume(sources[one["name"]], owner, 0o2775),
-                one["mountPath"],
-                "ro" if one.get("readOnly") else "rw",
-            )
+            (sources[one["name"]], one["mountPath"], "ro" if one.get("readOnly") else "rw")
             for one in container["volumeMounts"]
         ]
-        return Spec(
-            self.variables(name, container),
-            mounts,
-            container.get("command", self.engine.entrypoint) + container.get("args", []),
-        )
+        env = self.variables(name, container)
+        command = container.get("command", self.engine.entrypoint) + container.get("args", [])
+        return Spec(env, mounts, [expand(word, env) for word in command])
 
     def start_pods(self, name):
         """Starts all missing ones at once and publishes their names, as the file must ask for."""
@@ -342,10 +448,13 @@ class Kubernetes:
     def await_probes(self, probe):
         self.engine.until(lambda: all(self.passes(name, probe) for name in self.pods))
 
-    def delete_pod(self, name):
-        """Deletes it, and lets the StatefulSet replace it."""
+    def stop_pod(self, name):
         host_name, pod = self.pods.pop(name)
         self.engine.stop(host_name, pod["terminationGracePeriodSeconds"])
+
+    def delete_pod(self, name):
+        """Deletes it, and lets the StatefulSet replace it."""
+        self.stop_pod(name)
         while self.deleted_claims:
             shutil.rmtree(self.engine.dir / "volumes" / self.deleted_claims.pop())
         self.start_pods(name.rpartition("-")[0])
@@ -356,25 +465,62 @@ class Kubernetes:
             self.objects[one["kind"], name] = one
             if one["kind"] == "StatefulSet":
                 self.start_pods(name)
+            elif one["kind"] == "Deployment":
+                self.engine.start(name, self.spec(name, one["spec"]["template"]["spec"]))
+
+    def run_pod(self, pod):
+        """Runs a single pod to its end."""
+        name = pod["metadata"]["name"]
+        if name in self.finished_pods:
+            return failure("pod %s already exists" % name)
+        self.finished_pods[name] = self.engine.run(self.spec(name, pod["spec"]))
+        return None
 
     def perform(self, words):
-        """Like Compose.perform."""
+        """Like Compose.perform. Standard input is the word that follows a last argument of "-"."""
         match words[1:]:
             case ["create", "secret", "generic", name, source]:
-                key, path = source.removeprefix("--from-file=").split("=")
-                self.create_secret(name, key, self.dir / path)
+                return self.create("Secret", name, source)
+            case ["create", "configmap", name, source]:
+                return self.create("ConfigMap", name, source)
+            case ["create", "-f", "-", text]:
+                return self.run_pod(yaml.safe_load(text))
             case ["apply", "-f", path]:
                 self.apply(self.dir / path)
+            case ["exec", name, "--", *command] if name.startswith("deploy/"):
+                return self.engine.execute(name.removeprefix("deploy/"), command)
             case ["exec", name, "--", *command]:
                 return self.engine.execute(self.pods[name][0], command)
+            case ["logs", "-f", name]:
+                # kubectl exits with 0 even if the pod has failed.
+                done = self.finished_pods[name]
+                return subprocess.CompletedProcess(words, 0, done.stdout + done.stderr, "")
             case ["rollout", "status", _] | ["wait", "--for=condition=Ready", *_]:
                 self.await_probes("readinessProbe")
+            case ["wait", "--for=delete", *_]:
+                assert not self.pods
+            case ["wait", "--for=jsonpath={.status.containerStatuses[*].containerID}", name, _]:
+                assert name.removeprefix("pod/") in self.finished_pods
+            case ["wait", "--for=jsonpath={.status.phase}=Succeeded", name]:
+                if self.finished_pods[name.removeprefix("pod/")].returncode != 0:
+                    return failure("timed out waiting for the condition")
             case ["rollout", "restart", _]:
                 for name in sorted(self.pods, reverse=True):
                     self.delete_pod(name)
                     self.await_probes("readinessProbe")
+            case ["scale", _, "--replicas=0"]:
+                for name in list(self.pods):
+                    self.stop_pod(name)
+            case ["scale", name, "--replicas=3"]:
+                self.start_pods(name.removeprefix("statefulset/"))
             case ["delete", "pvc", name, "--wait=false"]:
                 self.deleted_claims.append(name)
+            case ["delete", "pvc", *names, "--ignore-not-found"]:
+                assert not self.pods
+                for name in names:
+                    shutil.rmtree(self.engine.dir / "volumes" / name)
+            case ["delete", "pod", name] if name in self.finished_pods:
+                del self.finished_pods[name]
             case ["delete", "pod", name]:
                 self.delete_pod(name)
             case _:

@@ -24,10 +24,16 @@ def path_of(*parts):
 
 
 def container_commands(heading):
-    """The commands in this section of containers.md, without their prompts."""
+    """The commands in this section of containers.md, without their prompts. A line that ends in an
+    operator continues."""
     page = read_text("config/guides/containers.md")
     section = page.split("# %s\n" % heading)[1].split("\n#")[0]
-    return re.findall(r"^ *\$ (.*)", section, re.M)
+    return re.findall(r"^ *\$ ((?:.*(?:&&|\||\\)\n)*.*)", section, re.M)
+
+
+def container_backup_options():
+    """The lines with BACKUP_OPTIONS and DRILL_OPTIONS in the backup.env of containers.md."""
+    return "".join(re.findall(r"^\w+_OPTIONS=.*\n", read_text("config/guides/containers.md"), re.M))
 
 
 def read_text(*parts):
