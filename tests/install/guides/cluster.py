@@ -12,9 +12,13 @@ machine boots a copy of that; it needs root and systemd-nspawn.
 
 Before a section, BEFORE causes the trouble that the section fixes, and tries mistakes. A client
 writes while machines are upgraded and replaced. None of its writes may fail, or be lost.
+
+After each section, its commands are pasted again into a shell that keeps going after an error. That
+must not lose a key, overwrite a secret or a token, or define a setting twice.
 """
 
 import collections
+import itertools
 import os
 import pathlib
 import re
@@ -25,6 +29,8 @@ import subprocess
 import sys
 import time
 
+from pages import harm_to_files, precious_files
+from real_keys import KEYS
 from run import APART, TOP
 
 # `before` has, for a section: commands to run before it, and the machines that are then lost.
@@ -32,8 +38,15 @@ Guide = collections.namedtuple("Guide", "name page before")
 MACHINES = "abcdef"
 NETWORK = "10.70.0"  # exists only in this program's own namespace
 BLOCK_S = 240  # a hung command fails after this time
+SLOW_STEP_S = 1  # the duration of a longer step is printed
 # The prompt's machine, the command, and its output. A line that ends in an operator continues.
 COMMAND = re.compile(r"^([a-f]?)\$ ((?:.*(?:&&|\||\\)\n)*.*)\n((?:(?![a-f]?\$ ).*\n)*)", re.M)
+# A second paste omits these commands, because each would take a node out of service for seconds.
+# `init --again` must then reject its second paste, since the other nodes are running. It also omits
+# `token export`, because access.py expects to find only one export.
+NOT_REPEATED = re.compile(r"cluster join|apt-get install|systemctl stop|token export")
+# The variables that a page tells its reader to set on a machine.
+VARIABLES = "backup=/var/lib/varve-backups/monday"
 
 # The functions that the commands of BEFORE use. A writer puts keys until it is stopped, and
 # check_keys fails if one of those that were acknowledged is missing.
@@ -66,10 +79,19 @@ refused() {
 }
 on a varve put before-the-cluster kept
 """
+# The reader's own keys, which must keep their values to the end of the page. access.md shows
+# the output of `count shop/`, so none has that prefix.
+REAL_KEYS = [key for key in KEYS if not key.startswith("shop/")]
+PUT_REAL_KEYS = f"printf 'put %s real\\n' {' '.join(REAL_KEYS)} | on a varve shell"
+GET_REAL_KEYS = f"printf 'get %s\\n' {' '.join(REAL_KEYS)} | on a varve shell"
+# A second paste must keep all keys, including one that is newer than any backup.
+LIST_KEYS = "printf 'put newer/%s x\\nls\\n' $(date +%s%N) | on a varve shell >listed"
+CHECK_LISTED_KEYS = "on a varve ls >present; if grep -vxFf present listed; then false; fi"
 # a, b and c are a cluster. The operator's mistakes are refused, and each message names the cause.
 MISTAKES = r"""
 [ "$(varve get before-the-cluster)" = kept ]
-on d varve-tool cluster secret >wrong
+varve token create app --scopes read >app.token
+(umask 077 && on d varve-tool cluster secret >wrong)
 is_new=1
 refused d 'the secret is wrong' 'join a.example' wrong
 refused d 'check the name' 'join e.example'
@@ -158,7 +180,7 @@ check_keys
 # Heading: (commands to run before that section, machines that are then lost for ever).
 BEFORE = {
     "Add or revoke a token": (MISTAKES, ""),
-    "Upgrade without downtime": ("start_writer first", ""),
+    "Upgrade without downtime": ("varve --token-file app.token count; start_writer first", ""),
     "Replace a machine": ("", "c"),
     "Reinstall a machine": (WIPE, ""),
     "Replace a damaged store": (DAMAGE, ""),
@@ -198,6 +220,7 @@ class Machine:
 
     def __init__(self, work, name, system):
         self.name, self.dir, self.system, self.process = name, work / name, system, None
+        self.root = None  # its file system, once it has booted
         self.dir.mkdir()
         address = f"{NETWORK}.{MACHINES.index(name) + 2}"
         sh(f"""echo {address} {name}.example {name} {name}.new.example >>/etc/hosts
@@ -258,6 +281,7 @@ class Machine:
             for leader in self.leaders():
                 (self.dir.parent / f"{self.name}.example").write_text(leader, encoding="utf-8")
                 if self.ssh(probe).returncode == 0:
+                    self.root = pathlib.Path("/proc", leader, "root")
                     return
             time.sleep(0.1)
         sys.exit(f"the machine {self.name} does not boot\n{self.log()}")
@@ -274,6 +298,16 @@ class Machine:
         return self.ssh(
             "journalctl -n 30 -u varved" if self.system else "tail -n 12 /var/lib/varved.log"
         ).stdout
+
+    def precious_files(self):
+        """Returns the secrets and settings in /etc/varve and in /run, where `ssh` starts."""
+        if self.process.poll() is not None:
+            return {}
+        return {
+            f"{self.name}:/{directory}/{path}": lines
+            for directory in ("etc/varve", "run")
+            for path, lines in precious_files(self.root / directory).items()
+        }
 
     def lose(self):
         """Kills all of its processes."""
@@ -352,29 +386,63 @@ def read_commands(path):
             yield number, heading, found[1], found[2], found[3].rstrip()
 
 
-def steps(guide, machines, system):
-    """Yields (place, text, expected output or None), and loses machines in between."""
-    before = dict(guide.before)
+def on_machine(machine, text, system):
+    """Returns the command that runs a page's command on the machine that its prompt names."""
+    if not machine:
+        return text
     upgrade = (
         "apt-get install -y --reinstall /packages/varve_*.deb /packages/varved_*.deb"
         if system
         else "systemctl restart varved"
     )
-    yield "prelude", PRELUDE, None
-    for line, heading, machine, text, shown in read_commands(guide.page):
+    if "apt-get install" in text:
+        # By the time a reader gets to this machine, it has heard that the previous one is back.
+        text = f"until varve cluster status >/dev/null; do sleep 0.2; done; {text}"
+    text = text.replace("sudo ", "").replace("apt-get install -y ./varve*.deb", upgrade)
+    text = shlex.quote(f"{VARIABLES}; {text}")
+    # The secret is typed in wherever a command asks for it.
+    return f"touch $MACHINES/secret; on {machine} {text} <$MACHINES/secret"
+
+
+def paste_again(place, commands, shell, machines):
+    """Yields (place, what is wrong or None) for a second paste of a section's commands."""
+
+    def files():
+        found = precious_files(shell.dir)
+        for machine in machines.values():
+            found |= machine.precious_files()
+        return found
+
+    yield place, shell.run(LIST_KEYS, None)
+    earlier = files()
+    yield place, shell.run("\n".join(["set +e", *commands, "set -e"]), None)
+    yield place, harm_to_files(earlier, files()) or shell.run(CHECK_LISTED_KEYS, None)
+
+
+def follow(guide, shell, machines, system):
+    """Runs a page, and yields (place, what is wrong or None) for each step."""
+    before = dict(guide.before)
+    yield "prelude", shell.run(PRELUDE + PUT_REAL_KEYS, None)
+    for heading, section in itertools.groupby(read_commands(guide.page), lambda found: found[1]):
         if heading in before:
             commands, lost = before.pop(heading)
-            yield f'before "{heading}"', commands, None
+            yield f'before "{heading}"', shell.run(commands, None)
             for name in lost:
                 machines[name].lose()
 
-        # The secret is typed in wherever a command asks for it.
-        if machine:
-            text = text.replace("sudo ", "").replace("apt-get install -y ./varve*.deb", upgrade)
-            text = f"touch $MACHINES/secret; on {machine} {shlex.quote(text)} <$MACHINES/secret"
-        yield f"{guide.page}:{line}", text, shown or None
-        if machine == "a" and "cluster init" in text:
-            yield "the secret", "on a cat /etc/varve/cluster.secret >$MACHINES/secret", None
+        repeated = []
+        for line, _, machine, text, shown in section:
+            command = on_machine(machine, text, system)
+            # `set -e` ignores a failure within a list of &&, so check its status too.
+            yield f"{guide.page}:{line}", shell.run(f"{command}\n[ $? = 0 ]", shown or None)
+            if machine == "a" and "cluster init" in text:
+                save = "on a cat /etc/varve/cluster.secret >$MACHINES/secret"
+                yield "the secret", shell.run(save, None)
+            if not NOT_REPEATED.search(text):
+                repeated.append(command)
+        yield from paste_again(f'second paste of "{heading}"', repeated, shell, machines)
+
+    yield "the reader's keys", shell.run(GET_REAL_KEYS, "\n".join(["real"] * len(REAL_KEYS)))
     assert not before, f"{guide.page} lacks the sections {list(before)}"
 
 
@@ -398,11 +466,11 @@ def main(guide, system=None):
             machine.boot()
         for machine in machines.values():
             machine.wait_until_booted()
-        for place, text, answer in steps(guide, machines, system):
+        began = time.monotonic()
+        for place, wrong in follow(guide, shell, machines, system):
+            if (elapsed := time.monotonic() - began) > SLOW_STEP_S:
+                print(f"{place}: {elapsed:.1f} s", flush=True)
             began = time.monotonic()
-            wrong = shell.run(text, answer)
-            if "varve-tool cluster" in text and place.startswith(guide.page):
-                print(f"{place}: {time.monotonic() - began:.1f} s", flush=True)
             if wrong:
                 failed = 1
                 print(*(f"{name}:\n{machine.log()}" for name, machine in machines.items()))
