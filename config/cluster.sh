@@ -12,6 +12,9 @@
 set -eu
 unset CDPATH # with it, cd prints the folder
 top=$(cd "$(dirname "$0")/.." && pwd)
+# Variables override the nodes' settings files, and may name a real store or hold a real token.
+# shellcheck disable=SC2046 # a list of names
+unset $(env | grep -o '^VARVE_[A-Z0-9_]*')
 
 fail() {
     echo "cluster.sh: $*" >&2
@@ -124,6 +127,15 @@ check_processes() {
     done
 }
 
+# Otherwise the commands below would go to the server that already listens there.
+check_ports_are_free() {
+    for port in $(seq 7071 $((7070 + count))); do
+        status=0
+        curl -s -m 2 -o /dev/null --noproxy '*' "http://127.0.0.1:$port/health" || status=$?
+        [ "$status" -eq 7 ] || fail "port $port is already in use" # 7: cannot connect
+    done
+}
+
 # This does nothing to a cluster that exists. It fails until the group's three nodes listen.
 create_groups() {
     for port in $(seq 7071 3 $((7070 + count))); do
@@ -156,6 +168,7 @@ wait_until_ready() {
 trap stop_all EXIT
 trap 'exit 0' INT TERM HUP
 
+check_ports_are_free
 echo "Starting $count nodes; data and logs are in $PWD"
 for number in $(seq "$count"); do
     start_node "$number"
@@ -175,12 +188,12 @@ fi
 The store is ready; Ctrl-C stops it. The console shows its groups: http://127.0.0.1:7073/ui
 In another terminal, write keys that land in different groups:
   export VARVE_URL=http://127.0.0.1:7071,http://127.0.0.1:7072 PATH=$(shell_quote "${varved%/*}"):\$PATH
-  for key in apple banana cherry date; do varve put \$key ripe; done
+  for key in apple banana cherry date; do varve put example/\$key ripe; done
   varve ls
   varve cluster status
 A node says where a key is that its group does not have, and Redis's cluster clients follow that:
-  curl http://127.0.0.1:7074/kv/apple
-  redis-cli -c -p 6384 get apple
+  curl http://127.0.0.1:7074/kv/example/apple
+  redis-cli -c -p 6384 get example/apple
 Move slots while they are used, and then even the shares out again:
   varve cluster move 0-999 --to b
   varve cluster rebalance
@@ -189,16 +202,16 @@ etcd_dir=$(dirname "$(command -v etcd)")
 [ "$groups" -gt 1 ] || cat <<END
 The cluster is ready; Ctrl-C stops it. The console shows its nodes: http://127.0.0.1:7073/ui
 In another terminal, write on one node and read on another:
-  curl -X PUT http://127.0.0.1:7071/raw/hello -d world
-  curl http://127.0.0.1:7072/raw/hello
+  curl -X PUT http://127.0.0.1:7071/raw/example/hello -d world
+  curl http://127.0.0.1:7072/raw/example/hello
 Kill a node, as if its machine were lost. The others continue:
-  kill -9 $(cat a.pid)
-  curl -X PUT http://127.0.0.1:7072/raw/hello -d again
-  curl http://127.0.0.1:7073/raw/hello
+  grep -qsF a.conf /proc/$(cat a.pid)/cmdline && kill -9 $(cat a.pid)
+  curl -X PUT http://127.0.0.1:7072/raw/example/hello -d again
+  curl http://127.0.0.1:7073/raw/example/hello
 After 10 seconds they call it silent:
   $(shell_quote "$varve") --url http://127.0.0.1:7073 cluster status
 Start the node again, and it catches up:
-  PATH=$(shell_quote "$etcd_dir") $(shell_quote "$varved") --config $(shell_quote "$PWD/a.conf")
+  env -i PATH=$(shell_quote "$etcd_dir") $(shell_quote "$varved") --config $(shell_quote "$PWD/a.conf")
 END
 wait
 fail "all processes have exited; their logs are in $PWD"
