@@ -596,21 +596,21 @@ _/usr/libexec/varve/_, _/usr/local/libexec/varve/_
 
 # EXAMPLES
 
-Copy all settings to another server:
+Copy all keys under a prefix to another server:
 
-	varve export settings/ | varve --url https://other:7070 import
+	varve export example/ | varve --url https://other:7070 import
 
 Do something only if nobody else has done it within the hour:
 
-	varve put done/report "$HOSTNAME" --if-absent --ttl 1h && ./report
+	varve put example/done/report "$(hostname)" --if-absent --ttl 1h && ./report
 
 Run a job on only one of several machines at a time:
 
-	varve lock locks/report --wait 0 -- ./report
+	varve lock example/locks/report --wait 0 -- ./report
 
 Reload a service whenever its settings change:
 
-	varve watch settings/ --exec 'systemctl reload app'
+	varve watch example/settings/ --exec 'systemctl reload app'
 
 # SEE ALSO
 

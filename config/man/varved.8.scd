@@ -64,10 +64,17 @@ _/usr/share/doc/varve/config/_
 
 # EXAMPLE
 
+Start a server. It exits with status 3 if another server already uses its port.
+
 ```
-varved --data-dir data &
-curl -X PUT http://127.0.0.1:7070/raw/user/1 -d Ada
-curl http://127.0.0.1:7070/raw/user/1
+varved --data-dir example-data --listen 127.0.0.1:7080
+```
+
+While it is running, write and read a key in another terminal:
+
+```
+curl -X PUT http://127.0.0.1:7080/raw/example/name -d Ada
+curl http://127.0.0.1:7080/raw/example/name
 ```
 
 # SEE ALSO
