@@ -217,6 +217,11 @@ class Page(unittest.TestCase):
             files, ["~/.netrc", "~/.config/rclone/rclone.conf", "~/.config/ccache/ccache.conf"]
         )
 
+    def test_bazel_downloads_all_outputs(self):
+        """Bazel 7 otherwise relies on outputs that the cache may evict. raw_clients.sh uses Bazel
+        6, which downloads them by default."""
+        self.assertIn("\nbuild --remote_download_outputs=all\n", PAGE.read_text())
+
 
 @pytest.mark.gate
 class ManyKeys(RecipeCase):

@@ -142,6 +142,12 @@ class Panels(unittest.TestCase):
                 text = panel.get("description", "")
                 self.assertRegex(text, "(?s)Normal:.+Otherwise:", panel["title"])
 
+    def test_time_of_reads_is_described_without_waits(self):
+        """long_poll.c subtracts the wait from the request's duration."""
+        (panel,) = (panel for panel in dashboard_panels() if panel["title"] == "Time of reads")
+
+        self.assertRegex(panel["description"], "`wait`[^.]* doesn't count")
+
     def test_a_limit_is_only_used_as_a_divisor(self):
         """A line for the limit would flatten that of the value."""
         for panel in dashboard_panels():
