@@ -24,7 +24,7 @@ public class UseClient {
 
     static Changes poll(String since) throws ApiException {
         return new ChangesApi(client).followChanges(KEY, null, null, null, null, null, null, null,
-            since, null, null, null, null, 0, null, null, null, null, null);
+            since, null, null, null, null, null, 0, null, null, null, null, null);
     }
 
     public static void main(String[] arguments) throws Exception {
