@@ -790,7 +790,7 @@ MUTANTS = [
      " && hosts_know_no_cluster(members, &hosts)", "", "cluster/test_supervision.py::FullDisks"),
     ("secret-of-a-container-may-be-writable", "os/secret_file.c", "(info->st_mode & S_IWOTH) == 0",
      "true", "install/test_containers.py::Containers::"
-     "test_one_server_with_compose_serves_keeps_its_tokens_and_guards_its_secret"),
+     "test_one_server_with_compose_guards_its_secret"),
     ("takeover-keeps-what-an-attempt-left", "shards/slot_mover.c",
      "delete_keys(mover, buf_slice(&copier->last_key))", "VARVE_OK",
      "cluster/test_moves.py::Moves"),
