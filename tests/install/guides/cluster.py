@@ -22,7 +22,6 @@ import itertools
 import os
 import pathlib
 import re
-import select
 import shlex
 import signal
 import subprocess
@@ -32,6 +31,7 @@ import time
 from pages import harm_to_files, precious_files
 from real_keys import KEYS
 from run import APART, TOP
+from shell import Shell
 
 # `before` has, for a section: commands to run before it, and the machines that are then lost.
 Guide = collections.namedtuple("Guide", "name page before")
@@ -318,40 +318,25 @@ class Machine:
             self.process.wait()
 
 
-class Shell:
-    """Keeps its variables and functions from block to block, and ends at the first error."""
+class Terminal(Shell):
+    """The shell on the operator's own computer, which ends at the first error."""
 
     def __init__(self, folder):
         self.dir = folder
         folder.mkdir()
-        self.process = subprocess.Popen(
-            ["sh"],
-            cwd=folder,
-            stdin=subprocess.PIPE,
-            text=True,
-            stdout=subprocess.PIPE,
-            start_new_session=True,
-        )
+        super().__init__(["sh"], folder)
 
     def run(self, text, answer):
         """Runs commands, which must print `answer` unless that is None. Returns the error, or
         None."""
-        (self.dir / "block").write_text(text + "\n", encoding="utf-8")
-        print(". ./block </dev/null >out 2>err; echo", file=self.process.stdin, flush=True)
-        in_time = select.select([self.process.stdout], [], [], BLOCK_S)[0]
-        ended = in_time and self.process.stdout.readline()
-        out, err = ((self.dir / name).read_text(encoding="utf-8") for name in ("out", "err"))
-        if not ended:
-            return f"{'failed' if in_time else 'hangs'}\n{out}{err[-2000:]}"
+        status, out, err = self.paste(text or ":", BLOCK_S)
+        if status is None or self.process.poll() is not None:
+            return f"{'hangs' if status is None else 'failed'}\n{out}{err[-2000:]}"
         if answer is not None and not re.fullmatch(
             re.escape(answer).replace(re.escape("..."), ".*"), out.rstrip()
         ):
             return f"shown:\n{answer}\ngot:\n{out}{err}"
         return None
-
-    def kill(self):
-        os.killpg(self.process.pid, signal.SIGKILL)
-        self.process.wait()
 
 
 def install_stand_ins(work):
@@ -460,7 +445,7 @@ def main(guide, system=None):
         ip link add hub up type bridge
         ip address add {NETWORK}.1/24 dev hub""")
     machines = {name: Machine(work, name, system) for name in MACHINES}
-    shell = Shell(work / "home")
+    shell = Terminal(work / "home")
     try:
         for machine in machines.values():
             machine.boot()
