@@ -267,9 +267,10 @@ class ManyKeys(RecipeCase):
         self.request("PUT", "example/users/15", b"not JSON")  # sorts between the two documents
         revisions = self.stored("revision")
 
-        self.shell(self.change, succeeds=False)
+        output = self.shell(self.change, succeeds=False)
 
         self.assertEqual(self.stored("revision"), revisions)
+        self.assertNotIn("varve:", output)  # the import would advise to correct the count
 
     def test_large_integer_is_never_rounded(self):
         """jq 1.7 keeps the number, and with an older one the recipe has to fail."""
@@ -294,16 +295,15 @@ class ManyKeys(RecipeCase):
 
         for name, change in (("values", self.change), ("expiry", self.expire)):
             with self.subTest(name):
-                self.shell(change + self.undo)
+                self.shell("rm -rf before-change\n" + change + self.undo)
 
                 self.assertEqual((self.stored("value"), self.stored("expires_at")), before)
 
-    def test_undo_keeps_writes_from_before_the_latest_change(self):
-        write = """varve put example/users/1 '{"id":8}'\n"""
+    def test_second_paste_keeps_saved_values(self):
+        """Otherwise the undo would bring back the values that the first paste has changed."""
+        self.shell(self.change + self.change + "changed=yes\n" + self.undo)
 
-        self.shell(self.change + write + self.change + self.undo)
-
-        self.assertEqual(self.stored("value")[0], {"id": 8})
+        self.assertEqual(self.stored("value"), [{"id": 7}] * 2)
 
     def test_stale_undo_writes_nothing(self):
         write = """varve put example/users/1 '{"id":8}'\n"""
@@ -311,6 +311,7 @@ class ManyKeys(RecipeCase):
         for name, script in (
             ("repeated", self.change + self.undo + write + self.undo),
             ("in a new shell", write + self.undo),
+            ("after a change that found an earlier export", write + self.change + self.undo),
         ):
             with self.subTest(name):
                 self.shell(script, succeeds=False)
@@ -418,8 +419,8 @@ class Applications(RecipeCase):
         )
         self.assertRaisesRegex(ValueError, "another user", recipe.save_user, "3", {"email": "new"})
         self.assertEqual(
-            list(recipe.db.keys("example/users/")),
-            ["example/users/by-email/new", "example/users/by-id/1"],
+            list(recipe.db.keys("example/staff/")),
+            ["example/staff/by-email/new", "example/staff/by-id/1"],
         )
 
     def test_the_id_of_a_user_may_be_a_number(self):
@@ -442,10 +443,10 @@ class Applications(RecipeCase):
             list(pool.map(change_a_user_and_find_one, range(200)))
 
         # The index has exactly one entry for each user, whose value is the user's id.
-        index = [(item.key, item.text) for item in recipe.db.range("example/users/by-email/")]
+        index = [(item.key, item.text) for item in recipe.db.range("example/staff/by-email/")]
         expected = [
-            ("example/users/by-email/" + user.json()["email"], user.key.rpartition("/")[2])
-            for user in recipe.db.range("example/users/by-id/")
+            ("example/staff/by-email/" + user.json()["email"], user.key.rpartition("/")[2])
+            for user in recipe.db.range("example/staff/by-id/")
         ]
         self.assertCountEqual(index, expected)
 
