@@ -627,8 +627,8 @@ static void print_formats(void)
 {
     printf("With --key, each record of the file is stored as a JSON document. The file may be CSV\n"
            "or TSV with a header, JSON lines, or a JSON array. A field of JSON may be nested.\n"
-           "  varve import users.csv --key 'user/{country}/{id}'\n"
-           "  varve import places.geojson --records features --key properties.name\n\n"
+           "  varve import users.csv --key 'example/{country}/{id}'\n"
+           "  varve import places.geojson --records features --key 'example/{properties.name}'\n\n"
            "An export has one line of JSON for each key, and a last line with the number of keys.\n"
            "A value without \"encoding\" is read as base64. A key may have a time to live:\n"
            "\"ttl\" in seconds, or \"ttl_ms\".\n"
