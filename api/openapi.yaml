@@ -1338,7 +1338,7 @@ paths:
               example:
                 name: varve
                 version: 0.7.0
-                format_version: 3
+                format_version: 4
                 build: {compiler: 12.2.0, libmicrohttpd: 0.9.75, jansson: '2.14'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}

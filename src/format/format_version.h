@@ -12,7 +12,7 @@
 /* The tests link a second varved with a format_version.c that has a higher number, to try an
  * upgrade. So all other code of varve asks format_version_newest. */
 #ifndef FORMAT_VERSION
-#define FORMAT_VERSION 3u
+#define FORMAT_VERSION 4u
 #endif
 #define FORMAT_VERSION_OLDEST 3u
 
