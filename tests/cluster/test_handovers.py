@@ -163,7 +163,6 @@ class Handovers(unittest.TestCase):
         return slot_map.get("handovers")
 
     def test_only_peers_see_the_handovers_and_nobody_can_write_them(self):
-        """Version 0.5.0 rejects a map with a member that it does not know."""
         self.shard()
         handovers = self.handovers_for_peers()
         self.assertEqual([one["kind"] for one in handovers["list"]], ["first_map", "other_groups"])

@@ -147,7 +147,6 @@ static bool contains(const struct buf *json, const char *text)
     return memmem(json->data, json->size, text, strlen(text)) != NULL;
 }
 
-/* Version 0.5.0 rejects a map with a member that it does not know. */
 TEST(handovers_are_written_only_for_nodes_and_only_if_there_are_any)
 {
     struct buf without = {0}, for_clients = {0}, for_nodes = {0};
