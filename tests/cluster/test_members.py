@@ -518,6 +518,7 @@ class Upgrade(MembersCase):
         older, newer = require_built("VARVED"), require_built("VARVED_NEXT")
         a, b, c = nodes = self.make_group(nodes=3, cluster_timeout="10s").start().nodes
         old_format = cluster_view(a)["format"]
+        self.assertEqual(old_format, a.request("GET", "/version").json()["format_version"])
         ends = threading.Event()
         with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
             stack.callback(ends.set)
