@@ -203,6 +203,24 @@ class Groups(Case):
 
         self.assertRegex(requests[1], r"^/kv/batch\?.*group=b$")
 
+    def test_import_ignores_unknown_fields_of_the_slot_map(self):
+        """Only a client that has understood the map sends the batch straight to group b."""
+        written = json.dumps({"revision": 1, "results": [{"op": "put"}] * 2}).encode()
+        b, requests_at_b = self.scripted_node((200, written, ("X-Varve-Revision", "1")))
+        slot_map = {
+            "groups": {"a": [{"url": UNREACHABLE_URL}], "b": [{"url": b, "zone": "west"}]},
+            "slots": [[0, SLOTS - 1, "b"]],
+            "weights": {"b": 2},
+        }
+        a, _ = self.scripted_node(
+            problem("cross_slot", 400),  # so the store is sharded
+            slot_map=(200, json.dumps(slot_map).encode(), ("ETag", '"1"'), ("X-Varve-Group", "a")),
+        )
+
+        self.varve("import", given=self.TWO_KEYS, url=a)
+
+        self.assertRegex(requests_at_b[0], r"^/kv/batch\?.*group=b$")
+
     def test_import_fails_on_a_malformed_hint_to_another_group(self):
         valid_hint = {"slot": 1, "group": "b", "urls": [self.daemon.url]}
         for flaw in (

@@ -258,6 +258,7 @@ class Groups(unittest.TestCase):
             ("a condition that any map meets", valid, [("If-Match", "*")], 428),
             ("as the first map", valid, [("If-None-Match", "*")], 412),
             ("another ETag", valid, [("If-Match", '"0"')], 412),
+            ("an unknown field", valid | {"moves": MOVE}, current, 400),
             ("slots without an owner", valid | {"slots": HALVES[:1]}, current, 400),
             (
                 "without the own group",

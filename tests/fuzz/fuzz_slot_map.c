@@ -36,7 +36,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     /* JSON would escape a line break, and a space separates the fields of a line. */
     must(memchr(json.data, '\\', json.size) == NULL && memchr(json.data, ' ', json.size) == NULL);
 
-    must_ok(slot_map_parse(buf_slice(&json), &again, NULL));
+    must_ok(slot_map_parse_strict(buf_slice(&json), &again, NULL));
     must(memcmp(map.owners, again.owners, sizeof map.owners) == 0 &&
          memcmp(map.groups, again.groups, map.group_count * sizeof *map.groups) == 0 &&
          map.move.phase == again.move.phase && map.move.above == again.move.above);

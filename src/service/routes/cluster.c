@@ -376,7 +376,7 @@ static enum varve_status build_map_batch(struct exchange *exchange)
     if (map == NULL)
         return VARVE_NO_MEMORY;
 
-    enum varve_status status = slot_map_parse(buf_slice(&exchange->body), map, &error);
+    enum varve_status status = slot_map_parse_strict(buf_slice(&exchange->body), map, &error);
     if (status == VARVE_OK && *batch == NULL) /* an exchange keeps its batch for reuse */
         status = varve_batch_new(batch);
     if (status == VARVE_OK)

@@ -97,6 +97,13 @@ struct map_parts {
     const char *handovers; /* the elements of their list; by default, there is none */
 };
 
+static struct varve_slice with_double_quotes(char *json)
+{
+    for (char *quote; (quote = strchr(json, '\'')) != NULL;)
+        *quote = '"';
+    return varve_slice_str(json);
+}
+
 /* Parses a map into `map`. */
 static enum varve_status parse_map(struct map_parts parts, struct varve_error *ret_error)
 {
@@ -108,9 +115,7 @@ static enum varve_status parse_map(struct map_parts parts, struct varve_error *r
              parts.move != NULL ? ",'move':" : "", parts.move != NULL ? parts.move : "",
              parts.handovers != NULL ? ",'handovers':{'after':3,'list':[" : "",
              parts.handovers != NULL ? parts.handovers : "", parts.handovers != NULL ? "]}" : "");
-    for (char *quote; (quote = strchr(json, '\'')) != NULL;)
-        *quote = '"';
-    return slot_map_parse(varve_slice_str(json), &map, ret_error);
+    return slot_map_parse(with_double_quotes(json), &map, ret_error);
 }
 
 /* A move of the slots "first,last" from a to b, with further members. */
@@ -199,6 +204,45 @@ TEST(null_stands_for_an_absent_member)
     ck_ok(parse_map(parts, NULL));
 }
 
+/* A map with every field, in the form in which slot_map_write writes it. */
+static const char full_map[] =
+    "{'groups':{'a':[{'url':'http://a','resp':'a:1'}],'b':[{'url':'http://b'}]},"
+    "'slots':[[0,8,'a'],[9,16383,'b']],"
+    "'move':{'id':'7c','slots':[1,2],'from':'a','to':'b','phase':'copying','above':5,"
+    "'progress':{'driver':'n','keys':1,'bytes':2,'problem':'p','waits_for_backup':true,"
+    "'resume':{'position':'a.1','after64':'aw'}}},"
+    "'history':'00000000000000ab','unconfirmed':'0-3',"
+    "'handovers':{'after':3,'list':[" HANDOVER("gave", "9,20", "b") "]}}";
+
+/* The objects of `full_map` that have fields. The names in "groups" are data, not fields. */
+static const struct map_object {
+    const char *name;
+    const char *first_field;
+} map_objects[] = {
+    {"map", "'groups'"},      {"node", "'url'"},        {"move", "'id'"},
+    {"progress", "'driver'"}, {"resume", "'position'"}, {"handovers", "'after'"},
+    {"handover", "'kind'"},
+};
+
+TEST_EACH(unknown_field_is_ignored_unless_parsing_is_strict, object, map_objects)
+{
+    char known[1024], extended[1024];
+    const char *rest = strstr(full_map, object->first_field);
+    snprintf(known, sizeof known, "%s", full_map);
+    snprintf(extended, sizeof extended, "%.*s'later':{'slots':[null,1.5]},%s",
+             (int)(rest - full_map), full_map, rest);
+    struct buf written = {0};
+
+    ck_ok(slot_map_parse_strict(with_double_quotes(known), &map, NULL));
+    ck_status(slot_map_parse_strict(with_double_quotes(extended), &map, NULL), VARVE_INVALID);
+    ck_ok(slot_map_parse(varve_slice_str(extended), &map, NULL));
+
+    ck_ok(slot_map_write(&map, &written));
+    ck_ok(buf_append_byte(&written, '\0'));
+    ck_assert_str_eq((char *)written.data, known);
+    buf_deinit(&written);
+}
+
 static const struct wrong_map {
     const char *name;
     struct map_parts parts;
@@ -222,9 +266,6 @@ static const struct wrong_map {
     {"handover without a group", {.handovers = HANDOVER("gave", "1,2", "")}, "handovers"},
     {"move of a reversed range", {.move = MOVE("2,1", "'phase':'copying'")}, "[first, last]"},
     {"move without a real phase", {.move = MOVE("1,2", "'phase':'none'")}, "\"phase\" must be"},
-    {"move with an unknown member",
-     {.move = MOVE("1,2", "'phase':'copying','colour':1")},
-     "may have"},
     {"move above revision 2^52",
      {.move = MOVE("1,2", "'phase':'importing','above':4503599627370496")},
      "2^52"},
