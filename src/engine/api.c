@@ -493,6 +493,11 @@ void varve_metadata_release(const struct varve_metadata *metadata)
         manifest_metadata_unref(container_of((uintptr_t)metadata, struct manifest_metadata, shown));
 }
 
+bool varve_replica_can_mix_increments(struct varve_db *db)
+{
+    return core_is_replica(&db->core) && replica_can_mix_increments(&db->replica);
+}
+
 enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
                                      struct varve_proposal *ret_proposal)
 {

@@ -63,7 +63,7 @@ static void fill_seed_batch(enum seed seed, struct varve_db *db, struct varve_ba
     }
     if (seed == INCREMENT) {
         must_ok(varve_batch_put(batch, a, varve_slice_str("")));
-        varve_batch_make_increment(batch, 7);
+        must_ok(varve_batch_make_increment(batch, 7));
         return;
     }
 

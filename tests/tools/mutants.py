@@ -631,7 +631,7 @@ MUTANTS = [
     ("replica-keeps-its-reserve-from-admitted-puts", "engine/replica/replica.c",
      "    size.puts = false;\n", "", "engine/test_replica_replica"),
     ("replica-sum-misses-its-own-entry", "engine/replica/replica.c",
-     "if (batch->conditions.count > 0 || batch->increment.is_set)",
+     "if (batch->conditions.count > 0 || increment_count(batch) > 0)",
      "if (batch->conditions.count > 0)",
      "engine/test_replica_counter_increment"),
     ("replica-sum-drops-the-expiry", "engine/replica/counter_increment.c",

@@ -131,17 +131,16 @@ bool node_may_create(struct cluster *cluster)
 
 enum varve_status node_raise_format(struct cluster *cluster, uint32_t format)
 {
-    /* The files come first, so that they can hold whatever an entry of this format brings. */
-    struct varve_db *db = atomic_load(&cluster->db);
-    if (db != NULL) {
-        const enum varve_status status = varve_replica_raise_format(db, format);
-        if (status != VARVE_OK)
-            return node_end(cluster, status, "cannot raise the format: %s", status_reason(status));
-    }
-
     /* An atomic maximum: other threads may raise the format at the same time. */
     uint32_t before = atomic_load(&cluster->format);
     while (before < format && !atomic_compare_exchange_weak(&cluster->format, &before, format))
         continue;
+
+    /* The store comes second, because it then encodes batches that need this format, and the entry
+     * that carries them must say so. The applier calls this function itself before each entry. */
+    struct varve_db *db = atomic_load(&cluster->db);
+    const enum varve_status status = db != NULL ? varve_replica_raise_format(db, format) : VARVE_OK;
+    if (status != VARVE_OK)
+        return node_end(cluster, status, "cannot raise the format: %s", status_reason(status));
     return VARVE_OK;
 }

@@ -751,8 +751,8 @@ static void finish_channel(struct proposal_channel *channel, size_t batch_count,
         if (writes[i] == NULL) /* it has timed out */
             continue;
 
-        /* Tell the client which condition has failed, or the result of the increment. */
-        if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.is_increment)
+        /* Tell the client which condition has failed, or the results of the increments. */
+        if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.has_increments)
             varve_batch_copy_results(writes[i]->batch, results[i].batch);
         requests_finish(finished, writes[i], results[i].status);
         writes[i]->revision = results[i].revision;

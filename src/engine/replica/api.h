@@ -120,27 +120,40 @@ varve_batch_set_metadata(struct varve_batch *batch,
                          const struct varve_metadata_change *metadata_change);
 
 /*
- * Makes the batch an increment. It must have exactly one put, and no checks. When it is applied,
- * the put's value is replaced by the key's decimal value plus `amount`, and the key keeps its
- * expiry. An absent key counts as 0, and gets the put's expiry. Only a replica takes such a batch.
+ * Turns the batch's last operation, which must be a put, into an increment. When the batch is
+ * applied, the put's value is replaced by the key's decimal value plus `amount`, and the key keeps
+ * its expiry. An absent key counts as 0, and gets the put's expiry. If the addition is impossible,
+ * the whole batch gets VARVE_CONFLICT. The increment ignores the batch's earlier writes of the
+ * key, and no later operation may write it. Only a
+ * replica takes such a batch.
+ *
+ * Returns VARVE_TOO_LARGE if the batch already has VARVE_BATCH_INCREMENTS_MAX increments, or
+ * VARVE_NO_MEMORY.
  */
-void varve_batch_make_increment(struct varve_batch *batch, int64_t amount);
+MUST_CHECK enum varve_status varve_batch_make_increment(struct varve_batch *batch, int64_t amount);
 
-/* The result of an increment that was applied with VARVE_OK, or refused with VARVE_CONFLICT. */
-struct varve_increment_result varve_batch_increment_result(const struct varve_batch *batch);
+/* Returns whether the store is a replica whose format allows a batch to have other operations or
+ * checks next to an increment. Once true, it stays true until the store is closed. */
+bool varve_replica_can_mix_increments(struct varve_db *db);
+
+/* Returns the result of increment number `index`, after the batch was applied with VARVE_OK or
+ * rejected with VARVE_CONFLICT. All increments have a result, even if a condition failed. */
+struct varve_increment_result varve_batch_increment_result(const struct varve_batch *batch,
+                                                           size_t index);
 
 /* A batch with its conditions, as it travels in an entry. */
 struct varve_proposal {
     struct varve_slice bytes; /* borrowed until the batch changes or is freed */
     size_t unpacked_bytes;    /* their size before they were compressed */
     uint32_t shortest_ttl_ms; /* of its puts; UINT32_MAX if none expires sooner */
-    bool has_puts, is_increment;
+    bool has_puts, has_increments;
     bool ends_entry;   /* no batch may follow it in its entry */
     bool begins_entry; /* no batch may precede it there */
 };
 
 /* Checks the batch against this node's limits, converts its expiries, and encodes and compresses
- * it. Never waits for the disk. VARVE_INVALID (no operations, or too many for an increment),
+ * it. Never waits for the disk. VARVE_INVALID (no operations, or an increment that is not a put or
+ * that a later operation replaces), VARVE_UNSUPPORTED (see varve_replica_can_mix_increments),
  * VARVE_TOO_LARGE, VARVE_BUSY (the list of range tombstones is full), VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
                                                 struct varve_proposal *ret_proposal);

@@ -1,5 +1,5 @@
 /*
- * engine/replica/counter_increment.h: increments, which are batches that add an amount to a key's
+ * engine/replica/counter_increment.h: increments, which are puts that add an amount to a key's
  * decimal value. The new value is computed when the batch is applied. See "Increments" in
  * README.md.
  */
@@ -8,16 +8,21 @@
 
 #include "engine/write/conditions.h"
 
-/* False if the batch is marked as an increment, but has anything else than one put. */
-bool increment_is_valid(const struct varve_batch *batch);
+/* The first format in which an increment doesn't have to be alone in its batch. */
+#define MIXED_INCREMENTS_FORMAT 4u
 
-/* Computes an increment, which is a batch of one put that adds an amount to its key's decimal
- * value. Reads the key at log time `now_ms`, as if the batches in `pending` were committed, and
- * sets batch->increment.result. If the addition is possible, replaces the put's value by the
- * result; seal the batch again then. The batch must be valid and sealed. Repeating this in the same
- * state changes nothing. Fails like lookup_find. */
-MUST_CHECK enum varve_status increment_evaluate(const struct lookup_env *env,
-                                                struct varve_batch *batch,
-                                                const struct key_index *pending, uint64_t now_ms);
+/* Returns whether each increment of the sealed batch belongs to a put. */
+bool increments_are_valid(const struct varve_batch *batch);
+
+/* Returns whether the batch has an increment next to another operation or a check. */
+bool increments_are_mixed(const struct varve_batch *batch);
+
+/* Computes the increments of a valid, sealed batch and sets their results. Reads their keys at log
+ * time `now_ms`, as if the batches in `pending` were committed. Each sum replaces the value of its
+ * put, so seal the batch again afterward. Repeating this in the same state changes nothing. Fails
+ * like lookup_find. */
+MUST_CHECK enum varve_status increments_evaluate(const struct lookup_env *env,
+                                                 struct varve_batch *batch,
+                                                 const struct key_index *pending, uint64_t now_ms);
 
 #endif

@@ -167,6 +167,11 @@ static enum varve_status ranges_admit(const struct wal_set *wal, size_t ranges)
     return status_raise(VARVE_BUSY);
 }
 
+bool replica_can_mix_increments(const struct replication *replica)
+{
+    return atomic_load(&replica->core->format) >= MIXED_INCREMENTS_FORMAT;
+}
+
 /* Encodes an ordinary batch, with its conditions, into its `scratch`, and describes it in
  * *ret_proposal. */
 static enum varve_status writes_encode(struct replication *replica, struct varve_batch *batch,
@@ -179,12 +184,16 @@ static enum varve_status writes_encode(struct replication *replica, struct varve
     if (batch->has_given_expiries) /* convert them to store time, which all replicas share */
         batch_resolve_expiries(batch, replica_clock_measure(&replica->core->clock));
     RETURN_UNLESS_OK(batch_seal(batch, &sealed));
+    if (!increments_are_valid(batch))
+        return status_raise(VARVE_INVALID);
+    if (increments_are_mixed(batch) && !replica_can_mix_increments(replica))
+        return status_raise(VARVE_UNSUPPORTED); /* a peer may be unable to apply it */
     if (sealed.ranges > 0)
         RETURN_UNLESS_OK(ranges_admit(replica->write->wal, sealed.ranges));
 
     /* A range deletion ends its entry, because conditions of later batches would not see it. */
     *ret_proposal = (struct varve_proposal){.has_puts = sealed.puts,
-                                            .is_increment = batch->increment.is_set,
+                                            .has_increments = increment_count(batch) > 0,
                                             .ends_entry = sealed.ranges > 0};
     ret_proposal->shortest_ttl_ms = batch_shortest_ttl_ms(batch, core_store_time_ms(replica->core));
     RETURN_UNLESS_OK(encoding_begin(batch));
@@ -221,8 +230,6 @@ static enum varve_status encoding_compress(struct buf *encoded)
 enum varve_status replica_encode(struct replication *replica, struct varve_batch *batch,
                                  struct varve_proposal *ret_proposal)
 {
-    if (!increment_is_valid(batch)) /* a batch that adds to a counter must be a single put */
-        return status_raise(VARVE_INVALID);
     if (sets_metadata(batch))
         RETURN_UNLESS_OK(metadata_change_encode(batch, ret_proposal));
     else
@@ -247,7 +254,7 @@ static enum varve_status unpacked_decode(struct varve_batch *batch, struct varve
         RETURN_UNLESS_OK(metadata_change_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES)));
     else
         RETURN_UNLESS_OK(batch_assign(batch, bytes));
-    if (!increment_is_valid(batch))
+    if (!increments_are_valid(batch))
         return status_raise(VARVE_CORRUPT);
     return VARVE_OK;
 }
@@ -275,7 +282,8 @@ enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_sli
 
 void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batch *applied)
 {
-    batch->increment.result = applied->increment.result;
+    for (size_t i = 0; i < min_u64(increment_count(batch), increment_count(applied)); i++)
+        increment_at(batch, i)->result = increment_at(applied, i)->result;
     for (size_t i = 0; i < min_u64(batch->conditions.count, applied->conditions.count); i++) {
         condition_at(batch, i)->held = condition_at(applied, i)->held;
         condition_at(batch, i)->current = condition_at(applied, i)->current;
@@ -308,32 +316,28 @@ static bool metadata_matches(const struct commit_write *write, const struct varv
     return batch->metadata.required == atomic_load(&write->wal->versions->metadata.revision);
 }
 
-static enum varve_status increment_validate(const struct commit_write *write, struct entry *entry,
-                                            struct varve_batch *batch,
-                                            const struct key_index *pending, bool *ret_accepted)
+/* Computes the batch's increments, and clears *accepted if one is impossible. */
+static enum varve_status check_increments(const struct commit_write *write, struct entry *entry,
+                                          struct varve_batch *batch,
+                                          const struct key_index *pending, bool *accepted)
 {
-    const enum varve_status status =
-        increment_evaluate(write->lookups, batch, pending, entry->position.time_ms);
-    hash_add(entry, batch->increment.result.outcome);
-    hash_add(entry, (uint64_t)batch->increment.result.number);
-    *ret_accepted = batch->increment.result.outcome == VARVE_INCREMENT_WRITTEN;
-    return status;
+    RETURN_UNLESS_OK(increments_evaluate(write->lookups, batch, pending, entry->position.time_ms));
+    for (size_t i = 0; i < increment_count(batch); i++) {
+        const struct varve_increment_result *result = &increment_at(batch, i)->result;
+        hash_add(entry, result->outcome);
+        hash_add(entry, (uint64_t)result->number);
+        if (result->outcome != VARVE_INCREMENT_WRITTEN)
+            *accepted = false;
+    }
+    return VARVE_OK;
 }
 
-/* Decides whether a batch is accepted: checks its conditions or, if it adds to a counter (an
- * increment), computes its value. The writes in `pending`, of earlier batches of the entry, count
- * as committed. Adds what it has found to the running hash. */
-static enum varve_status batch_validate(const struct commit_write *write, struct entry *entry,
-                                        struct varve_batch *batch, const struct key_index *pending,
-                                        bool *ret_accepted)
+/* Evaluates the batch's conditions, and sets *ret_accepted to whether all of them hold. */
+static enum varve_status check_conditions(const struct commit_write *write, struct entry *entry,
+                                          struct varve_batch *batch,
+                                          const struct key_index *pending, bool *ret_accepted)
 {
     uint64_t sequence = 0;
-    *ret_accepted = true;
-    if (batch->increment.is_set)
-        return increment_validate(write, entry, batch, pending, ret_accepted);
-    if (batch->conditions.count == 0)
-        return VARVE_OK;
-
     RETURN_UNLESS_OK(conditions_observe(write->lookups, batch, /* must_not_wait */ false));
     struct read_state *read_state = read_state_slot_acquire(write->env.read_state, &sequence);
     const enum varve_status status =
@@ -342,6 +346,23 @@ static enum varve_status batch_validate(const struct commit_write *write, struct
     for (size_t i = 0; i < batch->conditions.count; i++)
         hash_add(entry, condition_at(batch, i)->current);
     return status;
+}
+
+/* Decides whether a batch is accepted: its conditions must hold, and its increments must be
+ * possible. The writes in `pending`, of earlier batches of the entry, count as committed. Adds what
+ * it has found to the running hash. */
+static enum varve_status batch_validate(const struct commit_write *write, struct entry *entry,
+                                        struct varve_batch *batch, const struct key_index *pending,
+                                        bool *ret_accepted)
+{
+    *ret_accepted = true;
+    if (batch->conditions.count > 0)
+        RETURN_UNLESS_OK(check_conditions(write, entry, batch, pending, ret_accepted));
+
+    /* Even after a failed condition, because the proposer reports an impossible increment first. */
+    if (increment_count(batch) > 0)
+        RETURN_UNLESS_OK(check_increments(write, entry, batch, pending, ret_accepted));
+    return VARVE_OK;
 }
 
 /* Decides in order which batches of a log entry are accepted, and adds those to entry->group, to be
@@ -361,7 +382,7 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         if (batch->count == 0 || batch->has_given_expiries ||
             (batch->ranges > 0 && i + 1 < entry->count))
             return status_raise(VARVE_INVALID);
-        if (batch->conditions.count > 0 || batch->increment.is_set)
+        if (batch->conditions.count > 0 || increment_count(batch) > 0)
             last_conditional = i;
     }
 

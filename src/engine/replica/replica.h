@@ -31,6 +31,8 @@ MUST_CHECK enum varve_status replica_begin(struct replication *replica);
  * The functions below need a store that is a replica.
  */
 
+/* Implements varve_replica_can_mix_increments. */
+bool replica_can_mix_increments(const struct replication *replica);
 /* Implements varve_batch_encode: encodes and compresses a batch for the replicated log. The
  * proposal's bytes are in the batch's `scratch`. */
 MUST_CHECK enum varve_status replica_encode(struct replication *replica, struct varve_batch *batch,

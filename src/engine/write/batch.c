@@ -30,6 +30,7 @@ void batch_deinit(struct varve_batch *batch)
     buf_deinit(&batch->conditions.bytes);
     buf_deinit(&batch->conditions.checks);
     buf_deinit(&batch->metadata.bytes);
+    buf_deinit(&batch->increments);
     *batch = (struct varve_batch){0};
 }
 
@@ -58,7 +59,7 @@ void varve_batch_clear(struct varve_batch *batch)
     batch->conditions.check_fn = NULL;
     batch->metadata.required = 0;
     buf_clear(&batch->metadata.bytes);
-    batch->increment.is_set = false;
+    buf_clear(&batch->increments);
     batch->sender = NULL;
 }
 
@@ -233,6 +234,19 @@ static void remove_marked(struct varve_batch *batch, const struct sealed_op *ops
     batch->bytes.size = at;
 }
 
+/* Updates the positions of the increments for the removal of the dropped operations. */
+static void renumber_increments(struct varve_batch *batch, const struct sealed_op *ops)
+{
+    size_t next = 0, kept = 0;
+
+    for (size_t i = 0; i < batch->count && next < increment_count(batch); i++) {
+        if (increment_at(batch, next)->position == i)
+            increment_at(batch, next++)->position = ops[i].dropped ? INCREMENT_REPLACED : kept;
+        if (!ops[i].dropped)
+            kept++;
+    }
+}
+
 /* Removes the operations of the batch that a later one replaces, so that each key occurs once. */
 static enum varve_status remove_replaced_ops(struct varve_batch *batch)
 {
@@ -267,6 +281,7 @@ static enum varve_status remove_replaced_ops(struct varve_batch *batch)
         dropped += mark_range_deleted(batch, ops);
     dropped += mark_overwritten(ops, batch->count, table, table_size);
     if (dropped > 0) {
+        renumber_increments(batch, ops);
         remove_marked(batch, ops, batch->count);
         batch->count -= dropped;
     }

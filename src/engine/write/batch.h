@@ -11,6 +11,15 @@
 #include "engine/core/server_hooks.h"
 #include "engine/write/increment_result.h"
 
+/* Marks a put whose value a replica computes, by adding `amount` to the key's current value. */
+struct increment {
+    uint64_t position; /* index of the put among the batch's operations, or INCREMENT_REPLACED */
+    int64_t amount;
+    struct varve_increment_result result;
+};
+/* batch_seal has dropped the put, because a later operation replaces it. */
+#define INCREMENT_REPLACED UINT64_MAX
+
 struct varve_batch {
     /* The encoded batch (batch_codec.h); empty after varve_batch_clear. batch_seal writes the
      * operation count into its header. */
@@ -39,14 +48,20 @@ struct varve_batch {
         uint64_t above;
         bool begins_epoch;
     } metadata;
-    struct { /* for a replica */
-        bool is_set;
-        int64_t amount;
-        struct varve_increment_result result;
-    } increment;
+    struct buf increments;       /* for a replica: array of struct increment, ordered by position */
     struct varve_sender *sender; /* borrowed; may be NULL */
     struct buf scratch;          /* space for batch_seal and varve_batch_encode, kept for reuse */
 };
+
+static inline size_t increment_count(const struct varve_batch *batch)
+{
+    return batch->increments.size / sizeof(struct increment);
+}
+
+static inline struct increment *increment_at(const struct varve_batch *batch, size_t index)
+{
+    return (struct increment *)(void *)batch->increments.data + index;
+}
 
 /* What the log and the memtable need to know of a sealed batch. */
 struct batch_sealed {

@@ -114,11 +114,12 @@ bool key_index_get(const struct key_index *index, struct varve_slice key,
  * because decompressing more takes too long. */
 #define NON_BLOCKING_BYTES_MAX THRESHOLD(1u << 20, 8 << 10)
 
-/* The first byte of an encoded condition. The last two kinds occur only in a replica's batches. */
-#define KIND_IS 0u        /* the key has one of the revisions */
-#define KIND_IS_NOT 1u    /* it has none of them */
-#define KIND_METADATA 2u  /* the store's replica metadata has this revision */
-#define KIND_INCREMENT 3u /* no condition, but an amount that the batch adds to a counter */
+/* The first byte of an encoded condition. The last three kinds occur only in a replica's batches. */
+#define KIND_IS 0u           /* the key has one of the revisions */
+#define KIND_IS_NOT 1u       /* it has none of them */
+#define KIND_METADATA 2u     /* the store's replica metadata has this revision */
+#define KIND_INCREMENT 3u    /* no condition: the first operation is an increment by this amount */
+#define KIND_INCREMENT_AT 4u /* the same for the operation at this position; needs format 4 */
 
 enum varve_status varve_batch_check_since(struct varve_batch *batch,
                                           const struct varve_check *check, uint64_t read_since)
@@ -159,18 +160,26 @@ enum varve_status varve_batch_check(struct varve_batch *batch, const struct varv
     return varve_batch_check_since(batch, check, /* read_since */ 0);
 }
 
+static enum varve_status increment_encode(const struct increment *increment, struct buf *out)
+{
+    if (increment->position == 0) {
+        RETURN_UNLESS_OK(buf_append_byte(out, KIND_INCREMENT));
+    } else {
+        RETURN_UNLESS_OK(buf_append_byte(out, KIND_INCREMENT_AT));
+        RETURN_UNLESS_OK(buf_append_varint(out, increment->position));
+    }
+    return buf_append_fixed64(out, (uint64_t)increment->amount);
+}
+
 enum varve_status conditions_encode(const struct varve_batch *batch, struct buf *out)
 {
     const bool has_metadata = batch->metadata.required != 0;
     RETURN_UNLESS_OK(
-        buf_append_varint(out, batch->conditions.count + has_metadata + batch->increment.is_set));
+        buf_append_varint(out, batch->conditions.count + has_metadata + increment_count(batch)));
 
-    /* Two kinds have no key: the amount that the batch adds to a counter, and the revision of the
-     * replica metadata that it requires. */
-    if (batch->increment.is_set) {
-        RETURN_UNLESS_OK(buf_append_byte(out, KIND_INCREMENT));
-        RETURN_UNLESS_OK(buf_append_fixed64(out, (uint64_t)batch->increment.amount));
-    }
+    /* The increments and the required revision of the replica metadata have no key. */
+    for (size_t i = 0; i < increment_count(batch); i++)
+        RETURN_UNLESS_OK(increment_encode(increment_at(batch, i), out));
     if (has_metadata) {
         RETURN_UNLESS_OK(buf_append_byte(out, KIND_METADATA));
         RETURN_UNLESS_OK(buf_append_varint(out, batch->metadata.required));
@@ -189,14 +198,21 @@ enum varve_status conditions_encode(const struct varve_batch *batch, struct buf 
     return VARVE_OK;
 }
 
-static enum varve_status amount_decode(struct varve_batch *batch, struct varve_slice *in)
+/* Takes an increment from `in`. Its position must be above those of the earlier ones. */
+static enum varve_status increment_decode(struct varve_batch *batch, uint8_t kind,
+                                          struct varve_slice *in)
 {
-    uint64_t amount = 0;
-    if (batch->increment.is_set || !slice_take_fixed64(in, &amount))
+    const size_t count = increment_count(batch);
+    uint64_t position = 0, amount = 0;
+    if (kind == KIND_INCREMENT_AT && (!slice_take_varint(in, &position) || position == 0))
         return status_raise(VARVE_CORRUPT);
-    batch->increment.is_set = true;
-    batch->increment.amount = (int64_t)amount;
-    return VARVE_OK;
+    if (!slice_take_fixed64(in, &amount) || count == VARVE_BATCH_INCREMENTS_MAX)
+        return status_raise(VARVE_CORRUPT);
+    if (count > 0 && position <= increment_at(batch, count - 1)->position)
+        return status_raise(VARVE_CORRUPT);
+
+    const struct increment increment = {.position = position, .amount = (int64_t)amount};
+    return buf_append(&batch->increments, &increment, sizeof increment);
 }
 
 /* Takes the required revision of the replica metadata from `in`. A batch has at most one, and it is
@@ -217,8 +233,8 @@ static enum varve_status condition_decode(struct varve_batch *batch, struct varv
     uint8_t kind = 0;
     if (!slice_take_byte(in, &kind))
         return status_raise(VARVE_CORRUPT);
-    if (kind == KIND_INCREMENT)
-        return amount_decode(batch, in);
+    if (kind == KIND_INCREMENT || kind == KIND_INCREMENT_AT)
+        return increment_decode(batch, kind, in);
     if (kind == KIND_METADATA)
         return metadata_revision_decode(batch, in);
     if (kind != KIND_IS && kind != KIND_IS_NOT)

@@ -7,6 +7,10 @@
 
 #include <stdint.h>
 
+/* The most increments in one batch. Each costs every replica a lookup, on the thread that applies
+ * the log. This limit is part of the format. */
+#define VARVE_BATCH_INCREMENTS_MAX 32u
+
 enum varve_increment_outcome {
     VARVE_INCREMENT_WRITTEN,
     VARVE_INCREMENT_NOT_A_NUMBER,

@@ -377,8 +377,27 @@ enum varve_status response_body_count(struct buf *out, uint64_t count, uint64_t 
     return tree_write(body, out);
 }
 
+/* A place in the results at which batch_results_finish inserts the revision or the next sum. */
+struct hole {
+    size_t offset;
+    enum hole_kind { HOLE_REVISION, HOLE_SUM } kind;
+};
+
+/* The most that the fields of a sum take: its value, its encoding, and its expiry. */
+#define SUM_BYTES_MAX 128u
+
+/* Records a hole at the end of what `w` has written. A failure becomes the status of `w`. */
+static void add_hole(struct batch_results *results, struct item_writer *w, enum hole_kind kind)
+{
+    const struct hole hole = {results->text.size, kind};
+    results->hole_bytes += kind == HOLE_SUM ? SUM_BYTES_MAX : REVISION_DIGITS_MAX;
+    if (writer_status(w) == VARVE_OK)
+        w->status = buf_append(&results->holes, &hole, sizeof hole);
+}
+
 void batch_results_deinit(struct batch_results *results)
 {
+    results->hole_bytes = 0;
     buf_deinit(&results->text);
     buf_deinit(&results->holes);
 }
@@ -392,8 +411,7 @@ static void begin_result(struct batch_results *results, struct item_writer *w, c
 
 size_t batch_results_bytes_max(const struct batch_results *results)
 {
-    size_t holes = results->holes.size / sizeof(size_t);
-    return results->text.size + holes * REVISION_DIGITS_MAX + RESULTS_FRAME_BYTES;
+    return results->text.size + results->hole_bytes + RESULTS_FRAME_BYTES;
 }
 
 static enum varve_status end_result(struct batch_results *results, struct item_writer *w)
@@ -428,10 +446,8 @@ enum varve_status batch_results_add_item(struct batch_results *results, const ch
         /* The batch's revision is not known before its commit. Record where it belongs, so that
          * batch_results_finish can insert it. */
         writer_name(&w, "revision");
-        size_t hole = results->text.size;
         writer_raw(&w, (struct varve_slice){0});
-        if (writer_status(&w) == VARVE_OK)
-            w.status = buf_append(&results->holes, &hole, sizeof hole);
+        add_hole(results, &w, HOLE_REVISION);
     }
     writer_attributes(&w, &stamp.attributes);
     return end_result(results, &w);
@@ -445,18 +461,42 @@ enum varve_status batch_results_add_missing(struct batch_results *results, const
     return end_result(results, &w);
 }
 
+static void write_text(struct item_writer *w, struct varve_slice text, uint64_t expires_at_ms)
+{
+    writer_member_value(w, text, VALUE_UTF8);
+    writer_expiry(w, expires_at_ms);
+}
+
 enum varve_status batch_results_add_text(struct batch_results *results, const char *op,
                                          struct varve_slice text, uint64_t expires_at_ms)
 {
     struct item_writer w;
     begin_result(results, &w, op);
-    writer_member_value(&w, text, VALUE_UTF8);
-    writer_expiry(&w, expires_at_ms);
+    write_text(&w, text, expires_at_ms);
     return end_result(results, &w);
 }
 
+enum varve_status batch_results_add_pending_sum(struct batch_results *results, const char *op)
+{
+    struct item_writer w;
+    begin_result(results, &w, op);
+    add_hole(results, &w, HOLE_SUM);
+    return end_result(results, &w);
+}
+
+/* Appends the fields of a sum to the result that `out` ends in. */
+static enum varve_status append_sum(struct buf *out, const struct batch_sum *sum)
+{
+    char digits[DIGITS_MAX + 1];
+    struct item_writer w;
+    writer_resume(&w, out, /* comma */ true);
+    write_text(&w, varve_slice_of(digits, digits_write_signed(sum->number, digits)),
+               sum->expires_at_ms);
+    return writer_status(&w);
+}
+
 enum varve_status batch_results_finish(const struct batch_results *results, uint64_t revision,
-                                       struct buf *out)
+                                       const struct batch_sum *sums, struct buf *out)
 {
     const struct buf *text = &results->text;
     RETURN_UNLESS_OK(buf_reserve(out, batch_results_bytes_max(results)));
@@ -468,16 +508,19 @@ enum varve_status batch_results_finish(const struct batch_results *results, uint
     writer_array_begin(&w);
     RETURN_UNLESS_OK(writer_status(&w));
 
-    /* Copy the results. A hole is an offset in them at which the batch's revision is missing. */
+    /* Copy the results, and fill their holes. */
     char digits[DIGITS_MAX];
     const size_t digit_count = digits_write(revision, digits);
     size_t copied = 0;
-    for (size_t i = 0; i < results->holes.size; i += sizeof(size_t)) {
-        size_t hole;
+    for (size_t i = 0; i < results->holes.size; i += sizeof(struct hole)) {
+        struct hole hole;
         memcpy(&hole, results->holes.data + i, sizeof hole);
-        RETURN_UNLESS_OK(buf_append(out, text->data + copied, hole - copied));
-        RETURN_UNLESS_OK(buf_append(out, digits, digit_count));
-        copied = hole;
+        RETURN_UNLESS_OK(buf_append(out, text->data + copied, hole.offset - copied));
+        if (hole.kind == HOLE_SUM)
+            RETURN_UNLESS_OK(append_sum(out, sums++));
+        else
+            RETURN_UNLESS_OK(buf_append(out, digits, digit_count));
+        copied = hole.offset;
     }
     RETURN_UNLESS_OK(
         buf_append_slice(out, varve_slice_of(text->data + copied, text->size - copied)));

@@ -120,7 +120,8 @@ MUST_CHECK enum varve_status response_body_count(struct buf *out, uint64_t count
  * would exceed LIMIT_BATCH_RESPONSE_BYTES. A zeroed struct is empty. */
 struct batch_results {
     struct buf text;
-    struct buf holes; /* array of size_t: offsets in `text` at which to insert the revision */
+    struct buf holes;  /* array: the places in `text` for what only the commit can tell */
+    size_t hole_bytes; /* upper bound of the size of what will fill them */
 };
 #define REVISION_OF_BATCH 0u
 void batch_results_deinit(struct batch_results *results);
@@ -137,10 +138,20 @@ MUST_CHECK enum varve_status batch_results_add_missing(struct batch_results *res
 MUST_CHECK enum varve_status batch_results_add_text(struct batch_results *results, const char *op,
                                                     struct varve_slice text,
                                                     uint64_t expires_at_ms);
+/* Adds the result of an add whose sum is passed to batch_results_finish. */
+MUST_CHECK enum varve_status batch_results_add_pending_sum(struct batch_results *results,
+                                                           const char *op);
 /* Returns an upper bound of the response's size. */
 size_t batch_results_bytes_max(const struct batch_results *results);
-/* Appends the response to a batch, {"revision":…,"results":[…]}, once its revision is known. */
+
+struct batch_sum {
+    int64_t number;
+    uint64_t expires_at_ms;
+};
+/* Appends the response to a batch, {"revision":…,"results":[…]}, once its revision is known. `sums`
+ * has an element for each pending sum, in order, and may be NULL if there are none. */
 MUST_CHECK enum varve_status batch_results_finish(const struct batch_results *results,
-                                                  uint64_t revision, struct buf *out);
+                                                  uint64_t revision, const struct batch_sum *sums,
+                                                  struct buf *out);
 
 #endif

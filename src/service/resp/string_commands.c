@@ -437,8 +437,10 @@ void string_reply_sum(struct call *call, enum varve_increment_outcome outcome, i
 static enum varve_status add_to_counter(struct call *call, int64_t amount)
 {
     const struct varve_slice key = call_argument(call, 1);
-    if (call->seals_increment)
-        return transaction_seal_increment(call->transaction, key, amount, 0);
+    if (call->seals_increment) {
+        RETURN_UNLESS_OK(transaction_increment(call->transaction, key, amount, 0));
+        return transaction_seal(call->transaction);
+    }
 
     struct transaction_sum sum;
     const enum varve_status status = transaction_add(call->transaction, key, amount, 0, &sum);

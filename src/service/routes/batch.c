@@ -6,6 +6,10 @@
  * The client's checks are the transaction's first conditions. If one of them fails, the response is
  * a 412. If only the conditions of reads fail, the batch is executed again.
  *
+ * In a cluster, most adds become increments, whose sums the nodes compute when they apply the
+ * commit. Such a batch still fails like on a single server: at its first operation that fails, and
+ * only otherwise because of its checks of revisions.
+ *
  * Workers execute batches that are large, read a lot of data or need the disk. If the event loop
  * discovers this in the middle of a batch, a worker continues at that operation.
  */
@@ -15,13 +19,11 @@
 
 #include <varve/db.h>
 
-#include "base/text/decimal.h"
 #include "service/body/request_body_json.h"
 #include "service/body/response_body_json.h"
 #include "service/config/limits.h"
 #include "service/http/exchange.h"
 #include "service/message/header_values.h"
-#include "service/state/node.h"
 #include "service/transaction/batch_operations.h"
 #include "service/transaction/counter.h"
 
@@ -29,17 +31,18 @@ struct batch_request {
     struct batch_ops ops; /* kept to the end, because any wait executes the batch again */
     struct batch_traits traits;
     bool is_parsed;
-    bool is_refused;              /* by an operation, which has set the problem */
-    bool has_begun;               /* this attempt has its snapshot and its checks */
-    size_t done;                  /* operations executed in this attempt */
-    struct batch_results results; /* of those operations */
+    bool is_refused;                    /* by an operation, which has set the problem */
+    bool has_begun;                     /* this attempt has its snapshot and its checks */
+    size_t done;                        /* operations executed in this attempt */
+    struct batch_results results;       /* of those operations */
+    struct batch_increments increments; /* chosen when the attempt begins */
 };
 
 static void forget_batch_attempt(void *state)
 {
     struct batch_request *batch = state;
     batch_results_deinit(&batch->results);
-    batch->has_begun = false;
+    batch->is_refused = batch->has_begun = false;
     batch->done = 0;
 }
 
@@ -95,27 +98,57 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
     return batch_results_add_item(results, type->name, value->data, encoding, stamp);
 }
 
+/* Sets the problem for operation `index`, which the stored value does not allow. `status` is
+ * VARVE_TOO_LARGE if the result would be too large, and VARVE_INVALID if the value is not a number
+ * or the sum overflows. */
+static enum varve_status refuse_op(struct exchange *exchange, size_t index,
+                                   enum varve_status status, const char *refusal)
+{
+    struct batch_request *batch = exchange->state;
+    const enum problem_code code =
+        status == VARVE_TOO_LARGE ? PROBLEM_BATCH_TOO_LARGE : PROBLEM_NOT_A_NUMBER;
+    char place[32] = ""; /* a single operation, as of `varve incr`, needs none */
+    if (batch->ops.count > 1)
+        snprintf(place, sizeof place, "/ops/%zu: ", index);
+    batch->is_refused = true;
+    return problem_set(&exchange->problem, code, "%s%s; nothing was applied", place, refusal);
+}
+
+/* Sets the problem for the batch's increment number `index`, which has failed with `outcome`. */
+static enum varve_status refuse_increment(struct exchange *exchange, size_t index,
+                                          enum varve_increment_outcome outcome)
+{
+    const struct batch_request *batch = exchange->state;
+    return refuse_op(exchange, batch->increments.ops[index], VARVE_INVALID,
+                     operation_refusal_of_add(outcome));
+}
+
+static bool is_increment(const struct batch_request *batch, size_t op_index)
+{
+    for (size_t i = 0; i < batch->increments.count; i++) {
+        if (batch->increments.ops[i] == op_index)
+            return true;
+    }
+    return false;
+}
+
 /* Executes the next operation, and adds its result to the response. */
 static enum varve_status execute_op(struct exchange *exchange, struct batch_request *batch)
 {
     struct varve_client_op *op = &batch->ops.ops[batch->done];
     const struct lifetime lifetime = {op->ttl_ms, op->attributes.expires_at_ms};
-    struct operation_result result;
-    enum varve_status status = operation_execute(&exchange->transaction, op,
-                                                 exchange_expiry(exchange, &lifetime), &result);
-
-    /* An operation is refused if the stored value does not allow it: the result would be too large,
-     * or the value is not a number. */
-    batch->is_refused = result.refusal != NULL;
-    if (batch->is_refused) {
-        const enum problem_code code =
-            status == VARVE_TOO_LARGE ? PROBLEM_BATCH_TOO_LARGE : PROBLEM_NOT_A_NUMBER;
-        char place[32] = ""; /* a single operation, as of `varve incr`, needs none */
-        if (batch->ops.count > 1)
-            snprintf(place, sizeof place, "/ops/%zu: ", batch->done);
-        status = problem_set(&exchange->problem, code, "%s%s; nothing was applied", place,
-                             result.refusal);
+    const uint64_t expires_at_ms = exchange_expiry(exchange, &lifetime);
+    if (is_increment(batch, batch->done)) {
+        RETURN_UNLESS_OK(
+            transaction_increment(&exchange->transaction, op->key, op->by, expires_at_ms));
+        return batch_results_add_pending_sum(&batch->results, operation_type_of(op->kind)->name);
     }
+
+    struct operation_result result;
+    enum varve_status status =
+        operation_execute(&exchange->transaction, op, expires_at_ms, &result);
+    if (result.refusal != NULL)
+        status = refuse_op(exchange, batch->done, status, result.refusal);
     if (status == VARVE_OK)
         status = add_result(exchange, op, batch->ops.encodings[batch->done], &result.value);
     varve_value_release(&result.value);
@@ -176,28 +209,51 @@ static enum varve_status set_batch_problem(struct exchange *exchange, enum varve
     return status;
 }
 
-/* Returns whether the batch is an increment: a lone add in a cluster. The nodes compute it when
- * they apply the commit, so it needs no barrier, and cannot conflict. */
-static bool is_increment(const struct exchange *exchange, const struct batch_request *batch)
-{
-    return service_is_node(exchange->loop->service) && batch->ops.count == 1 &&
-           batch->ops.ops[0].kind == VARVE_CLIENT_ADD;
-}
-
-static enum varve_status seal_increment(struct exchange *exchange, const struct varve_client_op *op)
-{
-    const struct lifetime lifetime = {op->ttl_ms, op->attributes.expires_at_ms};
-    const enum varve_status status = transaction_seal_increment(
-        &exchange->transaction, op->key, op->by, exchange_expiry(exchange, &lifetime));
-    if (status != VARVE_OK && status != VARVE_PAUSED)
-        return set_batch_problem(exchange, status);
-    return status;
-}
-
 static struct varve_slice read_key_at(const struct upcoming_keys *upcoming, size_t index)
 {
     const struct varve_client_op *op = (const struct varve_client_op *)upcoming->context + index;
     return operation_type_of(op->kind)->reads ? op->key : (struct varve_slice){0};
+}
+
+static enum varve_status begin_attempt(struct exchange *exchange, struct batch_request *batch)
+{
+    const struct batch_ops *ops = &batch->ops;
+    operations_choose_increments(&exchange->transaction, ops->ops, ops->count, &batch->increments);
+
+    /* If only increments read, the batch needs neither a snapshot nor a barrier. */
+    struct batch_traits traits = batch->traits;
+    if (batch->increments.count > 0) {
+        size_t reads = 0;
+        for (size_t i = 0; i < ops->count; i++)
+            reads += operation_type_of(ops->ops[i].kind)->reads;
+        traits.reads = reads > batch->increments.count;
+    }
+    return operations_begin(&exchange->transaction, ops->ops, ops->count, traits);
+}
+
+/* Returns whether an operation's failure is due to the batch or the data, and not to the server. */
+static bool is_rejection(enum varve_status status)
+{
+    return status == VARVE_CONFLICT || status == VARVE_INVALID || status == VARVE_TOO_LARGE ||
+           status == VARVE_DENIED;
+}
+
+/* Tries the increments before an operation that has been rejected. They will never reach the log,
+ * but a single server would have stopped at the first impossible one, so this sets the problem for
+ * that. After VARVE_PAUSED, the rejected operation is executed again, with the same result. */
+static enum varve_status try_earlier_increments(struct exchange *exchange)
+{
+    const struct batch_request *batch = exchange->state;
+    const struct batch_increments *increments = &batch->increments;
+    for (size_t i = 0; i < increments->count && increments->ops[i] < batch->done; i++) {
+        const struct varve_client_op *op = &batch->ops.ops[increments->ops[i]];
+        enum varve_increment_outcome outcome = VARVE_INCREMENT_WRITTEN;
+        RETURN_UNLESS_OK(
+            transaction_try_increment(&exchange->transaction, op->key, op->by, &outcome));
+        if (outcome != VARVE_INCREMENT_WRITTEN)
+            return refuse_increment(exchange, i, outcome);
+    }
+    return VARVE_OK;
 }
 
 /* Executes the operations that this attempt has not executed yet. After VARVE_PAUSED, the next call
@@ -205,8 +261,7 @@ static struct varve_slice read_key_at(const struct upcoming_keys *upcoming, size
 static enum varve_status execute_ops(struct exchange *exchange, struct batch_request *batch)
 {
     if (!batch->has_begun) {
-        RETURN_UNLESS_OK(operations_begin(&exchange->transaction, batch->ops.ops, batch->ops.count,
-                                          batch->traits));
+        RETURN_UNLESS_OK(begin_attempt(exchange, batch));
         batch->has_begun = true;
     }
 
@@ -221,6 +276,8 @@ static enum varve_status execute_ops(struct exchange *exchange, struct batch_req
             batch->done++;
     }
     exchange->transaction.upcoming = NULL;
+    if (is_rejection(status))
+        RETURN_UNLESS_OK(try_earlier_increments(exchange));
     return status;
 }
 
@@ -235,8 +292,6 @@ static enum varve_status execute_batch(struct exchange *exchange)
         batch->is_parsed = true;
         RETURN_UNLESS_OK(parse_batch(exchange, batch));
     }
-    if (is_increment(exchange, batch)) /* a lone add, which a cluster executes when it applies it */
-        return seal_increment(exchange, &batch->ops.ops[0]);
 
     enum varve_status status = execute_ops(exchange, batch);
 
@@ -265,8 +320,17 @@ static enum exchange_outcome respond_results(struct exchange *exchange, uint64_t
     struct batch_request *batch = exchange->state;
     exchange->response.has_revision = true;
     exchange->response.revision = revision;
+
+    struct batch_sum sums[VARVE_BATCH_INCREMENTS_MAX];
+    for (size_t i = 0; i < batch->increments.count; i++) {
+        const struct varve_increment_result sum =
+            varve_batch_increment_result(exchange->transaction.batch, i);
+        sums[i] =
+            (struct batch_sum){sum.number, varve_expiry_unix_ms(exchange->db, sum.same_expiry)};
+    }
+
     enum varve_status status =
-        batch_results_finish(&batch->results, revision, &exchange->response.body);
+        batch_results_finish(&batch->results, revision, sums, &exchange->response.body);
     batch_results_deinit(&batch->results);
     /* Writes are committed by now, so the response must not say that they failed. */
     if (status != VARVE_OK)
@@ -312,36 +376,31 @@ static enum exchange_outcome handle_conflict(struct exchange *exchange)
     return exchange_after_conflict(exchange);
 }
 
-/* Responds to a lone add in a cluster, whose result is known only after the commit. */
-static enum exchange_outcome finish_increment(struct exchange *exchange)
+/* Like handle_conflict, for a commit that the store has rejected. An impossible increment is
+ * reported first. */
+static enum exchange_outcome handle_rejected_commit(struct exchange *exchange)
 {
-    struct batch_request *batch = exchange->state;
-    const struct varve_increment_result sum =
-        varve_batch_increment_result(exchange->transaction.batch);
-    if (sum.outcome != VARVE_INCREMENT_WRITTEN) {
-        (void)problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER, "%s; nothing was applied",
-                          operation_refusal_of_add(sum.outcome));
+    const struct batch_request *batch = exchange->state;
+    for (size_t i = 0; i < batch->increments.count; i++) {
+        const enum varve_increment_outcome outcome =
+            varve_batch_increment_result(exchange->transaction.batch, i).outcome;
+        if (outcome == VARVE_INCREMENT_WRITTEN)
+            continue;
+
+        /* An earlier operation might fail too, now that a key which it has read has changed. */
+        if (transaction_has_stale_read(&exchange->transaction))
+            return exchange_after_conflict(exchange);
+        (void)refuse_increment(exchange, i, outcome);
         return exchange_refuse(exchange);
     }
-
-    char text[DIGITS_MAX + 1];
-    const enum varve_status status =
-        batch_results_add_text(&batch->results, operation_type_of(VARVE_CLIENT_ADD)->name,
-                               varve_slice_of(text, digits_write_signed(sum.number, text)),
-                               varve_expiry_unix_ms(exchange->db, sum.same_expiry));
-    if (status != VARVE_OK) /* the add is committed, so do not say that it failed */
-        return exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
-    return respond_results(exchange, exchange_revision(exchange));
+    return handle_conflict(exchange);
 }
 
 /* Responds after the commit has ended with `status`. */
 static enum exchange_outcome finish_batch(struct exchange *exchange, enum varve_status status)
 {
-    /* For an increment, VARVE_CONFLICT means that the stored value did not allow the add. */
-    if (is_increment(exchange, exchange->state) && (status == VARVE_OK || status == VARVE_CONFLICT))
-        return finish_increment(exchange);
     if (status == VARVE_CONFLICT)
-        return handle_conflict(exchange);
+        return handle_rejected_commit(exchange);
     if (status == VARVE_OK)
         return respond_results(exchange, exchange_revision(exchange));
     (void)set_batch_problem(exchange, status);

@@ -2,9 +2,54 @@
  * its reads follow. So after a conflict, the n-th condition belongs to the n-th such check. */
 #include "service/transaction/batch_operations.h"
 
+#include "base/slice.h"
+#include "base/text/decimal.h"
 #include "service/transaction/counter.h"
+#include "service/transaction/replica_rules.h"
 
 #define COPY_SLACK_BYTES (1u << 20) /* for the bookkeeping of copies, and the sums of adds */
+
+/* Returns whether the operation reads or writes the value of `key`. */
+static bool uses_value(const struct varve_client_op *op, struct varve_slice key)
+{
+    if (op->kind == VARVE_CLIENT_DELETE_PREFIX)
+        return slice_begins(key, op->key);
+    if (op->kind == VARVE_CLIENT_DELETE_RANGE)
+        return varve_slice_compare(op->key, key) <= 0 && varve_slice_compare(key, op->end) < 0;
+    return op->kind != VARVE_CLIENT_CHECK && varve_slice_compare(op->key, key) == 0;
+}
+
+static bool is_only_use_of_key(const struct varve_client_op *ops, size_t count, size_t index)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (i != index && uses_value(&ops[i], ops[index].key))
+            return false;
+    }
+    return true;
+}
+
+void operations_choose_increments(const struct transaction *transaction,
+                                  const struct varve_client_op *ops, size_t count,
+                                  struct batch_increments *ret_increments)
+{
+    /* The nodes write a sum regardless of max_value_bytes, so any sum with its sign must fit. */
+    ret_increments->count = 0;
+    if (!replica_rules_allow_increments(transaction->db, count) ||
+        transaction->max_value_bytes < DIGITS_MAX)
+        return;
+
+    /* Counting first keeps the comparisons below linear in the size of the batch. */
+    size_t adds = 0;
+    for (size_t i = 0; i < count; i++)
+        adds += ops[i].kind == VARVE_CLIENT_ADD;
+    if (adds > VARVE_BATCH_INCREMENTS_MAX)
+        return;
+
+    for (size_t i = 0; i < count; i++) {
+        if (ops[i].kind == VARVE_CLIENT_ADD && is_only_use_of_key(ops, count, i))
+            ret_increments->ops[ret_increments->count++] = i;
+    }
+}
 
 enum varve_status operations_begin(struct transaction *transaction, struct varve_client_op *ops,
                                    size_t count, struct batch_traits traits)

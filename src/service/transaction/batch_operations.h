@@ -12,6 +12,19 @@
 #include "service/transaction/transaction.h"
 #include "json/batch_operation.h"
 
+/* The adds of a batch that are executed with transaction_increment. */
+struct batch_increments {
+    size_t count;
+    size_t ops[VARVE_BATCH_INCREMENTS_MAX]; /* their indexes among the operations, in order */
+};
+
+/* Chooses the adds whose sums can be left to the nodes of a cluster: those whose key no other
+ * operation reads or writes. Chooses none on a single server, if the cluster's format doesn't allow
+ * it, or if the batch has more than VARVE_BATCH_INCREMENTS_MAX adds. */
+void operations_choose_increments(const struct transaction *transaction,
+                                  const struct varve_client_op *ops, size_t count,
+                                  struct batch_increments *ret_increments);
+
 /* Begins an attempt in an empty transaction: takes the snapshot if the batch reads, and makes its
  * checks the first conditions. Fails like transaction_snapshot and transaction_require. */
 MUST_CHECK enum varve_status operations_begin(struct transaction *transaction,

@@ -10,6 +10,15 @@ static bool sum_overflows(int64_t number, int64_t amount)
     return number < INT64_MIN - amount;
 }
 
+/* Parses `text` into *ret_number, and returns whether `amount` can be added to it. */
+static enum varve_increment_outcome parse_counter(struct varve_slice text, int64_t amount,
+                                                  int64_t *ret_number)
+{
+    if (!digits_read_signed(text, ret_number))
+        return VARVE_INCREMENT_NOT_A_NUMBER;
+    return sum_overflows(*ret_number, amount) ? VARVE_INCREMENT_OVERFLOWS : VARVE_INCREMENT_WRITTEN;
+}
+
 enum varve_status transaction_add(struct transaction *transaction, struct varve_slice key,
                                   int64_t amount, uint64_t if_absent_ms,
                                   struct transaction_sum *ret_sum)
@@ -24,10 +33,7 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
         return status;
     if (status == VARVE_OK) {
         attributes.expires_at_ms = old.same_expiry;
-        if (!digits_read_signed(old.data, &ret_sum->number))
-            ret_sum->outcome = VARVE_INCREMENT_NOT_A_NUMBER;
-        else if (sum_overflows(ret_sum->number, amount))
-            ret_sum->outcome = VARVE_INCREMENT_OVERFLOWS;
+        ret_sum->outcome = parse_counter(old.data, amount, &ret_sum->number);
         varve_value_release(&old);
     }
     if (ret_sum->outcome != VARVE_INCREMENT_WRITTEN)
@@ -41,15 +47,18 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
     return transaction_put(transaction, key, ret_sum->text, attributes);
 }
 
-enum varve_status transaction_seal_increment(struct transaction *transaction,
-                                             struct varve_slice key, int64_t amount,
-                                             uint64_t if_absent_ms)
+enum varve_status transaction_try_increment(struct transaction *transaction, struct varve_slice key,
+                                            int64_t amount,
+                                            enum varve_increment_outcome *ret_outcome)
 {
-    /* Seal a put without a value, and turn that into an increment. The nodes read no more for an
-     * increment than for one condition, which is too little to be charged. */
-    const struct varve_attributes attributes = {.expires_at_ms = if_absent_ms};
-    RETURN_UNLESS_OK(transaction_put(transaction, key, (struct varve_slice){0}, attributes));
-    RETURN_UNLESS_OK(transaction_seal(transaction));
-    varve_batch_make_increment(transaction->batch, amount);
+    struct varve_value old = {0};
+    int64_t number = 0;
+    *ret_outcome = VARVE_INCREMENT_WRITTEN;
+
+    const enum varve_status status = transaction_read_committed(transaction, key, &old);
+    if (status != VARVE_OK)
+        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    *ret_outcome = parse_counter(old.data, amount, &number);
+    varve_value_release(&old);
     return VARVE_OK;
 }

@@ -23,11 +23,10 @@ MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
                                              uint64_t if_absent_ms,
                                              struct transaction_sum *ret_sum);
 
-/* Like transaction_add, but leaves the addition to each replica, when it applies the batch. So this
- * reads nothing, and the commit cannot conflict. It seals the transaction, which must be empty.
- * varve_batch_increment_result has the result after the commit. Fails like transaction_put. */
-MUST_CHECK enum varve_status transaction_seal_increment(struct transaction *transaction,
-                                                        struct varve_slice key, int64_t amount,
-                                                        uint64_t if_absent_ms);
+/* Finds out what an increment of the committed value of `key` would result in, without writing.
+ * Fails like transaction_read_committed. */
+MUST_CHECK enum varve_status transaction_try_increment(struct transaction *transaction,
+                                                       struct varve_slice key, int64_t amount,
+                                                       enum varve_increment_outcome *ret_outcome);
 
 #endif

@@ -6,8 +6,9 @@
 
 /* A write of one key has at most two conditions, If-Match and If-None-Match. */
 #define CONDITIONS_OF_A_KEY 2u
-/* The most that a node reads for one condition: a block, which has no value above this size. */
-#define CONDITION_READ_BYTES (16u << 10)
+/* The most that a node reads for one condition or increment: a block, which has no value above this
+ * size. */
+#define LOOKUP_READ_BYTES (16u << 10)
 
 static bool is_replica(struct varve_db *db)
 {
@@ -30,7 +31,12 @@ bool replica_rules_must_read_conditions(struct varve_db *db, size_t unread, size
            is_replica(db);
 }
 
-size_t replica_rules_condition_bytes(struct varve_db *db, size_t count)
+size_t replica_rules_lookup_bytes(struct varve_db *db, size_t count)
 {
-    return count > 0 && is_replica(db) ? count * CONDITION_READ_BYTES : 0;
+    return count > 0 && is_replica(db) ? count * LOOKUP_READ_BYTES : 0;
+}
+
+bool replica_rules_allow_increments(struct varve_db *db, size_t op_count)
+{
+    return op_count == 1 ? is_replica(db) : varve_replica_can_mix_increments(db);
 }

@@ -104,6 +104,7 @@ struct transaction_mark transaction_mark(const struct transaction *transaction)
 {
     return (struct transaction_mark){.writes = transaction_write_count(transaction),
                                      .conditions = condition_count(transaction),
+                                     .increments = transaction->increments,
                                      .bytes = transaction->bytes,
                                      .copied_bytes = transaction->copied_bytes};
 }
@@ -112,6 +113,7 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
 {
     transaction->writes.size = mark.writes * sizeof(struct transaction_write);
     transaction->conditions.size = mark.conditions * sizeof(struct transaction_condition);
+    transaction->increments = mark.increments;
     transaction->bytes = mark.bytes;
 
     /* `ranges` has the positions of the range deletions in `writes`; drop those that are gone. */
@@ -277,6 +279,18 @@ enum varve_status transaction_put(struct transaction *transaction, struct varve_
 enum varve_status transaction_delete(struct transaction *transaction, struct varve_slice key)
 {
     return add_write(transaction, &(struct transaction_write){.key = key, .is_delete = true});
+}
+
+enum varve_status transaction_increment(struct transaction *transaction, struct varve_slice key,
+                                        int64_t amount, uint64_t if_absent_ms)
+{
+    const struct transaction_write write = {.key = key,
+                                            .attributes.expires_at_ms = if_absent_ms,
+                                            .is_increment = true,
+                                            .amount = amount};
+    RETURN_UNLESS_OK(add_write(transaction, &write));
+    transaction->increments++;
+    return VARVE_OK;
 }
 
 /* Shortens `deleted_prefix`, which the audit log shows, to what it has in common with the `prefix`
@@ -736,6 +750,17 @@ bool transaction_condition_held(const struct transaction *transaction, size_t in
     return is_listed == (check.kind == VARVE_CHECK_IS);
 }
 
+bool transaction_has_stale_read(const struct transaction *transaction)
+{
+    for (size_t i = 0; i < condition_count(transaction); i++) {
+        uint64_t revision = 0;
+        if (conditions_of(transaction)[i].was_read &&
+            !transaction_condition_held(transaction, i, &revision))
+            return true;
+    }
+    return false;
+}
+
 /* Looks up the current revision of the key of the next condition, and stores it in `found`.
  * VARVE_PAUSED: the request has to continue later, with the same condition. */
 static enum varve_status look_up_next_condition(struct transaction *transaction)
@@ -843,6 +868,8 @@ enum varve_status transaction_fill(const struct transaction *transaction,
         else
             RETURN_UNLESS_OK(
                 varve_batch_put_with(*batch, write->key, write->value, &write->attributes));
+        if (write->is_increment)
+            RETURN_UNLESS_OK(varve_batch_make_increment(*batch, write->amount));
     }
     return VARVE_OK;
 }
@@ -862,9 +889,9 @@ static size_t charge_for_results(const struct work *work)
 enum varve_status transaction_reserve(struct transaction *transaction)
 {
     struct work *work = transaction->work;
-    const size_t bytes =
-        transaction->bytes + charge_for_results(work) +
-        replica_rules_condition_bytes(transaction->db, condition_count(transaction));
+    const size_t lookups = condition_count(transaction) + transaction->increments;
+    const size_t bytes = transaction->bytes + charge_for_results(work) +
+                         replica_rules_lookup_bytes(transaction->db, lookups);
     RETURN_UNLESS_OK(work_reserve_bytes(work, RESOURCE_COMMITS, bytes));
 
     const size_t ranges = transaction_range_count(transaction);

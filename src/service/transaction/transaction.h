@@ -59,6 +59,7 @@ struct transaction {
     size_t validated;                /* conditions that transaction_seal has evaluated so far */
     bool is_validated;               /* the transaction, not the store, has evaluated them all */
     size_t bytes;                    /* size of all written keys and values */
+    size_t increments;               /* number of `writes` that are increments */
     struct transaction_copy *copies; /* owned */
     size_t copied_bytes;             /* total size of `copies` */
     size_t depends_on; /* lowest index in `writes` that a read has used; the caller resets it */
@@ -71,7 +72,9 @@ struct transaction_write {
     struct varve_slice key, value;
     struct varve_attributes attributes; /* of a put, as for varve_batch_put_with */
     bool is_delete, is_range;           /* a range deletion has both */
+    bool is_increment;                  /* see transaction_increment */
     uint32_t batch_number; /* only in a turn's `earlier`: its batch in the turn, from 1 */
+    int64_t amount;        /* what an increment adds */
 };
 
 /* What the requests share that the commit thread runs again in one turn. Their transactions read
@@ -191,6 +194,14 @@ MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
 MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 
+/* Adds an increment: a put whose value each node of a cluster computes when it applies the commit,
+ * as varve_batch_make_increment describes. It reads nothing here, so it cannot conflict. The
+ * transaction must not read or write `key` otherwise. An absent key gets the expiry `if_absent_ms`.
+ * Fails like transaction_put. */
+MUST_CHECK enum varve_status transaction_increment(struct transaction *transaction,
+                                                   struct varve_slice key, int64_t amount,
+                                                   uint64_t if_absent_ms);
+
 /* Adds the deletion of the keys from `start` to `end` (exclusive). An empty bound is open;
  * otherwise `start` must be less than `end`. VARVE_TOO_LARGE: the transaction has
  * VARVE_BATCH_RANGES_MAX ranges already. */
@@ -209,6 +220,9 @@ MUST_CHECK enum varve_status transaction_require_revision(struct transaction *tr
                                                           uint64_t revision);
 /* Returns whether one of the conditions stands for a read. */
 bool transaction_has_read(const struct transaction *transaction);
+/* Returns whether the store found, at a commit that ended with VARVE_CONFLICT, that a key has
+ * changed since the transaction read it. */
+bool transaction_has_stale_read(const struct transaction *transaction);
 /* Returns whether the condition `index` held, and the revision that its key had. Call it after
  * VARVE_CONFLICT. Conditions are numbered in the order in which they were added, including those of
  * reads. */
@@ -227,7 +241,7 @@ MUST_CHECK enum varve_status transaction_copy(struct transaction *transaction,
 
 /* A savepoint. */
 struct transaction_mark {
-    size_t writes, conditions; /* counts */
+    size_t writes, conditions, increments; /* counts */
     size_t bytes, copied_bytes;
 };
 struct transaction_mark transaction_mark(const struct transaction *transaction);

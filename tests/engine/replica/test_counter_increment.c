@@ -35,7 +35,7 @@ static const struct varve_applied *queue_add_with(int64_t amount,
                                                   struct varve_attributes attributes)
 {
     ck_ok(varve_batch_put_with(batch, varve_slice_str("n"), varve_slice_str(""), &attributes));
-    varve_batch_make_increment(batch, amount);
+    ck_ok(varve_batch_make_increment(batch, amount));
     return queue_batch();
 }
 
@@ -69,14 +69,14 @@ static void apply_entry(void)
 static void expect_sum(const struct varve_applied *applied, int64_t number)
 {
     ck_ok(applied->status);
-    ck_assert_int_eq(varve_batch_increment_result(applied->batch).number, number);
+    ck_assert_int_eq(varve_batch_increment_result(applied->batch, 0).number, number);
 }
 
 static void expect_refusal(const struct varve_applied *applied,
                            enum varve_increment_outcome outcome)
 {
     ck_status(applied->status, VARVE_CONFLICT);
-    ck_assert_int_eq(varve_batch_increment_result(applied->batch).outcome, outcome);
+    ck_assert_int_eq(varve_batch_increment_result(applied->batch, 0).outcome, outcome);
 }
 
 /* All batches change the counter "n". An absent counter counts as 0. */
@@ -181,7 +181,7 @@ TEST(increment_of_a_batch_without_a_put_is_invalid)
     const int64_t amount = 1;
     struct varve_proposal proposal = {0};
     ck_ok(varve_batch_delete(batch, varve_slice_str("n")));
-    varve_batch_make_increment(batch, amount);
+    ck_ok(varve_batch_make_increment(batch, amount));
 
     ck_status(varve_batch_encode(f.db, batch, &proposal), VARVE_INVALID);
 }
@@ -192,7 +192,7 @@ TEST(plain_store_refuses_a_sum)
     const int64_t amount = 1;
     struct varve_db *plain = open_store_at(&f, "/plain");
     ck_ok(varve_batch_put(batch, varve_slice_str("n"), varve_slice_str("")));
-    varve_batch_make_increment(batch, amount);
+    ck_ok(varve_batch_make_increment(batch, amount));
 
     ck_status(varve_write(plain, batch, VARVE_SYNC_OFF, NULL), VARVE_INVALID);
     ck_ok(varve_close(plain));

@@ -511,7 +511,7 @@ class ThreeNodes(EachResource, QuotaCase):
 
     def test_conditions_are_charged_before_they_enter_the_replicated_log(self):
         """A node that applies an entry cannot wait for memory, so the batch reserves it first."""
-        bytes_per_condition = 16 * KIB  # CONDITION_READ_BYTES
+        bytes_per_condition = 16 * KIB  # LOOKUP_READ_BYTES
         checks = [{"op": "check", "key": "g/%d" % n, "revision": 0} for n in range(12)]
         self.block_commits()
 

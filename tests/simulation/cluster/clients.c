@@ -187,7 +187,7 @@ static void fill_batch(const struct node *node, struct operation *write, struct 
 {
     if (write->kind == INCREMENT) {
         CHECK_OK(varve_batch_put(batch, COUNTER_KEY, varve_slice_str("0")));
-        varve_batch_make_increment(batch, 1);
+        CHECK_OK(varve_batch_make_increment(batch, 1));
         return;
     }
 
@@ -218,7 +218,7 @@ static enum varve_status run_write(struct node *node, struct operation *write, u
         write->revision = request.revision;
         heard_at[node->number] = max_u64(heard_at[node->number], write->began_at);
         if (write->kind == INCREMENT)
-            write->counter = (uint64_t)varve_batch_increment_result(request.batch).number;
+            write->counter = (uint64_t)varve_batch_increment_result(request.batch, 0).number;
     }
     history_end(write, status);
     varve_batch_free(request.batch);

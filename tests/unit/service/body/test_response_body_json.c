@@ -145,7 +145,7 @@ TEST(batch_without_operations_has_empty_results)
     struct batch_results results = {0};
     struct buf out = {0};
 
-    ck_ok(batch_results_finish(&results, /* revision */ 60, &out));
+    ck_ok(batch_results_finish(&results, /* revision */ 60, /* sums */ NULL, &out));
 
     ck_text(buf_slice(&out), "{\"revision\":60,\"results\":[]}");
     batch_results_deinit(&results);
@@ -167,7 +167,7 @@ TEST(batch_results_keep_their_order_and_get_the_revision_of_the_batch)
     ck_ok(batch_results_add_item(&results, "get", L(""), VALUE_BASE64,
                                  AT_REVISION(REVISION_OF_BATCH)));
 
-    ck_ok(batch_results_finish(&results, /* revision */ UINT64_MAX, &out));
+    ck_ok(batch_results_finish(&results, /* revision */ UINT64_MAX, /* sums */ NULL, &out));
 
     ck_text(buf_slice(&out),
             "{\"revision\":18446744073709551615,\"results\":[{\"op\":\"put\"},"
@@ -236,7 +236,7 @@ TEST(expiry_is_given_in_seconds_in_batch_results)
                                  (struct item_stamp){.revision = REVISION_OF_BATCH,
                                                      .attributes.expires_at_ms = 1900000001000}));
 
-    ck_ok(batch_results_finish(&results, /* revision */ 60, &out));
+    ck_ok(batch_results_finish(&results, /* revision */ 60, /* sums */ NULL, &out));
 
     ck_assert_uint_le(out.size, batch_results_bytes_max(&results));
     ck_text(buf_slice(&out),
@@ -259,7 +259,7 @@ TEST(batch_results_are_refused_before_the_response_exceeds_its_limit)
     size_t count = 0;
     for (; status == VARVE_OK; count++) {
         buf_clear(&out);
-        ck_ok(batch_results_finish(&results, /* revision */ UINT64_MAX, &out));
+        ck_ok(batch_results_finish(&results, /* revision */ UINT64_MAX, /* sums */ NULL, &out));
         ck_assert_uint_le(out.size, LIMIT_BATCH_RESPONSE_BYTES);
         status = batch_results_add_item(&results, "get", buf_slice(&value), VALUE_BASE64,
                                         AT_REVISION(REVISION_OF_BATCH));
