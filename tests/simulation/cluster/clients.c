@@ -1,5 +1,6 @@
 /* The clients of a node. They call it as its request handlers would, and record each request. */
 #include "base/minmax.h"
+#include "base/text/decimal.h"
 #include "cluster/replication/proposal_queue.h"
 #include "engine/core/server_hooks.h"
 #include "history.h"
@@ -67,7 +68,7 @@ static enum varve_status submit(struct node *node, struct varve_write_request *r
     const enum varve_status status = cluster_submit_and_wait(node->cluster, request);
     CHECK(status == VARVE_OK || status == VARVE_CONFLICT || status == VARVE_NO_QUORUM ||
               status == VARVE_OUTCOME_UNKNOWN || status == VARVE_CANCELLED ||
-              status == VARVE_NO_SPACE || status == VARVE_BUSY,
+              status == VARVE_NO_SPACE || status == VARVE_BUSY || status == VARVE_UNSUPPORTED,
           "a request ends with %s", varve_status_name(status));
     sim_count(status == VARVE_OK ? "requests that succeeded" : "requests that failed", 1);
     return status;
@@ -117,21 +118,24 @@ static void get(const struct node *node, const struct varve_snapshot *snapshot,
 static void read_store(const struct node *node, struct operation *read)
 {
     const struct varve_snapshot *snapshot = NULL;
-    struct varve_value value, counter;
+    struct varve_value value, counter, debt;
     CHECK_OK(varve_snapshot_acquire(node->db, &snapshot));
     get(node, snapshot, KEY_OF("key", read->key), &value);
     get(node, snapshot, COUNTER_KEY, &counter);
+    get(node, snapshot, DEBT_KEY, &debt);
 
     read->revision = varve_snapshot_revision(snapshot);
     read->key_revision = value.revision;
-    for (size_t i = 0; i < counter.data.size; i++)
-        read->counter = 10 * read->counter + (counter.data.data[i] - '0');
+    read->counter = number_in(counter.data);
+    read->counter_revision = counter.revision;
+    read->debt = number_in(debt.data);
     if (value.revision != 0) { /* a put stores its id as the time of change */
         const struct operation *put = history_find((unsigned)value.attributes.modified_at_ms);
         CHECK(put->key == read->key && varve_slice_compare(value.data, value_of(put)) == 0,
               "operation %u reads a value that nobody has written", read->id);
     }
 
+    varve_value_release(&debt);
     varve_value_release(&counter);
     varve_value_release(&value);
     varve_snapshot_release(node->db, snapshot);
@@ -183,11 +187,41 @@ static void add_put(const struct node *node, struct operation *put, struct varve
         varve_batch_put_with(batch, KEY_OF("expiring", put->id), varve_slice_str(""), &expiring));
 }
 
+static void add_increment(struct varve_batch *batch, struct varve_slice key, int64_t amount)
+{
+    CHECK_OK(varve_batch_put(batch, key, varve_slice_str("")));
+    CHECK_OK(varve_batch_make_increment(batch, amount));
+}
+
+static void put_number(struct varve_batch *batch, struct varve_slice key, int64_t number)
+{
+    char text[DIGITS_MAX + 1];
+    CHECK_OK(varve_batch_put(batch, key, varve_slice_of(text, digits_write_signed(number, text))));
+}
+
+static void add_adds(struct operation *write, struct varve_batch *batch)
+{
+    const struct operation *other = write->adds_to;
+    if (write->adds == ADDS_AFTER_READ) {
+        write->counter = other->counter + 1;
+        write->debt = other->debt - 1;
+        CHECK_OK(varve_batch_check(batch, &(struct varve_check){COUNTER_KEY, VARVE_CHECK_IS,
+                                                                &other->counter_revision, 1}));
+        put_number(batch, COUNTER_KEY, write->counter);
+        put_number(batch, DEBT_KEY, write->debt);
+        return;
+    }
+
+    add_increment(batch, COUNTER_KEY, 1);
+    add_increment(batch, DEBT_KEY, -1);
+    if (write->adds == IMPOSSIBLE_ADDS)
+        add_increment(batch, KEY_OF("marker", other->id), 1);
+}
+
 static void fill_batch(const struct node *node, struct operation *write, struct varve_batch *batch)
 {
     if (write->kind == INCREMENT) {
-        CHECK_OK(varve_batch_put(batch, COUNTER_KEY, varve_slice_str("0")));
-        CHECK_OK(varve_batch_make_increment(batch, 1));
+        add_increment(batch, COUNTER_KEY, 1);
         return;
     }
 
@@ -197,6 +231,8 @@ static void fill_batch(const struct node *node, struct operation *write, struct 
             varve_batch_check(batch, &(struct varve_check){KEY_OF("key", read->key), VARVE_CHECK_IS,
                                                            &read->key_revision, 1}));
     CHECK_OK(varve_batch_put(batch, KEY_OF("marker", write->id), varve_slice_str("")));
+    if (write->adds != NO_ADDS)
+        add_adds(write, batch);
     if (write->kind == PUT)
         add_put(node, write, batch);
     else if (one_in(2))
@@ -213,13 +249,21 @@ static enum varve_status run_write(struct node *node, struct operation *write, u
     CHECK_OK(varve_batch_new(&request.batch));
     fill_batch(node, write, request.batch);
 
+    const bool is_supported = varve_replica_can_mix_increments(node->db) ||
+                              (write->adds != ADDS_IN_LOG && write->adds != IMPOSSIBLE_ADDS);
     const enum varve_status status = submit(node, &request);
+    CHECK(status != VARVE_UNSUPPORTED || !is_supported, "the format rejects a valid batch");
     if (status == VARVE_OK) {
         write->revision = request.revision;
         heard_at[node->number] = max_u64(heard_at[node->number], write->began_at);
-        if (write->kind == INCREMENT)
-            write->counter = (uint64_t)varve_batch_increment_result(request.batch, 0).number;
+        if (write->kind == INCREMENT || write->adds == ADDS_IN_LOG)
+            write->counter = varve_batch_increment_result(request.batch, 0).number;
+        if (write->adds == ADDS_IN_LOG)
+            write->debt = varve_batch_increment_result(request.batch, 1).number;
     }
+    sim_count("adds in the log", write->adds == ADDS_IN_LOG && status == VARVE_OK);
+    sim_count("adds that read first", write->adds == ADDS_AFTER_READ && status == VARVE_OK);
+    sim_count("impossible adds", write->adds == IMPOSSIBLE_ADDS && status == VARVE_CONFLICT);
     history_end(write, status);
     varve_batch_free(request.batch);
     return status;
@@ -245,6 +289,28 @@ enum varve_status increment_counter(struct node *node)
     return run_write(node, history_begin(node, INCREMENT, /* key */ 0), /* tries */ 0);
 }
 
+/* Writes a key and adds to both counters. If the cluster's format doesn't allow increments in such a
+ * batch, reads the counters and tries once more. */
+static enum varve_status write_with_adds(struct node *node)
+{
+    const enum operation_kind kind = one_in(8) ? DELETE : PUT;
+    struct operation *write = history_begin(node, kind, random_key());
+    const struct operation *earlier = history_find((unsigned)random_between(1, write->id));
+    const bool has_marker = earlier->kind == PUT && earlier->status == VARVE_OK;
+    write->adds = has_marker && one_in(2) ? IMPOSSIBLE_ADDS : ADDS_IN_LOG;
+    write->adds_to = earlier;
+    const enum varve_status status = run_write(node, write, /* tries */ 0);
+    if (status != VARVE_UNSUPPORTED)
+        return status;
+
+    const struct operation *read = read_key(node, write->key);
+    RETURN_UNLESS_OK(read->status);
+    write = history_begin(node, kind, write->key);
+    write->adds = ADDS_AFTER_READ;
+    write->adds_to = read;
+    return run_write(node, write, /* tries */ 1);
+}
+
 /* Reads a key, and puts one if the first is unchanged. Begins again after a conflict. */
 static enum varve_status read_and_put(struct node *node, unsigned checked_key, unsigned put_key,
                                       uint32_t tries_max)
@@ -255,6 +321,8 @@ static enum varve_status read_and_put(struct node *node, unsigned checked_key, u
         RETURN_UNLESS_OK(read->status);
         struct operation *put = history_begin(node, PUT, put_key);
         put->condition = read;
+        if (varve_replica_can_mix_increments(node->db) && one_in(2))
+            put->adds = ADDS_IN_LOG;
         status = run_write(node, put, tries);
         sim_count("conflicts", status == VARVE_CONFLICT);
         sim_count("conflicts that may reserve a key",
@@ -280,7 +348,7 @@ static void think(void)
 static void *run_client(void *context)
 {
     static enum varve_status (*const actions[])(struct node *node) = {
-        read_any_key, write_any_key, increment_counter, run_transaction};
+        read_any_key, write_any_key, increment_counter, write_with_adds, run_transaction};
 
     struct node *node = context;
 

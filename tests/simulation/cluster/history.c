@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
+#include "base/text/decimal.h"
 
 static struct operation operations[OPERATIONS_MAX], *end = operations;
 static uint64_t visible_revision;
@@ -15,13 +16,32 @@ static uint64_t visible_revision;
 static struct state {
     const struct operation *write; /* NULL: an increment whose outcome was unknown */
     uint64_t key_revisions[KEYS_MAX];
-    uint64_t counter;
+    int64_t counter, debt;
 } states[OPERATIONS_MAX];
 
 struct varve_slice format_key(char text[32], const char *kind, unsigned number)
 {
     snprintf(text, 32, "%s/%u", kind, number);
     return varve_slice_str(text);
+}
+
+int64_t number_in(struct varve_slice value)
+{
+    int64_t number = 0;
+    CHECK(value.size == 0 || digits_read_signed(value, &number), "a counter is not a number");
+    return number;
+}
+
+static int64_t number_of_key(const struct node *node, struct varve_slice key)
+{
+    struct varve_value value = {0};
+    const enum varve_status status = varve_get(node->db, key, NULL, &value);
+    if (status == VARVE_NOT_FOUND)
+        return 0;
+    CHECK_OK(status);
+    const int64_t number = number_in(value.data);
+    varve_value_release(&value);
+    return number;
 }
 
 uint64_t revision_of_key(const struct node *node, struct varve_slice key)
@@ -88,6 +108,8 @@ static void order_writes(const struct node *node)
             if (operation->status == VARVE_OUTCOME_UNKNOWN && node->number == 0) {
                 operation->revision = revision;
                 sim_count("writes in doubt that were applied", revision != 0);
+                sim_count("adds in doubt that were applied",
+                          revision != 0 && operation->adds == ADDS_IN_LOG);
             }
             CHECK(revision == operation->revision,
                   "operation %u has ended with %s and revision %" PRIu64
@@ -126,6 +148,10 @@ static void replay_writes(void)
             state->counter++;
         else
             state->key_revisions[write->key] = write->kind == PUT ? revision : 0;
+        if (write != NULL && write->adds != NO_ADDS) {
+            state->counter++;
+            state->debt--;
+        }
     }
 }
 
@@ -134,10 +160,33 @@ static bool is_unchanged_at(uint64_t revision, const struct operation *read)
     return states[revision].key_revisions[read->key] == read->key_revision;
 }
 
+/* Returns whether the adds of a write explain its VARVE_CONFLICT. */
+static bool adds_may_conflict(const struct operation *write)
+{
+    if (write->adds == ADDS_AFTER_READ)
+        return states[visible_revision].counter > write->adds_to->counter;
+    return write->adds == IMPOSSIBLE_ADDS;
+}
+
+/* Checks the numbers that an acknowledged operation has read or computed. */
+static void check_numbers(const struct operation *operation)
+{
+    const struct state *state = &states[operation->revision];
+    const bool has_both = operation->kind == READ || operation->adds != NO_ADDS;
+    if (has_both || operation->kind == INCREMENT)
+        CHECK(operation->counter == state->counter,
+              "operation %u has the counter at %" PRId64 ", instead of %" PRId64, operation->id,
+              operation->counter, state->counter);
+    if (has_both)
+        CHECK(operation->debt == state->debt,
+              "operation %u has the debt at %" PRId64 ", instead of %" PRId64, operation->id,
+              operation->debt, state->debt);
+}
+
 static void check_result(const struct operation *operation)
 {
     const struct operation *read = operation->condition;
-    if (operation->status == VARVE_CONFLICT) {
+    if (operation->status == VARVE_CONFLICT && !adds_may_conflict(operation)) {
         uint64_t revision = operation->visible_revision;
         while (read != NULL && revision <= visible_revision && is_unchanged_at(revision, read))
             revision++;
@@ -153,10 +202,10 @@ static void check_result(const struct operation *operation)
           "operation %u is applied, although its condition is false", operation->id);
     CHECK(operation->kind != READ || is_unchanged_at(operation->revision, operation),
           "operation %u has read a wrong value", operation->id);
-    if (operation->kind == READ || operation->kind == INCREMENT)
-        CHECK(operation->counter == states[operation->revision].counter,
-              "operation %u has the counter at %" PRIu64 ", instead of %" PRIu64, operation->id,
-              operation->counter, states[operation->revision].counter);
+    CHECK(operation->adds != IMPOSSIBLE_ADDS, "operation %u is applied, although an add has failed",
+          operation->id);
+    if (operation->status == VARVE_OK)
+        check_numbers(operation);
 }
 
 /* A write of unknown outcome never takes effect after a later request of the same node. */
@@ -184,4 +233,7 @@ void history_check(const struct node *node)
         CHECK(revision_of_key(node, KEY_OF("key", key)) ==
                   states[visible_revision].key_revisions[key],
               "this node ends with another value of key %u", key);
+    CHECK(number_of_key(node, COUNTER_KEY) == states[visible_revision].counter &&
+              number_of_key(node, DEBT_KEY) == states[visible_revision].debt,
+          "this node ends with inexact counters");
 }

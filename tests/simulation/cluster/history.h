@@ -11,6 +11,7 @@
 #define OPERATIONS_MAX (1 << 17)
 #define KEYS_MAX 8
 #define COUNTER_KEY varve_slice_str("counter")
+#define DEBT_KEY varve_slice_str("debt")
 
 /* The key "KIND/NUMBER", valid within the caller's block. */
 #define KEY_OF(kind, number) format_key((char[32]){0}, kind, number)
@@ -24,12 +25,22 @@ struct operation {
     size_t value_bytes;
     const struct operation *condition; /* the read whose key must be unchanged, or NULL */
 
+    /* A put or a delete may also add 1 to the counter, and -1 to the debt. */
+    enum adds {
+        NO_ADDS,
+        ADDS_IN_LOG,     /* as increments */
+        IMPOSSIBLE_ADDS, /* the same, with a third increment of a key that is not a number */
+        ADDS_AFTER_READ, /* as puts, on the condition that the counter is unchanged */
+    } adds;
+    const struct operation *adds_to; /* that read, or the put whose marker is not a number */
+
     uint64_t began_at, ended_at;
     uint64_t visible_revision; /* somebody had seen it before this operation began */
     enum varve_status status;  /* VARVE_OUTCOME_UNKNOWN until it has ended */
     uint64_t revision;         /* that it has written or read; 0: none */
     uint64_t key_revision;     /* that a read has found; 0: the key is absent */
-    uint64_t counter;          /* that a read has found, or an increment has left */
+    int64_t counter, debt;     /* that a read has found, or a write has left */
+    uint64_t counter_revision; /* that a read has found */
 
     /* A put also writes a key with a time to live. */
     uint64_t time_to_live;
@@ -44,6 +55,9 @@ struct operation *history_find(unsigned id);
 
 /* Checks the whole history against a node's store, on that node, when no write is under way. */
 void history_check(const struct node *node);
+
+/* Returns the number in a value, or 0 if the value is empty. */
+int64_t number_in(struct varve_slice value);
 
 /* Gets a key. Returns its revision, or 0 if it is absent. */
 uint64_t revision_of_key(const struct node *node, struct varve_slice key);

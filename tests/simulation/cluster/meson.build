@@ -1,4 +1,4 @@
-# Calls of these functions are redirected to connections.c and stand_ins.c.
+# Calls of these functions are redirected to connections.c, stand_ins.c, and upgrade.c.
 grpc_functions = ['resolve', 'connect', 'close', 'begin', 'receive', 'end', 'call_unary']
 etcd_model_lib = static_library('etcd-model', 'connections.c', 'etcd_keys.c', 'etcd_members.c',
   c_args: '-Wno-missing-prototypes', include_directories: simulator_inc,
@@ -18,8 +18,9 @@ endif
 
 foreach name, cluster : cluster_variants
   scenario_exes += executable('simulate_' + name, 'clients.c', 'faults.c', 'history.c', 'nodes.c',
-    'scenario.c', 'stand_ins.c', c_args: '-Wno-missing-prototypes',
-    link_args: '-Wl,--wrap=request_perform,--wrap=served_files_open',
+    'scenario.c', 'stand_ins.c', 'upgrade.c', c_args: '-Wno-missing-prototypes',
+    link_args: ['-Wl,--wrap=request_perform,--wrap=served_files_open',
+      '-Wl,--wrap=format_version_newest,--wrap=replicated_log_propose'],
     dependencies: [cluster, etcd_model_dep])
 endforeach
 

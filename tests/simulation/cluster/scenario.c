@@ -69,12 +69,14 @@ static bool etcd_has_parts_of_batches(void)
 static void run(void)
 {
     choose_workload();
+    choose_first_format();
     etcd_start();
     start_nodes();
     sim_set_deadline(RECOVERY_TIME_MAX, "founding the cluster");
     await_success_on_all(try_to_write);
 
     sim_set_deadline(NEVER, NULL);
+    raise_format_within(FAULTS_TIME);
     inject_faults(FAULTS_TIME);
     sim_set_deadline(RECOVERY_TIME_MAX, "the recovery from the faults");
     await_success_on_all(try_to_write);
@@ -112,6 +114,10 @@ int main(int argc, char **argv)
                                                   "reads of expired keys",
                                                   "reads through a follower",
                                                   "writes in doubt that were applied",
+                                                  "raises of the format",
+                                                  "adds that read first",
+                                                  "adds in the log",
+                                                  "impossible adds",
                                                   NULL};
     const struct scenario scenario = {run, budget_choose(6, 70, 2000), required_events};
     must(curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK); /* once, instead of in each run */
