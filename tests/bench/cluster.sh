@@ -3,7 +3,7 @@
 # TLS to their clients.
 #
 #   sh tests/bench/cluster.sh [rates] [near] [far] [failover] [counter] [load]     default: these
-#   sh tests/bench/cluster.sh shared
+#   sh tests/bench/cluster.sh [shared] [deposits]
 #
 # rates     durable puts and reads, for SECONDS_EACH (5), mostly at the leader's machine: wrk
 #           for varved, and h2load for etcd's gRPC. Medians of ROUNDS (3).
@@ -13,6 +13,7 @@
 # counter   INCR of one key at three nodes, one of them 5 ms further from etcd.
 # load      writes LOAD_MIB (1,024) while it watches etcd, and lets an emptied node fetch them.
 # shared    64 clients on one key: lone adds, and batches that also read the key.
+# deposits  63 clients at three nodes each check a marker, put it, and add to one account.
 #
 # The nodes have default settings; ENTRY_BYTES sets etcd_entry_bytes. Prints Markdown tables.
 # Takes 20 minutes.

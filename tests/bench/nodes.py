@@ -13,8 +13,10 @@ import statistics
 import struct
 import subprocess
 import sys
+import tempfile
 import threading
 import time
+from collections.abc import Callable
 
 from cluster import Site
 from harness import until
@@ -26,6 +28,7 @@ ROUNDS, LOAD_MIB = (
 )
 CLIENTS = 1, 32, 256
 GRPC_CONNECTIONS_MAX = 8  # etcd's clients share connections, which is faster
+DEPOSITORS = 21  # at each node
 FAILOVERS = 5
 DISTANCE_S = 0.005
 VALUE_BYTES = 16 << 10
@@ -99,9 +102,9 @@ def run_wrk(node, clients, *args):
     )
 
 
-def wrk(node, target, clients, kind):
+def wrk(node, target, clients, *kind):
     url = node.address_url + target
-    found = run_wrk(node, clients, "--timeout=60s", "-s", REQUESTS, url, "--", kind)
+    found = run_wrk(node, clients, "--timeout=60s", "-s", REQUESTS, url, "--", *kind)
     _, rate, _, _, errors = re.search(r"^RESULT (.*)", found, re.M)[1].split()
     assert errors == "0", found
     return rate
@@ -110,9 +113,9 @@ def wrk(node, target, clients, kind):
 def h2load(site, member, clients, call, message):
     """Calls a gRPC method of etcd with this protobuf message, for SECONDS. Returns the number of
     calls. Failures have status 200 too, so check their effect."""
-    with open(site.dir + "/message", "wb") as file:
+    with tempfile.NamedTemporaryFile(dir=site.dir, delete=False) as file:
         file.write(struct.pack(">BI", 0, len(message)) + message)  # gRPC: not compressed, length
-    connections = min(clients, GRPC_CONNECTIONS_MAX)
+    connections = max(n for n in range(1, GRPC_CONNECTIONS_MAX + 1) if clients % n == 0)
     found = run(
         "h2load",
         "-c",
@@ -198,6 +201,47 @@ def shared(site):
     ):
         note("rates", "one key, " + row, "varved", wrk(node, "", 64, kind))
         note("rates", "one key, " + row, "etcd", etcd_writes(call, message))
+
+
+def deposits(site: Site) -> None:
+    """Measures the batch that checks a marker, puts it, and adds to an account, at all nodes.
+
+    etcd cannot add, so it gets a put of the account. h2load repeats one message, so etcd checks a
+    key that stays absent, and overwrites a single marker."""
+    group, members = new_group(site).start(), start_etcd(site)
+    # TxnRequest.compare is field 1. A Compare has its key in field 3, and by default requires
+    # version 0.
+    check = nested(1, nested(3, b"absent"))
+    puts = [nested(1, key) + nested(2, b"1") for key in (b"marker", b"account")]
+    txn = check + b"".join(nested(2, nested(2, put)) for put in puts)
+
+    def at_all(servers: list, load: Callable[..., float]) -> float:
+        with concurrent.futures.ThreadPoolExecutor(len(servers)) as pool:
+            return sum(pool.map(load, servers))
+
+    def balance() -> int:
+        return int(group.nodes[0].resp().call("get", "account") or 0)
+
+    def varved_deposits() -> float:
+        before = balance()
+        rate = at_all(
+            group.nodes,
+            lambda node: float(wrk(node, "", DEPOSITORS, "varved-deposit", os.urandom(4).hex())),
+        )
+        assert balance() - before >= 0.99 * rate * SECONDS  # wrk rounds its rates
+        return rate
+
+    def etcd_deposits() -> float:
+        before = int(members[0].request("kv/range", key="AA==")["header"]["revision"])
+        count = at_all(members, lambda member: h2load(site, member, DEPOSITORS, "Txn", txn))
+        after = int(members[0].request("kv/range", key="AA==")["header"]["revision"])
+        assert after >= before + count
+        return count / SECONDS
+
+    row = "one account, deposits from %d clients" % (DEPOSITORS * len(members))
+    for _ in range(ROUNDS):
+        time_round(row, "varved", pids_of_group(group), varved_deposits)
+        time_round(row, "etcd", pids_of(members), etcd_deposits)
 
 
 def failover(site):
@@ -430,7 +474,7 @@ def load(site):
 
 def main():
     usual = {one.__name__: one for one in (rates, near, far, failover, counter, load)}
-    measurements = usual | {"shared": shared}
+    measurements = usual | {"shared": shared, "deposits": deposits}
     for name in sys.argv[2:] or usual:
         with contextlib.closing(Site()) as site:
             measurements[name](site)

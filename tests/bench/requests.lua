@@ -1,7 +1,8 @@
 -- Requests for wrk, formatted before the run: wrk -s requests.lua URL -- KIND [KEYS [VALUE_BYTES]].
 -- KIND is one of the functions of `kinds` below. Keys are bench/00000000 and so on, in a scattered
 -- order; each thread begins at another. KIND "url" repeats one GET of the URL, which costs wrk
--- the least. Prints one line that scripts read:
+-- the least. KIND "varved-deposit" takes a prefix for its markers instead of KEYS, and formats each
+-- request when it is sent. Prints one line that scripts read:
 -- RESULT <requests> <requests/s> <p50 us> <p99 us> <errors>
 
 local DIGITS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
@@ -137,6 +138,19 @@ end
 kinds["empty-get"] = kinds["varved-get"]
 kinds["empty-put"] = kinds["varved-put"]
 
+local DEPOSIT = '{"ops":[{"op":"check","key":"%s","revision":0},' ..
+    '{"op":"put","key":"%s","value":"","ttl":86400},{"op":"add","key":"account"}]}'
+
+-- Returns a function that formats deposits to one account, each with a new marker.
+local function deposits(prefix)
+    local count = 0
+    return function()
+        count = count + 1
+        local marker = string.format("done/%s/%d/%d", prefix, thread_number, count)
+        return wrk.format("POST", "/kv/batch", JSON, DEPOSIT:format(marker, marker))
+    end
+end
+
 function setup(thread)
     thread:set("thread_number", threads)
     threads = threads + 1
@@ -146,6 +160,10 @@ function init(arguments)
     JSON.Authorization = wrk.headers.Authorization -- own headers replace those of the command line
     if arguments[1] == "url" then
         request = nil
+        return
+    end
+    if arguments[1] == "varved-deposit" then
+        request = deposits(arguments[2])
         return
     end
     local kind = kinds[arguments[1] or ""]
