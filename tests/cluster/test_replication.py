@@ -66,7 +66,7 @@ READS = READS_THAT_MAY_BE_STALE | {
     "poll of the changes": ("GET", "/changes?wait=0", None, []),
     "unlock": ("UNLOCK", "/raw/k", None, []),
     "write under a lock": ("POST", "/raw/k?ID=a", b"", []),
-    "add beside a put": ("POST", "/kv/batch", {"ops": [{"op": "add", "key": "k"}, PUT_OTHER]}, []),
+    "two adds to one key": ("POST", "/kv/batch", {"ops": [{"op": "add", "key": "k"}] * 2}, []),
     "checkpoint": ("POST", "/admin/cluster/checkpoint", None, []),
 }
 READING_COMMANDS = [
@@ -281,14 +281,13 @@ class Three(ClusterCase):
         with concurrent.futures.ThreadPoolExecutor(2 * len(self.nodes)) as pool:
             jobs = [pool.submit(increment_alone, self.resp(node)) for node in 2 * self.nodes]
 
-            # Three kinds of transaction: a pipeline, MULTI, and a batch of two operations.
+            # Three kinds of transaction: a pipeline, MULTI, and a batch that gets its counter.
             try:
                 for _ in range(budget_choose(3, 10, 300)):
                     results += conn.pipeline([["incr", "mixed"]] * 2)
                     results += conn.pipeline([["multi"], ["incr", "mixed"], ["exec"]])[-1]
-                    answer = self.c.request(
-                        "POST", "/kv/batch", {"ops": [{"op": "add", "key": "mixed"}, PUT_OTHER]}
-                    )
+                    ops = [{"op": "add", "key": "mixed"}, {"op": "get", "key": "mixed"}]
+                    answer = self.c.request("POST", "/kv/batch", {"ops": ops})
                     results.append(int(answer.json()["results"][0]["value"]))
             finally:
                 is_over = True

@@ -13,7 +13,7 @@ from constants import KIB
 from harness import b64
 from usage import in_background
 
-ADD_TO_HOT = {"op": "add", "key": "hot"}
+GET_HOT, ADD_TO_HOT = {"op": "get", "key": "hot"}, {"op": "add", "key": "hot"}
 # With these values an attempt takes far longer than the 100 ms for which its keys are reserved at
 # first.
 PUTS, VALUE_BYTES = 4000, KIB
@@ -45,7 +45,7 @@ class LargeTransaction(ClusterCase):
         self.addCleanup(is_over.set)
         are_running.wait()
 
-        answer = self.nodes[0].request("POST", "/kv/batch", {"ops": [ADD_TO_HOT, *puts]})
+        answer = self.nodes[0].request("POST", "/kv/batch", {"ops": [GET_HOT, ADD_TO_HOT, *puts]})
 
         is_over.set()
         self.assertEqual(answer.status, 200, answer)

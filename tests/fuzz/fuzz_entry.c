@@ -4,6 +4,7 @@
 #include "crash_env.h"
 #include "engine/core/options.h"
 #include "engine/replica/api.h"
+#include "engine/replica/counter_increment.h"
 #include "fuzz.h"
 #include "must.h"
 #include "store_rig.h"
@@ -34,6 +35,7 @@ static void node_init(struct node *node, enum node_kind kind)
     options_allow_replica(&node->options);
     node_open(node);
     must_ok(varve_replica_begin(node->db));
+    must_ok(varve_replica_raise_format(node->db, MIXED_INCREMENTS_FORMAT));
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
     must_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str("1")));
@@ -50,7 +52,7 @@ static void node_deinit(struct node *node)
     crash_env_free(node->disk);
 }
 
-enum seed { WITH_DELETE, COMPRESSED_WITH_RANGE, METADATA, INCREMENT, SEED_COUNT };
+enum seed { WITH_DELETE, COMPRESSED_WITH_RANGE, METADATA, INCREMENT, MIXED_INCREMENTS, SEED_COUNT };
 
 static void fill_seed_batch(enum seed seed, struct varve_db *db, struct varve_batch *batch)
 {
@@ -67,7 +69,8 @@ static void fill_seed_batch(enum seed seed, struct varve_db *db, struct varve_ba
         return;
     }
 
-    /* The others have a condition, a put that expires, another put, and a deletion. */
+    /* The others have a condition, a put that expires, another put, and then either two
+     * increments or a deletion. */
     static const uint8_t zeros[2000];
     const uint64_t revisions[] = {0, 1};
     const struct varve_check check = {
@@ -77,6 +80,13 @@ static void fill_seed_batch(enum seed seed, struct varve_db *db, struct varve_ba
     must_ok(varve_batch_check(batch, &check));
     must_ok(varve_batch_put_with(batch, b, varve_slice_str("2"), &expiring));
     must_ok(varve_batch_put(batch, varve_slice_str("c"), varve_slice_of(zeros, value_bytes)));
+    if (seed == MIXED_INCREMENTS) {
+        must_ok(varve_batch_put(batch, varve_slice_str("d"), varve_slice_str("")));
+        must_ok(varve_batch_make_increment(batch, INT64_MAX)); /* overflows in the second copy */
+        must_ok(varve_batch_put_with(batch, a, varve_slice_str(""), &expiring));
+        must_ok(varve_batch_make_increment(batch, -7));
+        return;
+    }
     must_ok(seed == WITH_DELETE ? varve_batch_delete(batch, a)
                                 : varve_batch_delete_range(batch, a, b));
 }
@@ -93,7 +103,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     fill_seed_batch(which, node.db, batch);
     must_ok(varve_batch_encode(node.db, batch, &proposal));
 
-    /* Two of the entries have their batch twice, so that the second sees the first's effect. */
+    /* Three of the entries have their batch twice, so that the second sees the first's effect. */
     Record__Batch encoded = RECORD__BATCH__INIT, *batches[] = {&encoded, &encoded};
     Record__Entry entry = RECORD__ENTRY__INIT;
     encoded.encoded =
@@ -101,7 +111,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     entry.time_ms = varve_replica_clock_ms(node.db, &entry.clock_offset_ms);
     entry.clock_offset_ms -= 1000; /* as from a node whose wall clock is a second ahead */
     entry.batches = batches;
-    entry.n_batches = which == WITH_DELETE || which == INCREMENT ? 2 : 1;
+    entry.n_batches = which == COMPRESSED_WITH_RANGE || which == METADATA ? 1 : 2;
     must_ok(buf_reserve(out, record__entry__get_packed_size(&entry)));
     out->size += record__entry__pack(&entry, out->data + out->size);
     varve_batch_free(batch);

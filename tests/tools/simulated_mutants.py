@@ -33,6 +33,13 @@ MUTANTS = [
     ("node-claims-only-one-lane", "cluster/etcd/replicated_log.c",
      "channel_index = 1; channel_index < REPLICATED_LOG_PROPOSAL_CHANNELS;",
      "channel_index = 1; false;", CLUSTER),
+    ("node-applies-a-batch-with-an-impossible-add", "engine/replica/replica.c",
+     "            *accepted = false;", "*accepted = *accepted && i > 0;", CLUSTER),
+    ("node-adds-to-a-counter-from-before-the-entry", "engine/replica/counter_increment.c",
+     "if (key_index_get(pending,", "if (increment->position == 0 && key_index_get(pending,",
+     CLUSTER),
+    ("node-proposes-a-batch-beyond-its-format", "engine/replica/replica.c",
+     ">= MIXED_INCREMENTS_FORMAT;", "> 0;", CLUSTER),
     ("batch-frees-its-operations-early", "service/routes/batch.c",
      "        return set_batch_problem(exchange, status);\n    return VARVE_OK;\n}\n\n/* Responds",
      "return set_batch_problem(exchange, status);"

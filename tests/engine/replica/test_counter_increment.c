@@ -1,6 +1,7 @@
-/* Sums: batches that add an amount to the decimal value of a key when a replica applies them. All
- * tests use one counter, the key "n", which is absent at first. */
+/* Sums: batches that add an amount to the decimal value of a key when a replica applies them. The
+ * main counter is the key "n", which is absent at first. */
 #include "engine/replica/api.h"
+#include "engine/replica/counter_increment.h"
 #include "full_disk_rig.h"
 #include "replica_steps.h"
 #include "suite.h"
@@ -184,6 +185,195 @@ TEST(increment_of_a_batch_without_a_put_is_invalid)
     ck_ok(varve_batch_make_increment(batch, amount));
 
     ck_status(varve_batch_encode(f.db, batch, &proposal), VARVE_INVALID);
+}
+
+/*
+ * Increments next to other operations.
+ */
+
+static void allow_mixed_batches(void)
+{
+    ck_ok(varve_replica_raise_format(f.db, MIXED_INCREMENTS_FORMAT));
+}
+
+static void add_put(const char *key, const char *value)
+{
+    ck_ok(varve_batch_put(batch, varve_slice_str(key), varve_slice_str(value)));
+}
+
+static void add_increment(const char *key, int64_t amount)
+{
+    add_put(key, "");
+    ck_ok(varve_batch_make_increment(batch, amount));
+}
+
+static void require_absent(const char *key)
+{
+    const uint64_t absent = 0;
+    ck_ok(varve_batch_check(
+        batch, &(struct varve_check){varve_slice_str(key), VARVE_CHECK_IS, &absent, 1}));
+}
+
+static const struct neighbor {
+    const char *name;
+    bool is_check;
+} neighbors[] = {{"put", false}, {"check", true}};
+
+TEST_EACH(mixed_batch_is_not_encoded_before_format_is_raised, neighbor, neighbors)
+{
+    struct varve_proposal proposal = {0};
+    add_increment("n", 1);
+    if (neighbor->is_check)
+        require_absent("other");
+    else
+        add_put("other", "");
+
+    ck_assert(!varve_replica_can_mix_increments(f.db));
+    ck_status(varve_batch_encode(f.db, batch, &proposal), VARVE_UNSUPPORTED);
+
+    allow_mixed_batches();
+    ck_assert(varve_replica_can_mix_increments(f.db));
+    ck_ok(varve_batch_encode(f.db, batch, &proposal));
+}
+
+/* Nodes that only know format 3 must be able to apply it. */
+TEST(lone_increment_keeps_its_format_3_encoding)
+{
+    const uint8_t expected[] = {0 /* uncompressed */,
+                                1 /* condition */,
+                                3 /* its kind */,
+                                /* the amount: */ 5,
+                                0,
+                                0,
+                                0,
+                                0,
+                                0,
+                                0,
+                                0};
+    struct varve_proposal proposal = {0};
+    add_increment("n", 5);
+
+    ck_ok(varve_batch_encode(f.db, batch, &proposal));
+
+    ck_assert_mem_eq(proposal.bytes.data, expected, sizeof expected);
+}
+
+/* Sealing removes the first put of "twice" and the put of "range/a", which moves both increments. */
+TEST(increments_survive_removal_of_replaced_operations)
+{
+    allow_mixed_batches();
+    queue_put("40");
+    add_put("twice", "first");
+    add_increment("n", 2);
+    add_put("range/a", "");
+    add_put("twice", "second");
+    add_increment("m", -1);
+    ck_ok(varve_batch_delete_range(batch, varve_slice_str("range/"), varve_slice_str("range0")));
+    const struct varve_applied *mixed = queue_batch();
+
+    apply_entry();
+
+    expect_sum(mixed, 40 + 2);
+    ck_assert_int_eq(varve_batch_increment_result(mixed->batch, 1).number, -1);
+    rig_expect_value(f.db, "n", "42");
+    rig_expect_value(f.db, "m", "-1");
+    rig_expect_value(f.db, "twice", "second");
+}
+
+TEST(impossible_increment_rejects_its_whole_batch)
+{
+    allow_mixed_batches();
+    add_put("word", "text");
+    queue_batch();
+    add_increment("n", 100);
+    add_put("word2", "");
+    add_increment("word", 1);
+    const struct varve_applied *rejected = queue_batch();
+    require_absent("word2");
+    add_increment("n", 1);
+    const struct varve_applied *next = queue_batch();
+
+    apply_entry();
+
+    ck_status(rejected->status, VARVE_CONFLICT);
+    ck_assert_int_eq(varve_batch_increment_result(rejected->batch, 1).outcome,
+                     VARVE_INCREMENT_NOT_A_NUMBER);
+    expect_sum(next, 1);
+    rig_expect_value(f.db, "word", "text");
+}
+
+/* The same deposit is in the log twice, as after a client's retry. */
+TEST(failed_check_discards_increments)
+{
+    const struct varve_applied *deposits[2];
+    allow_mixed_batches();
+    for (size_t i = 0; i < ARRAY_COUNT(deposits); i++) {
+        require_absent("marker");
+        add_put("marker", "");
+        add_increment("n", 100);
+        deposits[i] = queue_batch();
+    }
+
+    apply_entry();
+
+    expect_sum(deposits[0], 100);
+    ck_status(deposits[1]->status, VARVE_CONFLICT);
+    rig_expect_value(f.db, "n", "100");
+}
+
+TEST(increment_that_is_overwritten_is_invalid)
+{
+    struct varve_proposal proposal = {0};
+    allow_mixed_batches();
+    add_increment("n", 1);
+    add_put("n", "5");
+
+    ck_status(varve_batch_encode(f.db, batch, &proposal), VARVE_INVALID);
+}
+
+TEST(batch_has_limited_number_of_increments)
+{
+    for (unsigned i = 0; i < VARVE_BATCH_INCREMENTS_MAX; i++)
+        add_increment((char[]){(char)('A' + i), '\0'}, 1);
+    add_put("n", "");
+
+    ck_status(varve_batch_make_increment(batch, 1), VARVE_TOO_LARGE);
+}
+
+/* The positions of the increments in an encoded batch that has ENCODED_PUTS puts. */
+#define ENCODED_PUTS (VARVE_BATCH_INCREMENTS_MAX + 2)
+static const struct encoded_positions {
+    const char *name;
+    int first, step, count;
+    enum varve_status status;
+} encoded_positions[] = {
+    {"most allowed", 1, 1, VARVE_BATCH_INCREMENTS_MAX, VARVE_OK},
+    {"too many", 1, 1, VARVE_BATCH_INCREMENTS_MAX + 1, VARVE_CORRUPT},
+    {"repeated", 1, 0, 2, VARVE_CORRUPT},
+    {"descending", 2, -1, 2, VARVE_CORRUPT},
+    {"zero", 0, 1, 1, VARVE_CORRUPT},
+    {"beyond the operations", ENCODED_PUTS, 1, 1, VARVE_CORRUPT},
+};
+
+TEST_EACH(decoder_validates_positions_of_increments, row, encoded_positions)
+{
+    const uint8_t uncompressed = 0, kind_with_position = 4;
+    struct batch_sealed sealed = {0};
+    struct buf encoded = {0};
+    ck_ok(buf_append_byte(&encoded, uncompressed));
+    ck_ok(buf_append_varint(&encoded, (uint64_t)row->count));
+    for (int i = 0; i < row->count; i++) {
+        ck_ok(buf_append_byte(&encoded, kind_with_position));
+        ck_ok(buf_append_varint(&encoded, (uint64_t)(row->first + i * row->step)));
+        ck_ok(buf_append_fixed64(&encoded, /* amount */ 1));
+    }
+    for (unsigned i = 0; i < ENCODED_PUTS; i++)
+        add_put((char[]){(char)('A' + i), '\0'}, "");
+    ck_ok(batch_seal(batch, &sealed));
+    ck_ok(buf_append_slice(&encoded, sealed.bytes));
+
+    ck_status(varve_batch_decode(batches[0].batch, buf_slice(&encoded)), row->status);
+    buf_deinit(&encoded);
 }
 
 /* Only a replica computes sums. A plain store would write the put's empty value instead. */

@@ -523,6 +523,17 @@ class ThreeNodes(EachResource, QuotaCase):
         self.unblock_commits()
         self.assertEqual(conn.response().status, 200)
 
+    def test_adds_are_charged_before_they_enter_the_replicated_log(self):
+        bytes_per_add = 16 * KIB  # LOOKUP_READ_BYTES
+        adds = [{"op": "add", "key": "g/counter%d" % n} for n in range(12)]
+        self.block_commits()
+
+        conn = self.begin_request("greedy", "POST", "/kv/batch", {"ops": adds})
+
+        self.daemon.until(lambda: self.used("commit_bytes") > len(adds) * bytes_per_add)
+        self.unblock_commits()
+        self.assertEqual(conn.response().status, 200)
+
 
 class EndOfAWait(QuotaCase):
     def start_with_room_for_one_response(self, **settings):

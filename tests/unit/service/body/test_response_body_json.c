@@ -225,6 +225,36 @@ TEST(expiry_is_given_in_seconds_in_items_and_pages)
     buf_deinit(&out);
 }
 
+/* The second sum is the longest possible one, so it tests the upper bound of the size. */
+TEST(pending_sums_are_written_like_known_ones)
+{
+    const struct batch_sum sums[] = {{7}, {INT64_MIN, LIMIT_EXPIRES_AT_S * 1000 - 1}};
+    const char *const texts[] = {"7", "-9223372036854775808"};
+    const struct item_stamp stamp = {.revision = REVISION_OF_BATCH};
+    struct batch_results pending = {0}, known = {0};
+    struct buf actual = {0}, expected = {0};
+    for (size_t i = 0; i < ARRAY_COUNT(sums); i++) {
+        const size_t bytes_before = batch_results_bytes_max(&pending);
+        const size_t known_bytes_before = batch_results_bytes_max(&known);
+        ck_ok(batch_results_add_pending_sum(&pending, "add"));
+        ck_ok(batch_results_add_text(&known, "add", varve_slice_str(texts[i]),
+                                     sums[i].expires_at_ms));
+        ck_assert_uint_ge(batch_results_bytes_max(&pending) - bytes_before,
+                          batch_results_bytes_max(&known) - known_bytes_before);
+        ck_ok(batch_results_add_item(&pending, "get", L("x"), VALUE_UTF8, stamp));
+        ck_ok(batch_results_add_item(&known, "get", L("x"), VALUE_UTF8, stamp));
+    }
+
+    ck_ok(batch_results_finish(&pending, /* revision */ 60, sums, &actual));
+    ck_ok(batch_results_finish(&known, /* revision */ 60, /* sums */ NULL, &expected));
+
+    ck_assert_int_eq(varve_slice_compare(buf_slice(&actual), buf_slice(&expected)), 0);
+    batch_results_deinit(&pending);
+    batch_results_deinit(&known);
+    buf_deinit(&actual);
+    buf_deinit(&expected);
+}
+
 TEST(expiry_is_given_in_seconds_in_batch_results)
 {
     const struct item_stamp stamp = {.revision = 3, .attributes.expires_at_ms = 1900000000000};
