@@ -32,7 +32,16 @@ AMOUNTS = [1, 1, 1, -1, 0, 100, INT64_MAX, -INT64_MAX - 1]
 # They are a factor of ten apart, so that an expiry time tells which one it came from.
 LONG_TTLS_S = [10**4, 10**5, 10**6]
 BRIEF_TTL_MS = 20
-WEIGHTS = {"add": 8, "put": 4, "get": 2, "check": 2, "value": 1, "touch": 1, "delete": 1, "range": 1}
+WEIGHTS = {
+    "add": 8,
+    "put": 4,
+    "get": 2,
+    "check": 2,
+    "value": 1,
+    "touch": 1,
+    "delete": 1,
+    "range": 1,
+}
 
 
 def op(name: str, key: str, **fields: Any) -> Json:

@@ -91,8 +91,8 @@ static enum varve_status counter_read(const struct lookup_env *env, struct varve
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* Sets the result of the increment whose put is `op`. Appends that put to `out`, with the sum as its
- * value if the addition is possible. */
+/* Sets the result of the increment whose put is `op`. Appends that put to `out`, with the sum as
+ * its value if the addition is possible. */
 static enum varve_status increment_evaluate(const struct lookup_env *env,
                                             struct increment *increment, struct batch_op op,
                                             const struct key_index *pending, uint64_t now_ms,

@@ -114,7 +114,7 @@ bool key_index_get(const struct key_index *index, struct varve_slice key,
  * because decompressing more takes too long. */
 #define NON_BLOCKING_BYTES_MAX THRESHOLD(1u << 20, 8 << 10)
 
-/* The first byte of an encoded condition. The last three kinds occur only in a replica's batches. */
+/* The first byte of an encoded condition. Only a replica's batches have the last three kinds. */
 #define KIND_IS 0u           /* the key has one of the revisions */
 #define KIND_IS_NOT 1u       /* it has none of them */
 #define KIND_METADATA 2u     /* the store's replica metadata has this revision */

@@ -258,7 +258,7 @@ TEST(lone_increment_keeps_its_format_3_encoding)
     ck_assert_mem_eq(proposal.bytes.data, expected, sizeof expected);
 }
 
-/* Sealing removes the first put of "twice" and the put of "range/a", which moves both increments. */
+/* Sealing removes the first put of "twice" and that of "range/a", which moves both increments. */
 TEST(increments_survive_removal_of_replaced_operations)
 {
     allow_mixed_batches();

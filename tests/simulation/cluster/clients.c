@@ -289,8 +289,8 @@ enum varve_status increment_counter(struct node *node)
     return run_write(node, history_begin(node, INCREMENT, /* key */ 0), /* tries */ 0);
 }
 
-/* Writes a key and adds to both counters. If the cluster's format doesn't allow increments in such a
- * batch, reads the counters and tries once more. */
+/* Writes a key and adds to both counters. If the cluster's format doesn't allow increments in such
+ * a batch, reads the counters and tries once more. */
 static enum varve_status write_with_adds(struct node *node)
 {
     const enum operation_kind kind = one_in(8) ? DELETE : PUT;

@@ -57,7 +57,7 @@ void inject_faults(uint64_t duration);
 
 /* Decides whether the cluster is founded in format 3. Call it before the nodes start. */
 void choose_first_format(void);
-/* Starts an operator who raises the format of such a cluster, at a random time within `duration`. */
+/* Starts an operator who raises the format of such a cluster at a random time within `duration`. */
 void raise_format_within(uint64_t duration);
 
 /*
