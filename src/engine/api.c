@@ -416,6 +416,7 @@ enum varve_status varve_replica_raise_format(struct varve_db *db, unsigned forma
     RETURN_UNLESS_OK(replica_check(db));
     if (!format_version_is_known(format))
         return status_raise(VARVE_UNSUPPORTED);
+    replica_allow_format(&db->replica, format);
 
     /* Raise the format, but never lower it. */
     uint32_t before = atomic_load(&db->core.format);
@@ -495,7 +496,7 @@ void varve_metadata_release(const struct varve_metadata *metadata)
 
 bool varve_replica_can_mix_increments(struct varve_db *db)
 {
-    return core_is_replica(&db->core) && replica_can_mix_increments(&db->replica);
+    return atomic_load(&db->replica.can_mix_increments);
 }
 
 enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,

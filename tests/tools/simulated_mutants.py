@@ -39,7 +39,7 @@ MUTANTS = [
      "if (key_index_get(pending,", "if (increment->position == 0 && key_index_get(pending,",
      CLUSTER),
     ("node-proposes-a-batch-beyond-its-format", "engine/replica/replica.c",
-     ">= MIXED_INCREMENTS_FORMAT;", "> 0;", CLUSTER),
+     "if (format >= MIXED_INCREMENTS_FORMAT)", "if (format > 0)", CLUSTER),
     ("batch-frees-its-operations-early", "service/routes/batch.c",
      "        return set_batch_problem(exchange, status);\n    return VARVE_OK;\n}\n\n/* Responds",
      "return set_batch_problem(exchange, status);"

@@ -132,8 +132,8 @@ varve_batch_set_metadata(struct varve_batch *batch,
  */
 MUST_CHECK enum varve_status varve_batch_make_increment(struct varve_batch *batch, int64_t amount);
 
-/* Returns whether the store is a replica whose format allows a batch to have other operations or
- * checks next to an increment. Once true, it stays true until the store is closed. */
+/* Returns whether a batch may have other operations or checks next to an increment. That takes a
+ * call of varve_replica_raise_format with format 4 or later since the store was opened. */
 bool varve_replica_can_mix_increments(struct varve_db *db);
 
 /* Returns the result of increment number `index`, after the batch was applied with VARVE_OK or

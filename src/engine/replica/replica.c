@@ -167,9 +167,10 @@ static enum varve_status ranges_admit(const struct wal_set *wal, size_t ranges)
     return status_raise(VARVE_BUSY);
 }
 
-bool replica_can_mix_increments(const struct replication *replica)
+void replica_allow_format(struct replication *replica, uint32_t format)
 {
-    return atomic_load(&replica->core->format) >= MIXED_INCREMENTS_FORMAT;
+    if (format >= MIXED_INCREMENTS_FORMAT)
+        atomic_store(&replica->can_mix_increments, true);
 }
 
 /* Encodes an ordinary batch, with its conditions, into its `scratch`, and describes it in
@@ -186,7 +187,7 @@ static enum varve_status writes_encode(struct replication *replica, struct varve
     RETURN_UNLESS_OK(batch_seal(batch, &sealed));
     if (!increments_are_valid(batch))
         return status_raise(VARVE_INVALID);
-    if (increments_are_mixed(batch) && !replica_can_mix_increments(replica))
+    if (increments_are_mixed(batch) && !atomic_load(&replica->can_mix_increments))
         return status_raise(VARVE_UNSUPPORTED); /* a peer may be unable to apply it */
     if (sealed.ranges > 0)
         RETURN_UNLESS_OK(ranges_admit(replica->write->wal, sealed.ranges));

@@ -5,6 +5,8 @@
 #ifndef ENGINE_REPLICA_REPLICA_H
 #define ENGINE_REPLICA_REPLICA_H
 
+#include <stdatomic.h>
+
 #include "base/status.h"
 #include "engine/replica/api.h"
 
@@ -18,6 +20,9 @@ struct replication {
     struct commit_write *write;
     const struct manual *manual;
     struct feed *feed;
+    /* Set once the log is known to have MIXED_INCREMENTS_FORMAT. The format of the store's files
+     * doesn't prove that: a node may crash after raising its own, before any peer hears of it. */
+    atomic_bool can_mix_increments;
     /* Guarded by wal.lock. */
     uint64_t marked_segment;
     unsigned markers; /* sync markers with a position in that segment */
@@ -31,8 +36,8 @@ MUST_CHECK enum varve_status replica_begin(struct replication *replica);
  * The functions below need a store that is a replica.
  */
 
-/* Implements varve_replica_can_mix_increments. */
-bool replica_can_mix_increments(const struct replication *replica);
+/* Lets replica_encode accept the batches that a log of this format may carry. */
+void replica_allow_format(struct replication *replica, uint32_t format);
 /* Implements varve_batch_encode: encodes and compresses a batch for the replicated log. The
  * proposal's bytes are in the batch's `scratch`. */
 MUST_CHECK enum varve_status replica_encode(struct replication *replica, struct varve_batch *batch,

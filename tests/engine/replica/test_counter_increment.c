@@ -236,6 +236,20 @@ TEST_EACH(mixed_batch_is_not_encoded_before_format_is_raised, neighbor, neighbor
     ck_ok(varve_batch_encode(f.db, batch, &proposal));
 }
 
+/* The node may have crashed before it told its peers of the new format. */
+TEST(reopened_store_waits_for_format_to_be_raised_again)
+{
+    allow_mixed_batches();
+    queue_put("1");
+    apply_entry();
+    rig_flush(f.db);
+
+    fixture_close(&f);
+    fixture_open(&f);
+
+    ck_assert(!varve_replica_can_mix_increments(f.db));
+}
+
 /* Nodes that only know format 3 must be able to apply it. */
 TEST(lone_increment_keeps_its_format_3_encoding)
 {
