@@ -4,30 +4,38 @@ import collections
 import itertools
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import tempfile
+import threading
+import time
 import unittest.mock
 
 import pytest
 
-from buckets import BucketCase, export, launcher_of, url_of
+from buckets import BucketCase, export, format_utc, launcher_of, url_of
 from cluster import SLOTS, open_site, slot_of, start_groups, start_varve, varve
-from harness import Daemon, clean_env, run_varved, until
+from exit_status import ToolExit, VarvedExit, VarveExit
+from harness import Daemon, clean_env, keep_connections, run_varved, until
+from programs import run_varve
 from tokens import bearer_token
 from usage import in_background
+from workload import try_request
 
 pytestmark = pytest.mark.races_timer
 
 Release = collections.namedtuple("Release", "name sources programs")
 OLD = Release("old", os.environ["OLD_SOURCES"], os.environ["OLD_BUILD"] + "/src/programs")
 NEW = Release("new", str(pathlib.Path(__file__).parents[3]), os.path.dirname(os.environ["VARVED"]))
-ROUNDS_PER_STEP = 20  # of each client
+ROUNDS_PER_STEP = 10  # of each client, so that each step includes a large value
 FIRST_MOVING_SLOT = SLOTS // 2  # west has the upper half after the rebalance
+STAYING, MOVING = "{b}", "{a}"  # tags of slots 3300 and 15495
+UNDONE_KEY = STAYING + "undone/key"
 
 # In its round N, a client puts NAME/N, reads it, raises the counter NAME, and prints N. It retries
 # nothing, so a call that fails ends it. Python's also holds a lock, follows its own changes, and
-# writes a value that needs several entries of the log.
+# writes a value that needs several entries of the log. JavaScript's puts and adds in one batch.
 CLIENTS = {
     "python": [
         sys.executable,
@@ -62,9 +70,9 @@ import { existsSync } from "node:fs";
 const { connect } = await import(process.env.SOURCES + "/api/clients/js/src/index.js");
 const name = process.env.NAME, db = connect();
 for (let number = 1; !existsSync("enough"); number++) {
-  await db.put(`${name}/${number}`, `${number}`);
+  const { sums } = await db.batch().put(`${name}/${number}`, `${number}`).add(name).commit();
   assert.equal((await db.get(`${name}/${number}`)).text(), number);
-  assert.equal(await db.add(name), number);
+  assert.equal(sums[0], number);
   console.log(`${number}`);
 }
 """,
@@ -152,7 +160,116 @@ class Load:
         return {key.encode(): b"%d" % number for key, number in written.items()}
 
 
-class Upgrade(BucketCase):
+class Deposits:
+    """Clients that keep running through crashes. Each deposit is the batch from "A write that is
+    safe to repeat" in recipes.md, and is sent to one daemon after the other until one confirms it.
+    Two clients share each account."""
+
+    def __init__(self, test, daemons):
+        self.daemons, self.ends = daemons, threading.Event()
+        test.addCleanup(self.ends.set)
+        self.clients = []
+        for number, account in enumerate([STAYING, MOVING] * 2):
+            markers = []
+            self.clients.append((in_background(self.run, account, number, markers), markers))
+
+    @keep_connections()
+    def run(self, account, client, markers):
+        daemons = itertools.islice(itertools.cycle(self.daemons), client, None)
+        while not self.ends.is_set():
+            marker = f"{account}done/{client}-{len(markers)}"
+            ops = [
+                {"op": "check", "key": marker, "revision": 0},
+                {"op": "put", "key": marker, "value": ""},
+                {"op": "add", "key": account, "by": 1},
+            ]
+            expected = [200]
+            while not (answer := try_request(next(daemons), "POST", "/kv/batch", {"ops": ops})):
+                expected = [200, 412]  # the marker exists if an earlier try has committed
+                if self.ends.wait(0.05):
+                    return
+            assert answer.status in expected, answer
+            markers.append(marker)
+            time.sleep(0.02)  # leaves CPU time for the other clients
+
+    def wait_for_progress(self):
+        goals = [len(markers) + ROUNDS_PER_STEP for _, markers in self.clients]
+        for (client, markers), goal in zip(self.clients, goals):
+            until(lambda: client.done() or len(markers) >= goal, "deposits commit")
+            assert not client.done(), client.exception()
+
+    def mark_time(self):
+        """Returns the current Unix time in milliseconds, with deposits before and after it."""
+        self.wait_for_progress()
+        time_ms = int(time.time() * 1000)
+        self.wait_for_progress()
+        return time_ms
+
+    def finish(self):
+        """Returns the keys and values that were acknowledged."""
+        self.ends.set()
+        for client, _ in self.clients:
+            client.result()
+        return {marker.encode(): b"" for _, markers in self.clients for marker in markers}
+
+
+def markers_in(content):
+    """The deposits' markers in an export, as {key: time of the commit}."""
+    return {key: time_ms for key, (_, time_ms, _) in content.items() if b"}done/" in key}
+
+
+def format_of(release):
+    with programs_of(release):
+        return int(re.search(r"format (\d+)", run_varved("--version").stdout)[1])
+
+
+def formats_in_use(nodes):
+    return {node.request("GET", "/cluster").json()["format"] for node in nodes}
+
+
+def restart_with(release, node):
+    node.stop()
+    start_with(release, node)
+    wait_until_healthy(node.machine.group)
+
+
+class UpgradeCase(BucketCase):
+    def run_varve(self, daemon, *args, **more):
+        """Runs the command, which must succeed, and returns its output."""
+        done = run_varve(url_of(daemon), *args, launcher=launcher_of(daemon), **more)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def start_backup_with(self, release, daemons, *args):
+        with programs_of(release):
+            return self.start_backup(daemons, *args)
+
+    def make_one_off_backup(self, daemon):
+        with programs_of(OLD):
+            self.run_varve(daemon, "put", UNDONE_KEY, "from the old release")
+            self.run_varve(daemon, "backup", "create", "before-upgrade")
+
+    def check_undo_from_one_off_backup(self, daemon, *args):
+        self.run_varve(daemon, "del", UNDONE_KEY)
+        self.run_varve(daemon, "backup", "undo", "before-upgrade", UNDONE_KEY, "--yes", *args)
+        self.assertEqual(export(daemon)[UNDONE_KEY.encode()][0], b"from the old release")
+
+    def check_balances(self, content):
+        """Each deposit whose marker is there has been added exactly once, and no other."""
+        for account in STAYING.encode(), MOVING.encode():
+            count = sum(key.startswith(account) for key in markers_in(content))
+            self.assertEqual(int(content[account][0]), count, account)
+
+    def check_store(self, daemons, written):
+        """All daemons have the same content, including all that was `written`. Returns it."""
+        content = export(daemons[0])
+        self.assertEqual({key: content[key][0] for key in written}, written)
+        self.check_balances(content)
+        for daemon in daemons[1:]:
+            self.assertTrue(export(daemon) == content, daemon.url)
+        print(len(written), "acknowledged keys")
+        return content
+
     def has_backed_up(self, node):
         """Whether the bucket reaches the present revision of a server, or of a node's group."""
         stats = node.request("GET", "/stats").json()
@@ -162,56 +279,154 @@ class Upgrade(BucketCase):
             if "group" not in span or span["group"] == node.machine.group.name
         )
 
-    def check_store_and_bucket(self, daemon, sender, written, groups=()):
-        """The store has all that was `written`, and both releases restore it from the bucket."""
-        content = export(daemon)
-        self.assertEqual({key: content[key][0] for key in written}, written)
+    def check_restore_until(self, time_ms, content):
+        """The bucket restores exactly the deposits of `content` that had committed by then."""
+        restored = self.restored_content("--until", format_utc(time_ms))
+        expected = {key: at for key, at in markers_in(content).items() if at <= time_ms}
+        self.assertEqual(markers_in(restored), expected)
+        self.check_balances(restored)
 
-        # Each group of a sharded store has its own revisions.
-        for node in [group.nodes[0] for group in groups] or [daemon]:
-            sender.until(lambda node=node: self.has_backed_up(node))
+    def check_bucket(self, sender, daemons, content, before_ms, after_ms):
+        """Restores the bucket to times before and after the format changed, and to its end.
+        `daemons` has one of each group, since each group has its own revisions."""
+        for daemon in daemons:
+            sender.until(lambda daemon=daemon: self.has_backed_up(daemon))
+        self.assertEqual(len(self.spans()), len(daemons), "the bucket has a gap")
+
+        # So far the only bases are those of the old release, and changes don't depend on a format.
         for release in OLD, NEW:
             with programs_of(release):
+                self.check_restore_until(before_ms, content)
+                self.check_restore_until(after_ms, content)
                 self.assertTrue(self.restored_content() == content, release.name)
 
-    def test_each_release_opens_the_store_of_the_other_after_a_stop_and_after_a_crash(self):
+        # A new base has the new format, so the old release can restore only the times before it.
+        sender.stop()
+        old_bases = set(self.folder.glob("*/base/*"))
+        sender = self.start_backup_with(NEW, self.daemons, "--every=5s")
+
+        def folders_with_new_base():
+            return {base.parent for base in set(self.folder.glob("*/base/*")) - old_bases}
+
+        sender.until(lambda: len(folders_with_new_base()) == len(daemons))
+        sender.stop()
+        self.assertTrue(self.restored_content() == content)
+        self.check_restore_until(before_ms, content)
+        with programs_of(OLD):
+            self.assertIn("newer version", self.assert_restore_fails(code=ToolExit.OTHER_FAILURE))
+            self.check_restore_until(before_ms, content)
+
+
+class SingleServer(UpgradeCase):
+    def setUp(self):
         """The small memtable makes each release write tables, and not only a WAL."""
-        daemon, written = self.add_backup_dir(Daemon(["--memtable-entries=1000"])), {}
-        stop, kill = daemon.stop, daemon.kill
+        super().setUp()
+        self.daemon = self.add_backup_dir(Daemon(["--memtable-entries=1000"]))
+        self.daemons = [self.daemon]
+        start_with(OLD, self.daemon)
 
-        for step, (release, end) in enumerate(
-            [(OLD, stop), (NEW, stop), (OLD, kill), (NEW, kill), (OLD, kill)]
-        ):
-            start_with(release, daemon)
-            with programs_of(release):
-                sender = self.start_backup([daemon], "--every=5s")
+    def run_load(self, name):
+        load = Load(self, self.dir / name, self.daemons)
+        load.wait_for_progress()
+        return load.finish()
 
-            load = Load(self, self.dir / f"step{step}", [daemon])
-            load.wait_for_progress()
-            written |= load.finish()
-            self.check_store_and_bucket(daemon, sender, written)
+    def check_upgrade_under_load(self, end_old_server):
+        sender = self.start_backup_with(OLD, self.daemons)
+        sender.until(self.spans)
+        deposits = Deposits(self, self.daemons)
+        written = self.run_load("old")
+        self.make_one_off_backup(self.daemon)
+        before_ms = deposits.mark_time()
 
-            sender.stop()
-            end()
-        print(len(written), "acknowledged keys")
+        end_old_server()
+        start_with(NEW, self.daemon)
+        written |= self.run_load("new")
+        after_ms = deposits.mark_time()
+        self.daemon.kill()
+        start_with(NEW, self.daemon)
+        deposits.wait_for_progress()
 
-    def test_rolling_upgrades_and_downgrades_fail_no_call_and_lose_no_write(self):
+        self.check_undo_from_one_off_backup(self.daemon)
+        content = self.check_store(self.daemons, written | deposits.finish())
+        self.check_bucket(sender, self.daemons, content, before_ms, after_ms)
+
+    def test_upgrade_after_stop_loses_no_write(self):
+        self.check_upgrade_under_load(self.daemon.stop)
+
+    def test_upgrade_after_crash_loses_no_write(self):
+        self.check_upgrade_under_load(self.daemon.kill)
+
+    def test_going_back_with_backup_and_export_keeps_all_keys(self):
+        """Follows "Upgrade from 0.7.0, and go back" in compatibility.md."""
+        data_dir = pathlib.Path(self.daemon.data_dir)
+        written = self.run_load("old")
+        self.make_one_off_backup(self.daemon)
+        self.daemon.stop()
+        start_with(NEW, self.daemon)
+        written |= self.run_load("new")
+        self.run_varve(self.daemon, "del", UNDONE_KEY)
+        exported = self.run_varve(self.daemon, "export")
+        self.daemon.stop()
+        files = {path: path.read_bytes() for path in data_dir.iterdir()}
+
+        with programs_of(OLD):
+            self.daemon.start(wait=False)
+            self.assertEqual(self.daemon.wait_for_exit(), VarvedExit.DAMAGED)
+            self.assertTrue({path: path.read_bytes() for path in data_dir.iterdir()} == files)
+
+            self.bucket = self.daemon.backup_dir + "/before-upgrade"
+            self.run_tool("restore", data_dir, "--replace")
+            self.daemon.start()
+            self.run_varve(self.daemon, "del", "--all", "--yes")
+            self.run_varve(self.daemon, "import", given=exported)
+
+        content = export(self.daemon)
+        self.assertEqual({key: content[key][0] for key in written}, written)
+        self.assertNotIn(UNDONE_KEY.encode(), content)
+
+
+class RollingUpgrade(UpgradeCase):
+    def crash_and_start_with(self, release, node, deposits):
+        node.machine.kill()
+        deposits.wait_for_progress()
+        start_with(release, node)
+        wait_until_healthy(node.machine.group)
+
+    def assert_raise_is_rejected(self, node):
+        message = varve(node, "cluster", "raise-format", code=VarveExit.REFUSED)
+        self.assertIn("does not read the format", message)
+        self.assertEqual(formats_in_use(node.machine.group.nodes), {format_of(OLD)})
+
+    def raise_format_and_kill(self, asked, victim, deposits):
+        """Kills `victim` as soon as `asked` uses the new format, which the others learn later."""
+        nodes, new_format = asked.machine.group.nodes, format_of(NEW)
+        with start_varve(asked, "cluster", "raise-format") as command:
+            until(lambda: formats_in_use([asked]) == {new_format}, "the raise begins")
+            self.crash_and_start_with(NEW, victim, deposits)
+            command.communicate()  # it may fail, and then the operator repeats it
+
+        self.assertIn(f"format {new_format}", varve(asked, "cluster", "raise-format"))
+        until(lambda: formats_in_use(nodes) == {new_format}, "all nodes use the new format")
+
+    def test_cluster_is_upgraded_downgraded_and_raised_without_loss(self):
         # The delay is varved's default, which the harness otherwise sets to 0.
         with programs_of(OLD):
             group = open_site(self).group("shop", drain_delay="1s")
-            nodes = [self.add_backup_dir(node) for node in group.nodes]
+            self.daemons = nodes = [self.add_backup_dir(node) for node in group.nodes]
             group.start()
-            sender = self.start_backup(nodes)
-        load = Load(self, self.dir / "load", nodes)
+        sender = self.start_backup_with(OLD, nodes)
+        sender.until(self.spans)
+        load, deposits = Load(self, self.dir / "load", nodes), Deposits(self, nodes)
         load.wait_for_progress()
+        self.make_one_off_backup(nodes[1])
 
         # The backup changes its release last, so each one's command meets the other's servers.
-        for turn, release in enumerate([NEW, OLD, NEW, OLD]):
+        for turn, release in enumerate([NEW, OLD, NEW]):
             for node in nodes:
                 node.stop()
 
-                # The second time, a node fetches its store from those of the other release.
-                if turn >= 2 and node is nodes[0]:
+                # After the first turn, a node fetches its store from those of the other release.
+                if turn > 0 and node is nodes[0]:
                     node.delete_data()
                 start_with(release, node)
                 wait_until_healthy(group)
@@ -219,52 +434,103 @@ class Upgrade(BucketCase):
 
             self.assertNotIn("another store", sender.log())  # as if its reports were rejected
             sender.stop()
-            with programs_of(release):
-                sender = self.start_backup(nodes)
+            sender = self.start_backup_with(release, nodes)
 
+        # A crash may fail the calls of `load`, so only the deposits run during crashes.
         written = load.finish()
-        for node in nodes:
-            self.check_store_and_bucket(node, sender, written)
-        print(len(written), "acknowledged keys")
+        self.crash_and_start_with(OLD, nodes[2], deposits)
+        self.assert_raise_is_rejected(nodes[0])
+        self.crash_and_start_with(NEW, nodes[2], deposits)
+        before_ms = deposits.mark_time()
+        self.raise_format_and_kill(nodes[0], nodes[0], deposits)
 
-    def test_a_sharded_store_moves_slots_while_it_is_upgraded_and_downgraded(self):
+        load = Load(self, self.dir / "raised", nodes)
+        load.wait_for_progress()
+        after_ms = deposits.mark_time()
+        self.check_undo_from_one_off_backup(nodes[1])
+        content = self.check_store(nodes, written | load.finish() | deposits.finish())
+        self.check_bucket(sender, nodes[:1], content, before_ms, after_ms)
+
+        # Now a node of the old release stays out, and can be upgraded again.
+        nodes[2].stop()
+        with programs_of(OLD):
+            nodes[2].start(wait=False)
+        until(lambda: "newer version" in nodes[2].log(), nodes[2].log_tail)
+        nodes[2].machine.kill()
+        start_with(NEW, nodes[2])
+        self.assertTrue(export(nodes[2]) == content)
+
+    def test_sharded_store_moves_slots_while_upgraded_downgraded_and_raised(self):
         """Each node's restart is followed by a move, so slots move while the groups have nodes of
-        both releases, and at the command of both."""
+        both releases, and at the command of both. They also move between groups of two formats."""
         with programs_of(OLD):
             site = open_site(self)
-            groups = [site.group(name, drain_delay="1s") for name in ("east", "west")]
-            nodes = [self.add_backup_dir(node) for node in site.nodes]
+            east, west = groups = [site.group(name, drain_delay="1s") for name in ("east", "west")]
+            self.daemons = nodes = [self.add_backup_dir(node) for node in site.nodes]
             start_groups(groups)
             varve(nodes, "cluster", "shard", *(group.nodes[0].url for group in groups))
             varve(nodes, "cluster", "rebalance")
-            sender = self.start_backup(nodes)
-        load = Load(self, self.dir / "load", nodes)
+        sender = self.start_backup_with(OLD, nodes)
+        sender.until(lambda: len(self.spans()) == len(groups))
+        load, deposits = Load(self, self.dir / "load", nodes), Deposits(self, nodes)
         load.wait_for_progress()
+        self.make_one_off_backup(east.nodes[1])
         is_moving = {slot_of(name) >= FIRST_MOVING_SLOT for name in load.processes}
         self.assertEqual(is_moving, {False, True}, "the keys of some clients move, and others stay")
 
         slots, targets = f"{FIRST_MOVING_SLOT}-{SLOTS - 1}", itertools.cycle(groups)
+
+        def move_slots(release):
+            with programs_of(release):
+                varve(nodes, "cluster", "move", slots, "--to", next(targets).name)
+
         for release in NEW, OLD:
             for node in nodes:
-                node.stop()
-                start_with(release, node)
-                wait_until_healthy(node.machine.group)
-                with programs_of(OLD if node is node.machine.group.nodes[1] else NEW):
-                    varve(nodes, "cluster", "move", slots, "--to", next(targets).name)
+                restart_with(release, node)
+                move_slots(OLD if node is node.machine.group.nodes[1] else NEW)
                 load.wait_for_progress()
 
             sender.stop()
-            with programs_of(release):
-                sender = self.start_backup(nodes)
+            sender = self.start_backup_with(release, nodes)
 
+        # A crash may fail the calls of `load`, so only the deposits run during crashes.
         written = load.finish()
-        for node in nodes:
-            self.check_store_and_bucket(node, sender, written, groups)
-        self.assertEqual(len(self.spans()), len(groups), "the bucket has a gap")
-        print(len(written), "acknowledged keys")
+        for node in east.nodes:
+            self.crash_and_start_with(NEW, node, deposits)
+        before_ms = deposits.mark_time()
+        self.raise_format_and_kill(east.nodes[0], east.nodes[2], deposits)
+
+        # Each group has its own format, so west can still run the old release.
+        load = Load(self, self.dir / "raised", nodes)
+        for _ in groups:
+            move_slots(NEW)
+            load.wait_for_progress()
+        written |= load.finish()
+
+        restart_with(NEW, west.nodes[0])
+        self.assert_raise_is_rejected(west.nodes[0])
+        for node in west.nodes[1:]:
+            restart_with(NEW, node)
+        self.raise_format_and_kill(west.nodes[0], west.nodes[0], deposits)
+        for _ in groups:
+            move_slots(NEW)
+        after_ms = deposits.mark_time()
+
+        self.check_undo_from_one_off_backup(east.nodes[1], "--group=east")
+        content = self.check_store(nodes, written | deposits.finish())
+        self.check_bucket(sender, [east.nodes[0], west.nodes[0]], content, before_ms, after_ms)
 
 
 class MixedCluster(unittest.TestCase):
+    def start_mixed_cluster(self):
+        """Returns three nodes, of which only the last runs the old release. That release creates
+        the cluster, because a new cluster has the newest format of its creator."""
+        with programs_of(OLD):
+            nodes = open_site(self).group("shop").start().nodes
+        for node in nodes[:-1]:
+            restart_with(NEW, node)
+        return nodes
+
     def assert_status(self, status, token, nodes):
         """Checks how each node responds to a put with this token."""
         for node in nodes:
@@ -276,10 +542,8 @@ class MixedCluster(unittest.TestCase):
             self.assertEqual(node.until(put), status)
 
     def test_each_release_changes_the_tokens_of_a_mixed_cluster(self):
-        nodes = open_site(self).group("shop").start().nodes
+        nodes = self.start_mixed_cluster()
         new, old = nodes[0], nodes[-1]
-        old.stop()
-        start_with(OLD, old)
         self.assert_status(200, old.token, nodes)
 
         for name, creator, revoker in ("first", old, new), ("second", new, old):
@@ -289,12 +553,8 @@ class MixedCluster(unittest.TestCase):
             self.assert_status(401, token, nodes)
 
     def test_transactions_on_the_same_keys_at_nodes_of_both_releases_lose_no_update(self):
-        """The releases hold back different writes for a transaction that keeps losing."""
         clients_per_node, rounds = 4, 50
-        nodes = open_site(self).group("shop").start().nodes
-        nodes[-1].stop()
-        start_with(OLD, nodes[-1])
-        wait_until_healthy(nodes[-1].machine.group)
+        nodes = self.start_mixed_cluster()
 
         # The get makes sure that the batch has a condition, and so can lose.
         transfer = [

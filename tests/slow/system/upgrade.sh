@@ -1,16 +1,17 @@
 #!/bin/sh
 # The upgrade from the previous release and the way back, with that release's real programs and
-# clients: a single server, a cluster and a sharded store under load, and their backups. No
-# acknowledged write is lost, and no call of a client with several URLs fails.
+# clients: a single server, a cluster and a sharded store under load, and their backups. The format
+# is raised while a node is killed. No acknowledged write is lost, no deposit is made twice, and no
+# call of a client with several URLs fails during a rolling restart.
 #
 #   tests/slow/system/upgrade.sh [COMMIT]
 #
-# Builds COMMIT, unless OLD_BUILD names a finished build of it. The default is that of 0.6.0. Needs
-# etcd and Node.js. Takes about eight minutes.
+# Builds COMMIT, unless OLD_BUILD names a finished build of it. It must have an older format than
+# this build. The default is 0.7.0. Needs etcd and Node.js. Takes about ten minutes.
 title="upgrade"
 . "$(dirname "$0")/../../support/script.sh"
 
-commit=${1:-0fbc8536}
+commit=${1:-c50bfe9c}
 prepare
 export OLD_SOURCES="$work/sources"
 git -C "$root" archive --prefix=sources/ "$commit" | tar -x -C "$work" || fail "no commit $commit"
