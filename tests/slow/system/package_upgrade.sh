@@ -3,7 +3,7 @@
 # real systemd. A client writes all the time, and the unit varve-backup runs. No acknowledged write
 # is lost, the backup continues without a gap, and the tokens stay as they are.
 #
-#   tests/slow/system/package_upgrade.sh [RELEASE [COMMIT]]     default: bookworm, and 0.6.0
+#   tests/slow/system/package_upgrade.sh [RELEASE [COMMIT]]     default: bookworm, and 0.7.0
 #
 # Needs systemd-nspawn. SHOW_PACKAGES and OLD_PACKAGES name folders that keep the packages of the
 # two releases for the next run. Takes about ten minutes. upgrade.sh covers clusters.
@@ -12,7 +12,7 @@ title="upgrade of the packages"
 . "$(dirname "$0")/systems.sh"
 
 command -v systemd-nspawn >/dev/null || fail "systemd-nspawn is missing (package systemd-container)"
-release=${1:-bookworm} old_commit=${2:-0fbc8536}
+release=${1:-bookworm} old_commit=${2:-c50bfe9c}
 new_packages=${SHOW_PACKAGES:-$SHOW_INSIDE/new} old_packages=${OLD_PACKAGES:-$SHOW_INSIDE/old}
 
 # build_packages SOURCES FOLDER: builds the sources in that folder of $system, unless FOLDER exists.

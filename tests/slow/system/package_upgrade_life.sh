@@ -11,9 +11,9 @@ version_in() {
     dpkg-deb --field "$1"/varved_*.deb Version | cut -d- -f1
 }
 
-# install_from FOLDER: as in "Upgrade" of operate.md.
+# install_from FOLDER: as in "Upgrade" of operate.md. Between releases, both have the same version.
 install_from() {
-    apt-get -qq install -y --allow-downgrades -o Dpkg::Options::=--force-confold \
+    apt-get -qq install -y --reinstall --allow-downgrades -o Dpkg::Options::=--force-confold \
         "$1"/varve_*.deb "$1"/varved_*.deb
 }
 
@@ -51,27 +51,18 @@ wait_for_backup() {
     wait_until bucket_reaches "$(varve stats | awk '$1 == "store.revision" { print $2 }')"
 }
 
+# expect_to_serve FOLDER: the running server is the one from those packages.
+expect_to_serve() {
+    wait_until varve health
+    dpkg-deb --fsys-tarfile "$1"/varved_*.deb | tar -xO ./usr/bin/varved |
+        cmp - "/proc/$(systemctl show --value -p MainPID varved)/exe"
+}
+
 # expect_all_to_work FOLDER: that release serves, acknowledges writes, and gets them backed up.
 expect_all_to_work() {
-    wait_until varve health
-    request "$app_token" /version | grep -F "\"version\":\"$(version_in "$1")\""
+    expect_to_serve "$1"
     wait_until has_acknowledged $(($(wc -l </acknowledged) + WRITES_PER_STEP))
     wait_for_backup
-}
-
-# The packages leave a running backup alone, so it gets the installed program only at a restart.
-# switch_to FOLDER checks the backup before and after that.
-switch_to() {
-    install_from "$1"
-    expect_all_to_work "$1"
-    systemctl restart varve-backup
-    expect_all_to_work "$1"
-}
-
-# set_backup_options OPTIONS
-set_backup_options() {
-    sed -i '/^BACKUP_OPTIONS=/d' /etc/varve/backup.env
-    echo "BACKUP_OPTIONS=\"$1\"" >>/etc/varve/backup.env
 }
 
 # keys_and_values [OPTION...]: exports them without their revisions, which a restore does not keep.
@@ -101,23 +92,18 @@ write_until_stopped &
 writer=$!
 expect_all_to_work /old
 
-# There and back, and there again with the options that the old guide suggests.
-switch_to /new
-switch_to /old
-set_backup_options '--every 24h --keep 14d'
-switch_to /new
+# The packages leave a running backup alone, so it gets the new program only at a restart.
+varve backup create before-upgrade
+install_from /new
+expect_all_to_work /new
+systemctl restart varve-backup
+expect_all_to_work /new
 
-# The old release takes over what the new one has done to the tokens.
 guest_token=$(varve token create guest --scopes read --ttl 30d)
 revoked_token=$(varve token create former --scopes read)
 varve token revoke former
-switch_to /old
-request "$guest_token" /kv/range?limit=1
-if request "$revoked_token" /kv/range?limit=1; then
-    exit 1
-fi
 
-# The store has each acknowledged key, and each release restores the same from the bucket.
+# The store has each acknowledged key, and the bucket restores the same.
 touch /stop
 wait $writer
 sort -o /acknowledged /acknowledged
@@ -126,10 +112,23 @@ varve ls n/ | sort | comm -23 /acknowledged - >/lost
 wait_for_backup
 keys_and_values >/stored
 [ -s /stored ]
-for release in old new; do
-    install_from /$release
-    varve-tool restore $bucket /var/tmp/$release
-    keys_and_values --url /var/tmp/$release | cmp /stored -
-done
+varve-tool restore $bucket /var/tmp/restored
+keys_and_values --url /var/tmp/restored | cmp /stored -
+
+# The store has a newer format now, so the way back is that of "Go back to 0.7.0" in
+# compatibility.md. The old release takes over what the new one has done to the tokens.
+varve export >/exported
+systemctl stop varve-backup varved
+install_from /old
+varve-tool restore /var/lib/varve-backups/before-upgrade /var/lib/private/varve --replace
+systemctl start varved
+expect_to_serve /old
+varve del --all --yes
+varve import /exported
+keys_and_values | cmp /stored -
+request "$guest_token" /kv/range?limit=1
+if request "$revoked_token" /kv/range?limit=1; then
+    exit 1
+fi
 echo "note: $(wc -l </acknowledged) acknowledged writes survived" \
     "$(version_in /old) to $(version_in /new) and back"
