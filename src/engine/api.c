@@ -16,6 +16,7 @@
 #include "engine/core/core.h"
 #include "engine/core/fixed_time.h"
 #include "engine/core/server_hooks.h"
+#include "engine/db.h"
 #include "engine/db_impl.h"
 #include "engine/replica/api.h"
 #include "engine/write/batch.h"
@@ -417,11 +418,7 @@ enum varve_status varve_replica_raise_format(struct varve_db *db, unsigned forma
     if (!format_version_is_known(format))
         return status_raise(VARVE_UNSUPPORTED);
     replica_allow_format(&db->replica, format);
-
-    /* Raise the format, but never lower it. */
-    uint32_t before = atomic_load(&db->core.format);
-    while (before < format && !atomic_compare_exchange_weak(&db->core.format, &before, format))
-        continue;
+    db_raise_format(db, format);
     return VARVE_OK;
 }
 

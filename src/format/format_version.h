@@ -20,6 +20,13 @@
 uint32_t format_version_newest(void);
 bool format_version_is_known(uint32_t version);
 
+/* Returns the format in which to continue a store of format `version`, or of an unknown one if
+ * `version` is 0. */
+static inline uint32_t format_version_to_write(uint32_t version)
+{
+    return version > FORMAT_VERSION_OLDEST ? version : FORMAT_VERSION_OLDEST;
+}
+
 /* Returns VARVE_UNSUPPORTED unless this build reads `version`, which was found in the file `path`
  * at `offset`. `ret_error` (may be NULL) then says what the user can do. */
 MUST_CHECK enum varve_status format_version_check(uint32_t version, const char *path,

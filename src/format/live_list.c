@@ -3,6 +3,7 @@
 
 #include "base/coding.h"
 #include "base/crc32c.h"
+#include "format/old_formats.h"
 #include "format/range_tombstone.h"
 
 #define MAGIC "varvelv2"
@@ -53,9 +54,13 @@ enum varve_status live_list_decode(struct varve_slice bytes, struct live_list *r
         .first_live_segment = fixed64_decode(bytes.data + FIRST_LIVE_SEGMENT),
         .last_sequence = fixed64_decode(bytes.data + LAST_SEQUENCE),
     };
-    if (memcmp(bytes.data, MAGIC, MAGIC_BYTES) != 0 ||
-        crc32c_unmask(fixed32_decode(bytes.data + size)) != crc32c_extend(0, bytes.data, size) ||
-        !body_take(varve_slice_of(bytes.data + HEADER_END, size - HEADER_END), &list))
+    if (crc32c_unmask(fixed32_decode(bytes.data + size)) != crc32c_extend(0, bytes.data, size))
+        return status_raise(VARVE_CORRUPT);
+
+    const struct varve_slice body = varve_slice_of(bytes.data + HEADER_END, size - HEADER_END);
+    if (memcmp(bytes.data, OLD_LIVE_MAGIC, MAGIC_BYTES) == 0 && body.size % sizeof(uint64_t) == 0)
+        list.tables = body;
+    else if (memcmp(bytes.data, MAGIC, MAGIC_BYTES) != 0 || !body_take(body, &list))
         return status_raise(VARVE_CORRUPT);
     *ret_list = list;
     return VARVE_OK;

@@ -47,6 +47,14 @@ static bool tag_is_repeatable(uint64_t tag)
            tag == TAG_RANGE_RETIRED || tag == TAG_KEPT;
 }
 
+bool manifest_table_covers(const struct manifest_table *table, struct varve_slice key)
+{
+    const uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
+    return sequence >= table->sequence_min && sequence <= table->sequence_max &&
+           entry_key_compare(key, buf_slice(&table->smallest)) >= 0 &&
+           entry_key_compare(key, buf_slice(&table->largest)) <= 0;
+}
+
 void manifest_table_deinit(struct manifest_table *table)
 {
     if (table == NULL)

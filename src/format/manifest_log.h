@@ -23,6 +23,7 @@
 struct manifest_writer {
     struct env_file *file;
     uint64_t manifest_id;
+    uint32_t format;
     uint64_t offset;
     uint64_t record_number; /* of the next record */
     bool failed;            /* a write or sync failed: never append again */

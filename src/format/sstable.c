@@ -10,6 +10,7 @@
 #include "base/crc32c.h"
 #include "format/compress.h"
 #include "format/format_version.h"
+#include "format/old_formats.h"
 
 #define VALUE_PREFIX_MARK "vblk"
 #define VALUE_PREFIX_MARK_BYTES 4u
@@ -244,7 +245,8 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
         crc32c_unmask(fixed32_decode(bytes + FOOTER_CRC)) != crc32c_extend(0, bytes, FOOTER_CRC))
         return status_raise(VARVE_CORRUPT);
     ret_footer->version = fixed32_decode(bytes + FOOTER_VERSION);
-    if (!format_version_is_known(ret_footer->version))
+    const bool is_old = format_is_old(ret_footer->version);
+    if (!is_old && !format_version_is_known(ret_footer->version))
         return status_raise(VARVE_UNSUPPORTED);
 
     struct sstable_footer footer = {
@@ -252,7 +254,7 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
         .index = footer_handle_decode(bytes + FOOTER_INDEX),
         .properties = footer_handle_decode(bytes + FOOTER_PROPERTIES),
         .identity = {.file_id = fixed64_decode(bytes + FOOTER_FILE_ID),
-                     .salt = fixed64_decode(bytes + FOOTER_SALT)},
+                     .salt = is_old ? OLD_TABLE_SALT : fixed64_decode(bytes + FOOTER_SALT)},
         .version = ret_footer->version,
     };
 

@@ -13,6 +13,7 @@
 #include "base/minmax.h"
 #include "format/block.h"
 #include "format/compress.h"
+#include "format/old_formats.h"
 #include "os/memory/pages.h"
 
 /* The largest offset at which an entry can begin in a block, for any setting of the block_bytes
@@ -39,11 +40,17 @@ void sstable_search_deinit(struct sstable_search *search)
     buffer_free(search->unpacked);
     buffer_free(search->unpacked_value);
     buf_deinit(&search->last_key);
+    buf_deinit(&search->translated);
+}
+
+static bool is_old(const struct sstable_search *search)
+{
+    return search->identity.salt == OLD_TABLE_SALT;
 }
 
 static bool key_follows(struct varve_slice key, const struct buf *last)
 {
-    return entry_key_is_valid(key) &&
+    return key.size > ENTRY_TAG_BYTES &&
            (last->size == 0 || entry_key_compare(buf_slice(last), key) < 0);
 }
 
@@ -102,7 +109,8 @@ static enum varve_status entries_walk(struct sstable_search *search, struct bloc
     for (block_iterator_seek_first(it); it->base.valid; block_iterator_next(it)) {
         const struct buf *previous_key = last->size > 0 ? last : &search->last_key;
         struct put put;
-        if (!key_follows(it->base.key, previous_key) || !entry_is_data(&it->base, &put))
+        if (!entry_key_is_valid(it->base.key) || !key_follows(it->base.key, previous_key) ||
+            !entry_is_data(&it->base, &put))
             return VARVE_CORRUPT;
         if (put_has_value_block(&put))
             search->values_offset = min_u64(search->values_offset,
@@ -134,6 +142,20 @@ static struct varve_slice file_from(const struct sstable_search *search, size_t 
     return varve_slice_of(search->file.data + offset, search->file.size - offset);
 }
 
+/* Replaces search->block, which belongs to an old table, with its translation. Returns VARVE_CORRUPT
+ * unless it is a data block. */
+static enum varve_status block_translate(struct sstable_search *search)
+{
+    /* Once a data block has been found, the order of keys rules out the index. */
+    const bool follows_only_damage = search->offset > 0 && search->last_key.size == 0;
+    if (follows_only_damage && old_block_may_be_index(search->block))
+        return VARVE_CORRUPT;
+    RETURN_UNLESS_OK(
+        old_block_translate(search->block, search->old_modified_at_ms, &search->translated));
+    search->block = buf_slice(&search->translated);
+    return VARVE_OK;
+}
+
 /* Tries to read a data block with compression `kind` at search->offset, and makes it the result of
  * the search. VARVE_CORRUPT if there is none. */
 static enum varve_status data_block_try(struct sstable_search *search, enum compression kind)
@@ -157,6 +179,8 @@ static enum varve_status data_block_try(struct sstable_search *search, enum comp
         search->block.data = search->unpacked;
         RETURN_UNLESS_OK(status);
     }
+    if (is_old(search))
+        RETURN_UNLESS_OK(block_translate(search));
     RETURN_UNLESS_OK(entries_check(search));
     search->end_offset = search->offset + size + SSTABLE_BLOCK_TRAILER_BYTES;
     return VARVE_OK;
@@ -199,8 +223,8 @@ static enum varve_status data_block_try_all(struct sstable_search *search)
 enum varve_status sstable_search_next(struct sstable_search *search)
 {
     /* Continue after the previous data block, or at first after the table's header. */
-    const size_t from =
-        max_u64(search->end_offset, min_u64(SSTABLE_HEADER_BYTES, search->file.size));
+    const size_t header_bytes = is_old(search) ? 0 : SSTABLE_HEADER_BYTES;
+    const size_t from = max_u64(search->end_offset, min_u64(header_bytes, search->file.size));
     search->gap_offset = search->offset = from;
 
     while (search->offset < search->file.size) {

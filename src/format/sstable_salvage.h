@@ -14,8 +14,9 @@ bool sstable_search_identify(struct varve_slice file, struct sstable_identity *r
 
 struct sstable_search {
     struct sstable_identity identity;
-    struct varve_slice file; /* borrowed: the table's bytes, starting at offset 0 */
-    /* The caller sets the two fields above and zeroes those below. The results in them are valid
+    struct varve_slice file;     /* borrowed: the table's bytes, starting at offset 0 */
+    uint64_t old_modified_at_ms; /* the time of change for the puts of an old table; 0: none */
+    /* The caller sets the fields above and zeroes those below. The results in them are valid
      * until the next call of sstable_search_next. */
     size_t offset;            /* offset of the block found; after VARVE_END, the file size */
     struct varve_slice block; /* uncompressed; entries are valid and sort after earlier blocks */
@@ -26,13 +27,13 @@ struct sstable_search {
     size_t end_offset;    /* of the last data block */
     size_t values_offset; /* where its value blocks begin; `offset` if it has none */
     uint8_t *unpacked, *unpacked_value;
-    struct buf last_key;
+    struct buf last_key, translated;
 };
 void sstable_search_deinit(struct sstable_search *search);
 
 /* Finds the next intact data block, and sets the gap to the damaged bytes before it. Returns
  * VARVE_END if there is none; the gap then covers the rest of the file, unless no data block is
- * missing there. VARVE_NO_MEMORY. */
+ * missing there. A block of an old format is translated to the current one. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_search_next(struct sstable_search *search);
 
 /* Sets put->value for an entry of the block found, if that value is in a block of its own. The

@@ -20,6 +20,7 @@
 #include "format/block.h"
 #include "format/bloom.h"
 #include "format/format_version.h"
+#include "format/old_formats.h"
 #include "format/sstable_partition_map.h"
 #include "os/memory/heap.h"
 
@@ -78,6 +79,8 @@ static enum varve_status header_store(struct sstable_writer *writer, struct env 
 {
     uint64_t *salt = &writer->properties.salt;
     RETURN_UNLESS_OK(env_random(env, salt, sizeof *salt));
+    if (*salt == OLD_TABLE_SALT) /* reserved */
+        (*salt)++;
 
     uint8_t header[SSTABLE_HEADER_BYTES];
     sstable_header_encode(header, identity_of(writer), format_of(writer));

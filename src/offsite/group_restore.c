@@ -261,6 +261,7 @@ enum varve_status group_copy_keys(const struct restore_request *request, const c
 {
     struct varve_db *from = NULL;
     RETURN_UNLESS_OK(db_open(from_path, NULL, request->env, /* stepped */ false, &from, ret_error));
+    db_raise_format(to, db_format(from));
 
     const struct varve_iterator_options options = {.start = request->start, .end = request->end};
     struct varve_iterator *iterator = NULL;

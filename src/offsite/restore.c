@@ -17,9 +17,11 @@
 #include "base/minmax.h"
 #include "engine/backup/partial_restore.h"
 #include "engine/backup/staged_dir.h"
+#include "engine/core/options.h"
 #include "engine/db.h"
 #include "engine/repair/repair.h"
 #include "engine/replica/api.h"
+#include "format/format_version.h"
 #include "offsite/recovery_target.h"
 #include "offsite/storage/prefetch.h"
 #include "offsite/timeline.h"
@@ -74,6 +76,7 @@ static enum varve_status store_open(const char *path, uint64_t above, bool creat
     varve_options_init(&options);
     options.create_if_missing = creates;
     options.revisions_above = above;
+    options_set_format(&options, FORMAT_VERSION_OLDEST); /* group_copy_keys may raise it */
     options.sync_writes = false;
     options.max_value_bytes = VARVE_VALUE_BYTES_MAX;
     options.max_batch_bytes = VARVE_VALUE_BYTES_MAX + 2 * RESTORE_BATCH_BYTES;

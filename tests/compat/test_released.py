@@ -169,6 +169,10 @@ class Released:
         self.assertEqual(node.state(), "ready", node.log_tail())
         node.stop()
 
+
+class ReleasedWithSecrets(Released):
+    """From 0.2.0 on, a bucket can be encrypted, and a server manages tokens."""
+
     def test_an_encrypted_bucket_of_the_release_can_be_restored(self):
         content = content_of(self.restore("encrypted", *key_options(self.dir)))
 
@@ -188,7 +192,7 @@ class Released:
         self.assertEqual(daemon.request("PUT", "/raw/other", b"", bearer_token("app")).status, 403)
 
 
-class ReleasedWithShards(Released):
+class ReleasedWithShards(ReleasedWithSecrets):
     """From 0.6.0 on, one bucket can have several groups. Their export is "sharded"."""
 
     def test_a_bucket_of_two_groups_is_restored_across_a_move_of_slots(self):
@@ -198,5 +202,7 @@ class ReleasedWithShards(Released):
 # A class of tests for each release, such as release_0_4_0.
 for release in sorted(DATA.glob("release-*")):
     class_name = release.name.replace("-", "_").replace(".", "_")
-    tests = ReleasedWithShards if (release / "sharded").exists() else Released
+    tests = Released
+    if (release / "tokens").exists():
+        tests = ReleasedWithShards if (release / "sharded").exists() else ReleasedWithSecrets
     globals()[class_name] = type(class_name, (tests, unittest.TestCase), {"folder": release})

@@ -8,6 +8,7 @@
 #include "base/crc32c.h"
 #include "format/block.h"
 #include "format/manifest_log.h"
+#include "format/old_formats.h"
 #include "format/sstable.h"
 #include "format/wal.h"
 
@@ -23,16 +24,18 @@ void fix_segment_checksums(struct buf *segment)
         return;
     fixed32_encode(at + WAL_HEADER_CRC, crc32c_mask(crc32c_extend(0, at, WAL_HEADER_CRC)));
     const uint32_t salted = crc32c_extend(0, at + WAL_HEADER_SALT, sizeof(uint64_t));
+    const bool is_old = format_is_old(fixed32_decode(at + WAL_HEADER_VERSION));
+    const size_t shift = is_old ? OLD_FRAME_MISSING_BYTES : 0;
+    const size_t header_crc = WAL_FRAME_HEADER_CRC - shift;
     size_t offset = WAL_HEADER_BLOCK_BYTES;
     while (segment->size - offset >= WAL_FRAME_HEADER_BYTES) {
         at = segment->data + offset;
-        uint64_t bytes = wal_frame_bytes(fixed32_decode(at + WAL_FRAME_PAYLOAD_BYTES));
+        uint64_t bytes = wal_frame_bytes(fixed32_decode(at + WAL_FRAME_PAYLOAD_BYTES)) - shift;
         if (bytes > segment->size - offset)
             return;
-        uint32_t crc =
-            crc32c_extend(salted, at + sizeof(uint32_t), WAL_FRAME_HEADER_CRC - sizeof(uint32_t));
-        fixed32_encode(at + WAL_FRAME_HEADER_CRC, crc32c_mask(crc));
-        crc = crc32c_extend(crc, at + WAL_FRAME_HEADER_CRC, (size_t)bytes - WAL_FRAME_HEADER_CRC);
+        uint32_t crc = crc32c_extend(salted, at + sizeof(uint32_t), header_crc - sizeof(uint32_t));
+        fixed32_encode(at + header_crc, crc32c_mask(crc));
+        crc = crc32c_extend(crc, at + header_crc, (size_t)bytes - header_crc);
         fixed32_encode(at + WAL_FRAME_CRC, crc32c_mask(crc));
         offset += (size_t)bytes;
     }

@@ -24,6 +24,7 @@ fuzz_targets = {
   'live': 200000,
   'manifest': 5000,
   'move_page': 200000,
+  'old_formats': 3000,
   'records': 10000,
   'scanner': 20000,
   'settings': 5000,
@@ -38,7 +39,7 @@ foreach name, mutations : fuzz_targets
     executable('fuzz_' + name, 'fuzz_' + name + '.c',
       link_with: fuzz_lib, include_directories: fuzz_inc,
       link_args: get_option('fuzzer') ? '-fsanitize=fuzzer' : [],
-      dependencies: fuzz_deps + (name in ['store', 'entry'] ? [rig_dep] : [])),
+      dependencies: fuzz_deps + (name in ['store', 'entry', 'old_formats'] ? [golden_dep] : [])),
     args: fs.exists('corpus' / name) ? files('corpus' / name) : [],
     suite: 'fuzz', env: test_env + {'VARVE_MUTATIONS': mutations.to_string()})
 endforeach

@@ -195,15 +195,16 @@ static enum varve_status tables_link_or_copy(const struct checkpoint_source *sou
     return VARVE_OK;
 }
 
-static enum varve_status manifest_write(const char *dir, const struct checkpoint *checkpoint)
+static enum varve_status manifest_write(const char *dir, const struct checkpoint *checkpoint,
+                                        uint32_t format)
 {
     struct manifest_edit edit = {0};
     struct manifest_writer writer = {0};
     enum varve_status status =
         manifest_state_to_edit(&checkpoint->state, checkpoint->manifest_id + 1, &edit);
     if (status == VARVE_OK)
-        status = manifest_create(checkpoint->env, dir, checkpoint->manifest_id, checkpoint->format,
-                                 &edit, &writer);
+        status =
+            manifest_create(checkpoint->env, dir, checkpoint->manifest_id, format, &edit, &writer);
     manifest_writer_close(&writer);
     manifest_edit_deinit(&edit);
     return status;
@@ -214,8 +215,7 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
                                   struct varve_error *ret_error)
 {
     const char *dir = staged->partial, *what = "testing hard links";
-    *checkpoint = (struct checkpoint){.format = atomic_load(&source->core->format),
-                                      .env = staged->env,
+    *checkpoint = (struct checkpoint){.env = staged->env,
                                       .links_only = checkpoint->links_only,
                                       .salvage = checkpoint->salvage,
                                       .is_replica = checkpoint->is_replica};
@@ -238,7 +238,8 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
     }
     if (status == VARVE_OK) {
         what = "writing the manifest";
-        status = manifest_write(dir, checkpoint);
+        /* Read the format only now, so that no captured file can have a newer one. */
+        status = manifest_write(dir, checkpoint, atomic_load(&source->core->format));
     }
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, dir, "%s failed: %s", what, status_reason(status));

@@ -34,7 +34,6 @@ struct file_watch checkpoint_watch(struct core *core);
 struct checkpoint {
     struct manifest_state state; /* all its segments are sealed */
     uint64_t manifest_id;
-    uint32_t format; /* of its manifest: that which the store writes */
     bool must_copy;  /* hard links failed, so files are copied */
     bool links_only; /* fail instead of copying */
     bool salvage;    /* unreadable quarantined tables may be left out */

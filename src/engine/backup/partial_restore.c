@@ -35,6 +35,7 @@ static enum varve_status state_read(struct env *env, const char *path, uint64_t 
         status = manifest_replay_end(&replay, ret_error);
     if (status == VARVE_OK)
         status = manifest_state_to_edit(&state, replay.next_file_id, edit);
+    edit->format = state.format;
     manifest_replay_deinit(&replay);
     manifest_state_deinit(&state);
     return status;
@@ -85,7 +86,8 @@ enum varve_status partial_restore_prepare(struct env *env, const char *dir,
     if (status == VARVE_OK)
         status = env_remove(env, path);
     if (status == VARVE_OK)
-        status = manifest_create(env, dir, id, format_version_newest(), &edit, &writer);
+        status =
+            manifest_create(env, dir, id, format_version_to_write(edit.format), &edit, &writer);
     manifest_writer_close(&writer);
     manifest_edit_deinit(&edit);
     if (status == VARVE_OK)

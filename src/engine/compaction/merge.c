@@ -12,7 +12,6 @@
 #include "engine/table/table_open.h"
 #include "format/bloom.h"
 #include "format/range_tombstone.h"
-#include "format/sstable_writer.h"
 
 /* `cancelled` is polled after this many entries or bytes, whichever comes first. */
 #define MERGE_CANCEL_EVERY THRESHOLD(4096u, 4)
@@ -49,13 +48,31 @@ static size_t filter_bits(const struct varve_options *options, bool last_level)
     return min_u64(bits + FILTER_BITS_MORE, BLOOM_BITS_PER_KEY_MAX);
 }
 
+struct sstable_writer_options compaction_merge_writer_options(struct core *core, uint64_t file_id,
+                                                              uint32_t level, uint64_t time_min_ms,
+                                                              uint64_t time_max_ms)
+{
+    const bool last_level = level + 1 >= core->options.max_levels;
+    return (struct sstable_writer_options){
+        .file_id = file_id,
+        .format = atomic_load(&core->format),
+        .block_bytes = core->options.block_bytes,
+        .restart_interval = core->options.block_restart_interval,
+        .bloom_bits_per_key = filter_bits(&core->options, last_level),
+        .compression = options_compression(last_level ? core->options.compression_bottom
+                                                      : core->options.compression),
+        .time_min_ms = time_min_ms,
+        .time_max_ms = time_max_ms,
+        .memory = memory_budget_meter(&core->memory, MEMORY_WRITERS),
+    };
+}
+
 /* Opens the next output table. If the merge only measures (there is no edit), the writer counts
  * bytes and creates no file. */
 static enum varve_status output_begin(struct merge_output *output)
 {
     char path[FILENAME_BYTES_MAX];
     struct core *core = output->job->core;
-    bool last_level = output->job->level + 1 >= core->options.max_levels;
     struct version_set *versions = output->job->versions;
     enum varve_status status = VARVE_OK;
 
@@ -66,19 +83,10 @@ static enum varve_status output_begin(struct merge_output *output)
         output->file_id = atomic_load(&versions->manifest.next_file_id);
 
     output->superseded_count = output->superseded_min = output->superseded_max = 0;
-    output->compression = options_compression(last_level ? core->options.compression_bottom
-                                                         : core->options.compression);
-    const struct sstable_writer_options options = {
-        .file_id = output->file_id,
-        .format = atomic_load(&core->format),
-        .block_bytes = core->options.block_bytes,
-        .restart_interval = core->options.block_restart_interval,
-        .bloom_bits_per_key = filter_bits(&core->options, last_level),
-        .compression = output->compression,
-        .time_min_ms = output->job->time_min_ms,
-        .time_max_ms = output->job->time_max_ms,
-        .memory = memory_budget_meter(&core->memory, MEMORY_WRITERS),
-    };
+    const struct sstable_writer_options options =
+        compaction_merge_writer_options(core, output->file_id, output->job->level,
+                                        output->job->time_min_ms, output->job->time_max_ms);
+    output->compression = options.compression;
 
     if (output->edit == NULL)
         return sstable_writer_new(core->env, /* path */ NULL, &options, &output->writer);

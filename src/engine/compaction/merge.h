@@ -12,6 +12,7 @@
 #include "engine/range_del/tombstone_list.h"
 #include "format/entry.h"
 #include "format/manifest_edit.h"
+#include "format/sstable_writer.h"
 
 struct core;
 struct version_set;
@@ -52,6 +53,12 @@ static inline bool compaction_merge_shares_boundary(struct varve_slice boundary,
 {
     return (hash_slice(boundary) & boundary_mask) == 0;
 }
+
+/* Returns the options for writing table `file_id` into `level`. The times are those of the oldest
+ * and the newest flush that its entries came from. */
+struct sstable_writer_options compaction_merge_writer_options(struct core *core, uint64_t file_id,
+                                                              uint32_t level, uint64_t time_min_ms,
+                                                              uint64_t time_max_ms);
 
 /* Writes the output tables and adds them to `edit`. Files and names are durable on return. All
  * entries of a key are in one table. On failure all outputs are removed, and `edit` must not be

@@ -6,7 +6,6 @@
 
 #include "base/minmax.h"
 #include "engine/core/options.h"
-#include "format/format_version.h"
 
 #define DISK_SPACE_BYTES ((uint64_t)64 << 20) /* see core_disk_has_space */
 #define PLENTY_BYTES ((uint64_t)1 << 60)      /* assumed if the free space is unknown */
@@ -52,10 +51,6 @@ enum varve_status core_init(struct core *core, const char *path,
 
     /* The load before the open is unknown, so the store begins as one that was just busy. */
     core->gauges.last_busy_us = env_mono_us(core->env);
-    /* A replica's peers may run an older release. So it writes the oldest format, until
-     * varve_replica_raise_format is called. */
-    core->format =
-        options_allows_replica(options) ? FORMAT_VERSION_OLDEST : format_version_newest();
 
     store_clock_init(&core->clock, env, &core->log);
     mutex_init(&core->state_mu.lock);

@@ -361,11 +361,13 @@ enum varve_status manifest_log_locked(struct manifest *manifest, const struct ma
     assert(mutex_is_held(&manifest->mu.lock));
 
     /* Start a new file if an append to this one has failed, or if it is long. It may always grow to
-     * twice its initial size, so that a large state is not rewritten for every edit. */
+     * twice its initial size, so that a large state is not rewritten for every edit. Also start one
+     * after the format was raised, because the manifest's format is the store's. */
     uint64_t bytes_max = 2 * manifest->mu.begun_bytes;
     bytes_max = max_u64(bytes_max, min_u64(MANIFEST_FILE_BYTES_MIN, manifest->mu.max_file_bytes));
     *ret_begun = false;
-    if (manifest->mu.broken || manifest->mu.writer.offset > bytes_max)
+    if (manifest->mu.broken || manifest->mu.writer.offset > bytes_max ||
+        manifest->mu.writer.format < atomic_load(manifest->format))
         RETURN_UNLESS_OK(manifest_rotate_locked(manifest));
 
     *ret_begun = true;

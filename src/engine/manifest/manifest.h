@@ -15,6 +15,7 @@
 
 /* The result of all edits of a manifest. */
 struct manifest_state {
+    uint32_t format; /* of the file that the state was read from, or 0 if unknown */
     struct version *version;
     uint64_t next_run_id;
     uint64_t last_sequence;               /* from the last edit that set it */

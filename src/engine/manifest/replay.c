@@ -42,6 +42,7 @@ static enum varve_status step_add(struct manifest_replay *replay, struct replay_
 enum varve_status manifest_replay_edit(void *context, const struct manifest_edit *edit)
 {
     struct manifest_replay *replay = context;
+    replay->state->format = edit->format;
     if (edit->has_next_file_id)
         replay->next_file_id = edit->next_file_id;
     if (edit->has_born)

@@ -21,6 +21,10 @@ struct store_files {
     struct store_scan scan;
 };
 
+/* Returns the format version in the header of a manifest, segment, or table, without verifying the
+ * header's checksum. Returns 0 if it cannot be read, or if this build doesn't write that format. */
+uint32_t store_file_format(const struct store_files *files, enum file_kind kind, uint64_t id);
+
 /* Reads the manifest id from CURRENT. Returns VARVE_NOT_FOUND, without setting `ret_error`, if the
  * directory has no store or only the leftovers of an interrupted creation. VARVE_INVALID: it
  * has the leftovers of a snapshot transfer. */

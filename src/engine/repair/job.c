@@ -41,6 +41,7 @@ static enum varve_status table_begin(struct repair_job *job)
     varve_options_init(&defaults);
     const struct sstable_writer_options options = {
         .file_id = job->next_file_id++,
+        .format = job->format,
         .block_bytes = defaults.block_bytes,
         .restart_interval = defaults.block_restart_interval,
         .bloom_bits_per_key = defaults.bloom_bits_per_key,

@@ -3,6 +3,7 @@
 #include "engine/repair/job.h"
 
 #include "engine/table/table_open.h"
+#include "format/old_formats.h"
 #include "format/sstable_salvage.h"
 
 struct salvage {
@@ -64,11 +65,7 @@ static enum varve_status doubt_report(struct repair_job *job, struct manifest_ta
  * entry outside them would break the order of the table's run. */
 static bool entry_belongs(const struct manifest_table *meta, struct varve_slice key)
 {
-    uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
-    return meta->largest.size == 0 ||
-           (sequence >= meta->sequence_min && sequence <= meta->sequence_max &&
-            entry_key_compare(key, buf_slice(&meta->smallest)) >= 0 &&
-            entry_key_compare(key, buf_slice(&meta->largest)) <= 0);
+    return meta->largest.size == 0 || manifest_table_covers(meta, key);
 }
 
 /* Reports an entry whose value block is damaged, and writes a tombstone in its place, because an
@@ -203,7 +200,10 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
 
     /* Without the salt, a block cannot be told from a value that imitates one. The search then gets
      * no content, so the whole table is reported as lost. */
-    salvage->search = (struct sstable_search){.identity = identity};
+    salvage->search = (struct sstable_search){
+        .identity = identity,
+        .old_modified_at_ms = salvage->is_listed ? old_table_modified_at_ms(&salvage->meta)
+                                                 : env_wall_ms(salvage->job->files.env)};
     if (salvage->is_listed || is_identified)
         salvage->search.file = buf_slice(&content);
 

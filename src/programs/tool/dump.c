@@ -15,6 +15,7 @@
 #include "format/batch_codec.h"
 #include "format/filename.h"
 #include "format/manifest_log.h"
+#include "format/old_formats.h"
 #include "format/range_tombstone.h"
 #include "format/sstable_reader.h"
 #include "format/sstable_salvage.h"
@@ -359,7 +360,8 @@ static enum varve_status search_and_dump_blocks(struct dump *dump, struct sstabl
 }
 
 /* Dumps a table whose index cannot be read, by searching the whole file for its data blocks. `why`
- * is the damage that hides the index. `footer` is zeroed if that could not be decoded either. */
+ * is the damage that hides the index, unless the table just has an old format. `footer` is zeroed
+ * if that could not be decoded either. */
 static enum varve_status dump_without_index(struct dump *dump, const struct sstable_footer *footer,
                                             const struct varve_error *why,
                                             struct varve_error *ret_error)
@@ -378,7 +380,8 @@ static enum varve_status dump_without_index(struct dump *dump, const struct ssta
         const bool has_footer = footer->identity.file_id != 0;
         if (has_footer)
             data.size = min_u64(data.size, footer->filter.offset); /* the end of the data blocks */
-        show_damage(dump, why->offset != STATUS_NO_OFFSET ? why->offset : data.size, why->text);
+        if (!format_is_old(footer->version))
+            show_damage(dump, why->offset != STATUS_NO_OFFSET ? why->offset : data.size, why->text);
         show_column_titles(dump);
         status = search_and_dump_blocks(dump, identity, buf_slice(&data));
     }
@@ -392,8 +395,12 @@ static enum varve_status open_table(struct dump *dump, const uint8_t *footer_byt
                                     uint64_t file_bytes, struct sstable_footer *ret_footer,
                                     struct varve_error *ret_error)
 {
+    struct sstable_footer footer = {0};
+    const enum varve_status status = sstable_footer_decode(footer_bytes, file_bytes, &footer);
+    if (status == VARVE_OK && format_is_old(footer.version)) /* it has no header to agree with */
+        *ret_footer = footer;
     RETURN_UNLESS_OK(sstable_ends_check(env_posix(), dump->path, ret_error));
-    const enum varve_status status = sstable_footer_decode(footer_bytes, file_bytes, ret_footer);
+    *ret_footer = footer;
     if (status != VARVE_OK)
         return error_set_at(ret_error, status, dump->path, file_bytes - SSTABLE_FOOTER_BYTES,
                             "cannot decode the footer of the table: %s", varve_status_text(status));

@@ -305,7 +305,7 @@ static int check_copy(const char *path, const char *scratch)
     struct key_scan forwards = {0}, back = {0};
     varve_options_init(&options);
     options.create_if_missing = false;
-    options_allow_replica(&options);         /* accept the store of a node too */
+    options_allow_old_replica(&options);     /* accept the store of a node too */
     options.level0_trigger = LEVEL0_TRIGGER; /* high, so that no compaction runs */
     options.level0_stop = 2 * LEVEL0_TRIGGER;
     enum varve_status status = varve_open(scratch, &options, &db, &error);
