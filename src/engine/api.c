@@ -16,7 +16,6 @@
 #include "engine/core/core.h"
 #include "engine/core/fixed_time.h"
 #include "engine/core/server_hooks.h"
-#include "engine/db.h"
 #include "engine/db_impl.h"
 #include "engine/replica/api.h"
 #include "engine/write/batch.h"
@@ -410,6 +409,27 @@ enum varve_status varve_replica_copy(struct varve_db *db, const char *path,
         return error_set_path(ret_error, status, path, "the store is not an open replica");
     const struct backup_kind kind = {.is_replica = true, .earlier_path = earlier_path};
     return backup_create(&db->copies, path, kind, NULL, ret_error);
+}
+
+uint32_t db_format(struct varve_db *db)
+{
+    return atomic_load(&db->core.format);
+}
+
+void db_raise_format(struct varve_db *db, uint32_t format)
+{
+    uint32_t before = db_format(db);
+    while (before < format && !atomic_compare_exchange_weak(&db->core.format, &before, format))
+        continue;
+    if (before >= format)
+        return;
+
+    /* Any edit begins a new manifest in the new format. */
+    struct manifest_edit edit = {0};
+    const enum varve_status status = version_set_install(&db->versions, &edit, NULL);
+    if (status != VARVE_OK)
+        log_write(&db->core.log, VARVE_LOG_WARNING, "%s: cannot record format %" PRIu32 " yet: %s",
+                  db->core.dir, format, status_reason(status));
 }
 
 enum varve_status varve_replica_raise_format(struct varve_db *db, unsigned format)

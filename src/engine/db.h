@@ -17,14 +17,6 @@ MUST_CHECK enum varve_status db_open(const char *path, const struct varve_option
                                      struct env *env, bool stepped, struct varve_db **ret_db,
                                      struct varve_error *ret_error);
 
-/* Returns the format version of the files that the store writes. */
-uint32_t db_format(struct varve_db *db);
-
-/* Raises the store's format permanently to `format`, which this build must know. A lower number
- * changes nothing. If the manifest cannot be rewritten now, as on a full disk, its next edit does
- * that. */
-void db_raise_format(struct varve_db *db, uint32_t format);
-
 /* Runs one background job of a stepped store; false when there is none. */
 bool db_step(struct varve_db *db);
 

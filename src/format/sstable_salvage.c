@@ -142,8 +142,8 @@ static struct varve_slice file_from(const struct sstable_search *search, size_t 
     return varve_slice_of(search->file.data + offset, search->file.size - offset);
 }
 
-/* Replaces search->block, which belongs to an old table, with its translation. Returns VARVE_CORRUPT
- * unless it is a data block. */
+/* Replaces search->block, which belongs to an old table, with its translation. Returns
+ * VARVE_CORRUPT unless it is a data block. */
 static enum varve_status block_translate(struct sstable_search *search)
 {
     /* Once a data block has been found, the order of keys rules out the index. */

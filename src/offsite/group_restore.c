@@ -11,6 +11,7 @@
 #include <varve/iterator.h>
 
 #include "base/minmax.h"
+#include "engine/core/server_hooks.h"
 #include "engine/db.h"
 #include "os/utc.h"
 

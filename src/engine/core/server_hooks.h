@@ -89,6 +89,16 @@ uint64_t varve_stall_ms(struct varve_db *db);
  * more than three eighths full, as far as snapshots allow. */
 size_t varve_range_tombstones_read(struct varve_db *db, uint64_t *ret_revisions, size_t capacity);
 
+/* The format */
+
+/* Returns the format version of the files that the store writes. */
+uint32_t db_format(struct varve_db *db);
+
+/* Raises the store's format permanently to `format`, which this build must know. A lower number
+ * changes nothing. If the manifest cannot be rewritten now, as on a full disk, its next edit does
+ * that. */
+void db_raise_format(struct varve_db *db, uint32_t format);
+
 /* Subscribers */
 
 struct varve_changes_hooks {

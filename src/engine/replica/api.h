@@ -58,8 +58,8 @@ uint64_t varve_replica_kept_bytes_max(struct varve_db *db);
  * room. Fails like varve_flush. */
 MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_db *db);
 
-/* Raises the store's format version permanently, like db_raise_format. A new replica starts with the
- * oldest version that this build writes, so that an older build can still open it and fetch its
+/* Raises the store's format version permanently, like db_raise_format. A new replica starts with
+ * the oldest version that this build writes, so that an older build can still open it and fetch its
  * checkpoints. Returns VARVE_UNSUPPORTED if this build does not know `format`. */
 MUST_CHECK enum varve_status varve_replica_raise_format(struct varve_db *db, unsigned format);
 
