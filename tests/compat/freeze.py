@@ -87,6 +87,7 @@ def write_all_kinds(daemon, prefix):
         status=412,
     )
     commit(daemon, {"op": "add", "key": tagged + "02", "by": -40})
+    commit(daemon, put(prefix + "04", b"marker"), {"op": "add", "key": tagged + "02", "by": 3})
 
     commit(daemon, {"op": "delete", "key": tagged + "03"})
     revision = commit(daemon, {"op": "delete_range", "start": tagged + "05", "end": tagged + "15"})

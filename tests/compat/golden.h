@@ -19,8 +19,8 @@ struct golden {
 /* Reads the file `name` of a golden store into the empty buffer `out`. */
 void golden_read_file(const struct golden *golden, const char *name, struct buf *out);
 
-/* Returns a simulated disk with a durable copy of the golden store in `dir`. Its wall clock is later
- * than that of any golden store, so expiries don't shift. */
+/* Returns a simulated disk with a durable copy of the golden store in `dir`. Its wall clock is
+ * later than that of any golden store, so expiries don't shift. */
 struct crash_env *golden_load(const struct golden *golden, const char *dir);
 
 /* Applies one batch of writes, as that format's golden stores have it, to the model, and also to

@@ -15,10 +15,10 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
-from test_released import DATA, export, read_packed, run_program
 
 from cluster import LONG_TIMEOUTS, Site
 from harness import Daemon, clean_env, varved_path
+from test_released import DATA, export, read_packed, run_program
 
 pytestmark = pytest.mark.quick
 

@@ -199,6 +199,20 @@ class ReleasedWithShards(ReleasedWithSecrets):
         self.assert_equals_export(self.restore("sharded"), "sharded", has_revisions=False)
 
 
+@pytest.mark.parametrize("group", ["east", "west"])
+def test_bucket_of_one_group_is_restored(tmp_path: pathlib.Path, group: str) -> None:
+    """Up to 0.5.0, each group of a sharded store had its own bucket, without a label. The programs
+    of 0.5.0 wrote these two after a rebalance."""
+    folder = DATA / "groups-0.5.0"
+    bucket = shutil.copytree(folder / group, tmp_path / "bucket")
+
+    run_program("varve-tool", "restore", bucket, tmp_path / "store", "--group", group)
+
+    restored = run_program("varve", "--url", tmp_path / "store", "export")
+    expected = read_packed(folder / "expected.json.gz")[group]
+    assert content_of(restored, has_revisions=False) == content_of(expected, has_revisions=False)
+
+
 # A class of tests for each release, such as release_0_4_0.
 for release in sorted(DATA.glob("release-*")):
     class_name = release.name.replace("-", "_").replace(".", "_")
