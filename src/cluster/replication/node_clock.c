@@ -82,12 +82,14 @@ uint64_t node_clock_estimate_without_store(const struct replicated_log_nodes *no
     /* Take the smallest offset of the nodes that have a store. A single node's offset could be as
      * wrong as its wall clock, and this estimate would then confirm that node's. */
     int64_t offset_ms = INT64_MAX, estimate_ms = 0;
+    size_t stores = 0;
     for (const struct replicated_log_node *node = nodes->at; node < nodes->at + nodes->count;
          node++) {
         if (node->listed.version > 0 && node->clock_offset_ms < offset_ms)
             offset_ms = node->clock_offset_ms;
+        stores += node->listed.version > 0;
     }
-    if (offset_ms == INT64_MAX || __builtin_add_overflow(wall_ms, offset_ms, &estimate_ms))
+    if (stores < 2 || __builtin_add_overflow(wall_ms, offset_ms, &estimate_ms))
         return 0;
     return estimate_ms > 0 ? (uint64_t)estimate_ms : 0;
 }

@@ -49,8 +49,8 @@ uint64_t node_clock_resume_ms(const struct node_clock *clock, struct varve_time_
                               bool is_alone, uint64_t now_ms);
 
 /* Estimates the cluster's time for a node without a store, from its wall clock `wall_ms` and the
- * clock offsets in its peers' records. Returns 0 if it cannot. Without this estimate, the node and
- * the one that it must fetch from would wait for each other. */
+ * clock offsets in its peers' records. Returns 0 if fewer than two of them have a store. Without
+ * this estimate, the node that it must fetch from would wait for NODE_CLOCK_ALONE_MS. */
 uint64_t node_clock_estimate_without_store(const struct replicated_log_nodes *nodes,
                                            uint64_t wall_ms);
 

@@ -167,6 +167,16 @@ TEST(a_node_without_a_store_takes_the_smallest_offset_of_those_with_one)
     ck_assert_uint_eq(node_clock_estimate_without_store(&nodes, wall_ms), wall_ms - 20);
 }
 
+/* The only node with a store may have measured its offset while its wall clock was an hour behind.
+ * Once that clock is right, both estimates would be an hour ahead, and keys would expire early. */
+TEST(node_without_store_does_not_trust_single_offset)
+{
+    static const struct replicated_log_nodes nodes = {
+        .count = 3, .at = {{.listed.version = 1, .clock_offset_ms = HOUR_MS}}};
+
+    ck_assert_uint_eq(node_clock_estimate_without_store(&nodes, /* wall_ms */ 1000000), 0);
+}
+
 static void setup(void)
 {
     node = (struct node_clock){0};
