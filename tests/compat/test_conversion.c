@@ -219,6 +219,26 @@ TEST_EACH(truncated_manifest_loses_no_data, store, stores)
     crash_env_free(original);
 }
 
+/* The closed store has flushed its last two rounds to this table. In the killed one, whose WAL
+ * loses those rounds here, the table is the only sign that the manifest is outdated. */
+TEST(unlisted_old_table_proves_manifest_outdated)
+{
+    struct crash_env *disk = golden_load(&(struct golden){"format-1/killed", 1}, RIG_STORE);
+    struct env *env = crash_env_env(disk);
+    struct buf table = {0}, segment = {0};
+    golden_read_file(&(struct golden){"format-1/closed", 1}, "000007.sst", &table);
+    must_ok(env_replace_file(env, RIG_STORE, RIG_STORE "/000007.sst", buf_slice(&table)));
+    must_ok(env_read_file(env, LIVE_SEGMENT, SIZE_MAX / 2, &segment));
+    memset(segment.data + WAL_HEADER_BLOCK_BYTES, 0, segment.size - WAL_HEADER_BLOCK_BYTES);
+    must_ok(env_replace_file(env, RIG_STORE, LIVE_SEGMENT, buf_slice(&segment)));
+
+    expect_rejected_as_corrupt(disk, NULL);
+
+    buf_deinit(&table);
+    buf_deinit(&segment);
+    crash_env_free(disk);
+}
+
 /* Repairs the store, and returns the number of losses. */
 static uint64_t repair(struct crash_env *disk)
 {

@@ -41,5 +41,7 @@ foreach name, mutations : fuzz_targets
       link_args: get_option('fuzzer') ? '-fsanitize=fuzzer' : [],
       dependencies: fuzz_deps + (name in ['store', 'entry', 'old_formats'] ? [golden_dep] : [])),
     args: fs.exists('corpus' / name) ? files('corpus' / name) : [],
-    suite: 'fuzz', env: test_env + {'VARVE_MUTATIONS': mutations.to_string()})
+    # Old formats have few other tests of their readers, so the default suite runs that target.
+    suite: name == 'old_formats' ? 'engine' : 'fuzz',
+    env: test_env + {'VARVE_MUTATIONS': mutations.to_string()})
 endforeach
