@@ -512,6 +512,23 @@ class Upgrade(MembersCase):
         put(node.start(), "restart")
         self.assertEqual(node.request("POST", "/admin/flush?wait=true").status, 200)
 
+    def test_new_cluster_keeps_format_of_its_store(self):
+        """`init --again` creates a cluster from a store too, such as a restored backup. That must
+        not take away the way back to the earlier release."""
+        older, newer = require_built("VARVED"), require_built("VARVED_NEXT")
+        (node,) = self.make_group(nodes=1).nodes
+        node.program = older
+        put_as_single_server(node, "before")
+        node.program = newer
+        node.start(wait=False).until(lambda: etcd_problem(node))
+
+        varve(node, "cluster", "init")
+        node.wait_ready()
+
+        newest = node.request("GET", "/version").json()["format_version"]
+        self.assertEqual(cluster_view(node)["format"], newest - 1)
+        self.assertIn("format %d" % newest, varve(node, "cluster", "raise-format"))
+
     def test_nodes_can_be_upgraded_and_downgraded_until_the_format_is_raised(self):
         """A newer release writes the old format until the operator raises it. A client writes
         during all these rolling restarts, and none of its writes may fail."""

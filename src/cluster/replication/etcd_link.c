@@ -10,6 +10,7 @@
 #include "base/minmax.h"
 #include "cluster/replication/thread_entry_points.h"
 #include "cluster/supervision/members.h"
+#include "engine/core/server_hooks.h"
 #include "format/format_version.h"
 #include "os/clock.h"
 
@@ -346,7 +347,8 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
 {
     struct cluster *cluster = link->cluster;
     Record__Origin own = RECORD__ORIGIN__INIT;
-    own.format = format_version_newest();
+    /* A cluster that is rebuilt from a store, such as a backup, must not raise the format. */
+    own.format = history != 0 ? db_format(atomic_load(&cluster->db)) : 0;
     own.cluster = (char *)cluster->options.name;
     own.history = history;
 

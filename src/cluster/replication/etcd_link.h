@@ -70,8 +70,9 @@ MUST_CHECK enum varve_status link_follow_nodes_format(struct link *link,
 
 /* Reads the origin, the record in etcd that creates a cluster, and returns its history (the id of
  * the first store) and its revision. Retries until a member responds. Unless `history` is 0, first
- * creates an origin with it if there is none. VARVE_NOT_FOUND: there is none. VARVE_CANCELLED: the
- * node stops, perhaps because the origin is another cluster's. */
+ * creates an origin if there is none, with that history and the format of the node's store.
+ * VARVE_NOT_FOUND: there is none. VARVE_CANCELLED: the node stops, perhaps because the origin is
+ * another cluster's. */
 MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
                                               uint64_t *ret_history, uint64_t *ret_revision);
 
