@@ -223,6 +223,10 @@ def format_of(release):
         return int(re.search(r"format (\d+)", run_varved("--version").stdout)[1])
 
 
+def revision_of(daemon):
+    return daemon.request("GET", "/stats").json()["store"]["revision"]
+
+
 def formats_in_use(nodes):
     return {node.request("GET", "/cluster").json()["format"] for node in nodes}
 
@@ -272,9 +276,9 @@ class UpgradeCase(BucketCase):
 
     def has_backed_up(self, node):
         """Whether the bucket reaches the present revision of a server, or of a node's group."""
-        stats = node.request("GET", "/stats").json()
+        revision = revision_of(node)
         return any(
-            span["last_revision"] >= stats["store"]["revision"]
+            span["last_revision"] >= revision
             for span in self.poll_spans()
             if "group" not in span or span["group"] == node.machine.group.name
         )
@@ -366,6 +370,7 @@ class SingleServer(UpgradeCase):
         written |= self.run_load("new")
         self.run_varve(self.daemon, "del", UNDONE_KEY)
         exported = self.run_varve(self.daemon, "export")
+        revision = revision_of(self.daemon)
         self.daemon.stop()
         files = {path: path.read_bytes() for path in data_dir.iterdir()}
 
@@ -375,8 +380,9 @@ class SingleServer(UpgradeCase):
             self.assertTrue({path: path.read_bytes() for path in data_dir.iterdir()} == files)
 
             self.bucket = self.daemon.backup_dir + "/before-upgrade"
-            self.run_tool("restore", data_dir, "--replace")
+            self.run_tool("restore", data_dir, "--replace", "--above", revision)
             self.daemon.start()
+            self.assertGreater(revision_of(self.daemon), revision)
             self.run_varve(self.daemon, "del", "--all", "--yes")
             self.run_varve(self.daemon, "import", given=exported)
 

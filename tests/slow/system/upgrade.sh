@@ -7,7 +7,7 @@
 #   tests/slow/system/upgrade.sh [COMMIT]
 #
 # Builds COMMIT, unless OLD_BUILD names a finished build of it. It must have an older format than
-# this build. The default is 0.7.0. Needs etcd and Node.js. Takes about ten minutes.
+# this build. The default is 0.7.0. Needs etcd and Node.js. Takes about eight minutes.
 title="upgrade"
 . "$(dirname "$0")/../../support/script.sh"
 
