@@ -76,10 +76,11 @@ soname_is() {
     objdump -p "$shared" | grep -q "SONAME *$1\$" && [ -e "$libdir/$1" ]
 }
 
-# Runs the guide's program twice: it creates the store `lake`, and then finds it there.
+# Runs the guide's program twice: it creates the store example.db, and then finds it.
 program_runs() {
     (
-        cd "$work" && rm -rf lake && "$1" >first && "$1" >second && [ -s first ] && [ -d lake ]
+        cd "$work" && rm -rf example.db && "$1" >first && "$1" >second && [ -s first ] &&
+            [ -d example.db ]
     )
 }
 
