@@ -31,6 +31,10 @@ void node_clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t no
 void node_clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bool is_own,
                              uint64_t log_time_ms, uint64_t now_ms)
 {
+    const bool has_time = node_clock_time_of_entry(entry, log_time_ms) != 0;
+    if (has_time)
+        clock->is_founding = false;
+
     /* Ignore all entries until the node's own first one (the claim of its name) has come back.
      * Earlier ones may be of any age, and so may their times. */
     if (clock->claim_applied_ms == 0) {
@@ -39,7 +43,7 @@ void node_clock_note_applied(struct node_clock *clock, const Record__Entry *entr
         return;
     }
 
-    if (node_clock_time_of_entry(entry, log_time_ms) != 0)
+    if (has_time)
         clock->knows_time = true;
 
     /* The entry `probe_number` was sent so long after the claim that any node which knows the time
@@ -67,7 +71,7 @@ uint64_t node_clock_resume_ms(const struct node_clock *clock, struct varve_time_
          * early. */
         const uint64_t age_ms = left_of(now_ms, clock->second_estimate_at_ms);
         estimate_ms = min_u64(estimate_ms, clock->second_estimate_ms + age_ms);
-    } else if (!is_alone) {
+    } else if (!is_alone && !clock->is_founding) {
         /* One wall clock is not trusted. Wait for a second estimate, and if none comes, resume as
          * if no time had passed during the outage. */
         return now_ms >= clock->claim_applied_ms + NODE_CLOCK_ALONE_MS ? own.by_uptime_ms : 0;

@@ -16,6 +16,9 @@
 /* A zeroed struct is that of a node which has just started. */
 struct node_clock {
     bool knows_time;
+    /* True if the node's store starts the log, until an entry brings a time. No other node can have
+     * a store before that, so there is no second estimate to wait for. */
+    bool is_founding;
     uint64_t claim_applied_ms; /* monotonic; 0: not yet */
     uint64_t probe_number; /* the first entry sent NODE_CLOCK_PROBE_MS after that; 0: none yet */
     /* The log time when that entry was applied, which shows that no node knows the time; or 0. */

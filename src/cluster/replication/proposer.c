@@ -123,6 +123,7 @@ static enum varve_status check_origin(struct proposer *proposer)
     mutex_lock(&cluster->mu.lock);
     cluster->mu.history = history;
     cluster->mu.origin_revision = revision;
+    cluster->mu.clock.is_founding = db != NULL && !has_applied;
     mutex_unlock(&cluster->mu.lock);
     return VARVE_OK;
 }

@@ -7,6 +7,7 @@
 #include "history.h"
 #include "must.h"
 
+#define FOUNDING_TIME_MAX (10 * SECOND) /* less than a node waits for a second clock */
 #define FAULTS_TIME (30 * SECOND)
 /* After the last fault. A node may have to wait a minute for a peer to drop its old checkpoints. */
 #define RECOVERY_TIME_MAX (120 * SECOND)
@@ -72,7 +73,7 @@ static void run(void)
     choose_first_format();
     etcd_start();
     start_nodes();
-    sim_set_deadline(RECOVERY_TIME_MAX, "founding the cluster");
+    sim_set_deadline(FOUNDING_TIME_MAX, "founding the cluster");
     await_success_on_all(try_to_write);
 
     sim_set_deadline(NEVER, NULL);

@@ -115,6 +115,29 @@ TEST(one_wall_clock_counts_only_in_a_cluster_of_one)
     ck_assert_uint_eq(proposed_time_ms(), OUTAGE_BEGAN_MS);
 }
 
+/* The other nodes of a new cluster have no store until the founder is ready. */
+TEST(founder_does_not_wait_for_second_estimate)
+{
+    node.is_founding = true;
+
+    commit_own_entry();
+    find_that_no_node_knows_the_time();
+
+    ck_assert_uint_eq(proposed_time_ms(), OWN_ESTIMATE_MS);
+}
+
+/* A copy of the founder's original store replays the log from its start, but founds nothing. */
+TEST(replayed_time_ends_founding)
+{
+    node.is_founding = true;
+
+    apply_entry_of_other_node((Record__Entry){.time_ms = OUTAGE_BEGAN_MS});
+    commit_own_entry();
+    find_that_no_node_knows_the_time();
+
+    ck_assert_uint_eq(proposed_time_ms(), NO_PROPOSAL);
+}
+
 /* The first proposal moves the log's time, so later ones no longer resume from that time. */
 TEST(only_the_first_proposal_to_resume_the_time_counts)
 {
