@@ -23,8 +23,10 @@ bool node_clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, u
 
 void node_clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms)
 {
-    if (clock->probe_number == 0 && clock->claim_applied_ms != 0 &&
-        now_ms >= clock->claim_applied_ms + NODE_CLOCK_PROBE_MS)
+    if (clock->marker_number == 0 && clock->has_applied_own)
+        clock->marker_number = number;
+    if (clock->probe_number == 0 && clock->caught_up_ms != 0 &&
+        now_ms >= clock->caught_up_ms + NODE_CLOCK_PROBE_MS)
         clock->probe_number = number;
 }
 
@@ -35,18 +37,20 @@ void node_clock_note_applied(struct node_clock *clock, const Record__Entry *entr
     if (has_time)
         clock->is_founding = false;
 
-    /* Ignore all entries until the node's own first one (the claim of its name) has come back.
-     * Earlier ones may be of any age, and so may their times. */
-    if (clock->claim_applied_ms == 0) {
-        if (is_own)
-            clock->claim_applied_ms = now_ms;
+    /* Ignore all entries until the marker has come back. Earlier ones may be of any age, and so may
+     * their times. That includes the node's own first entries, which wait in the log while it
+     * fetches a store or replays a backlog. */
+    if (clock->caught_up_ms == 0) {
+        clock->has_applied_own |= is_own;
+        if (is_own && clock->marker_number != 0 && entry->number >= clock->marker_number)
+            clock->caught_up_ms = now_ms;
         return;
     }
 
     if (has_time)
         clock->knows_time = true;
 
-    /* The entry `probe_number` was sent so long after the claim that any node which knows the time
+    /* The entry `probe_number` was sent so long after the marker that any node which knows the time
      * has sent one in between. If the time is still unknown by then, no node knows it, and this one
      * may propose to resume it from the log's last time. */
     if (is_own && clock->probe_number != 0 && entry->number >= clock->probe_number)
@@ -74,7 +78,7 @@ uint64_t node_clock_resume_ms(const struct node_clock *clock, struct varve_time_
     } else if (!is_alone && !clock->is_founding) {
         /* One wall clock is not trusted. Wait for a second estimate, and if none comes, resume as
          * if no time had passed during the outage. */
-        return now_ms >= clock->claim_applied_ms + NODE_CLOCK_ALONE_MS ? own.by_uptime_ms : 0;
+        return now_ms >= clock->caught_up_ms + NODE_CLOCK_ALONE_MS ? own.by_uptime_ms : 0;
     }
     /* A wall clock that is behind must not set the time back. */
     return max_u64(estimate_ms, own.by_uptime_ms);

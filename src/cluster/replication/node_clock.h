@@ -19,7 +19,11 @@ struct node_clock {
     /* True if the node's store starts the log, until an entry brings a time. No other node can have
      * a store before that, so there is no second estimate to wait for. */
     bool is_founding;
-    uint64_t claim_applied_ms; /* monotonic; 0: not yet */
+    /* True once the node has applied an entry of its own. The next one that it sends is the marker.
+     * When that has been applied too, the node has caught up with the log. */
+    bool has_applied_own;
+    uint64_t marker_number; /* 0 until the marker is sent */
+    uint64_t caught_up_ms;  /* monotonic; 0 until the marker is applied */
     uint64_t probe_number; /* the first entry sent NODE_CLOCK_PROBE_MS after that; 0: none yet */
     /* The log time when that entry was applied, which shows that no node knows the time; or 0. */
     uint64_t resumes_from_ms;

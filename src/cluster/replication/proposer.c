@@ -514,9 +514,11 @@ static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_
         return proposer->sent_ms + HEARTBEAT_MS;
 
     /* A node becomes ready when it knows the time and an entry of its own comes back promptly. So
-     * it sends often, and at once if only that entry is missing. */
+     * it sends often, and immediately if only that entry or its clock's marker is missing. */
+    const struct node_clock *clock = &cluster->mu.clock;
+    const bool is_entry_needed = clock->knows_time || clock->marker_number == 0;
     if (cluster_state(cluster) != CLUSTER_READY)
-        return cluster->mu.clock.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
+        return is_entry_needed ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
     if (node_is_idle_locked(cluster, now_ms))
         return idle_heartbeat_due_ms_locked(proposer);
     return proposer->sent_ms + heartbeat_ms;

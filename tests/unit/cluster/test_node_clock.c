@@ -23,6 +23,13 @@ static void commit_own_entry(void)
     node_clock_note_applied(&node, &entry, /* is_own */ true, OUTAGE_BEGAN_MS, now_ms);
 }
 
+/* Commits the claim and the marker, after which the node believes the entries of other nodes. */
+static void catch_up(void)
+{
+    commit_own_entry();
+    commit_own_entry();
+}
+
 static void apply_entry_of_other_node(Record__Entry entry)
 {
     node_clock_note_applied(&node, &entry, /* is_own */ false, OUTAGE_BEGAN_MS, now_ms);
@@ -34,7 +41,7 @@ static void other_node_estimates(uint64_t estimate_ms)
     apply_entry_of_other_node((Record__Entry){.estimate_ms = estimate_ms});
 }
 
-/* Commits an entry so long after the claim that a node which knows the time would have sent it. */
+/* Commits an entry so long after the marker that a node which knows the time would have sent it. */
 static void find_that_no_node_knows_the_time(void)
 {
     now_ms += NODE_CLOCK_PROBE_MS;
@@ -61,9 +68,30 @@ TEST(a_starting_node_believes_only_a_time_that_follows_its_own_first_entry)
     const Record__Entry entry_with_time = {.time_ms = 1};
 
     apply_entry_of_other_node(entry_with_time);
-    commit_own_entry();
+    catch_up();
     ck_assert(!node.knows_time);
 
+    apply_entry_of_other_node(entry_with_time);
+    ck_assert(node.knows_time);
+}
+
+/* A node sends entries while it fetches a store. By the time it applies them, the times between
+ * them are old, and a time to live that counted from one of those would end early. */
+TEST(time_that_waited_in_log_is_not_believed)
+{
+    const Record__Entry entry_with_time = {.time_ms = 1};
+    const Record__Entry sent_while_fetching[] = {{.number = 1}, {.number = 2}};
+    for (size_t i = 0; i < ARRAY_COUNT(sent_while_fetching); i++)
+        node_clock_note_sent(&node, ++last_number, now_ms);
+
+    for (size_t i = 0; i < ARRAY_COUNT(sent_while_fetching); i++) {
+        node_clock_note_applied(&node, &sent_while_fetching[i], /* is_own */ true, OUTAGE_BEGAN_MS,
+                                now_ms);
+        apply_entry_of_other_node(entry_with_time);
+    }
+    ck_assert(!node.knows_time);
+
+    commit_own_entry();
     apply_entry_of_other_node(entry_with_time);
     ck_assert(node.knows_time);
 }
@@ -71,7 +99,7 @@ TEST(a_starting_node_believes_only_a_time_that_follows_its_own_first_entry)
 /* Even two wall clocks that agree are only a fallback for a cluster that has lost its time. */
 TEST(wall_clocks_count_only_once_no_node_can_know_the_time)
 {
-    commit_own_entry();
+    catch_up();
     other_node_estimates(OWN_ESTIMATE_MS);
     commit_own_entry(); /* too soon to show that no node knows the time */
     ck_assert_uint_eq(proposed_time_ms(), NO_PROPOSAL);
@@ -84,7 +112,7 @@ TEST(wall_clocks_count_only_once_no_node_can_know_the_time)
 /* A wall clock that is ahead must not expire keys early. This node's says that an hour passed. */
 TEST(time_resumes_from_the_smaller_of_two_estimates_but_never_goes_back)
 {
-    commit_own_entry();
+    catch_up();
     find_that_no_node_knows_the_time();
 
     other_node_estimates(OUTAGE_BEGAN_MS + 24 * HOUR_MS);
@@ -105,7 +133,7 @@ TEST(time_resumes_from_the_smaller_of_two_estimates_but_never_goes_back)
 TEST(one_wall_clock_counts_only_in_a_cluster_of_one)
 {
     other_node_estimates(OWN_ESTIMATE_MS); /* ignored, as it precedes the node's first entry */
-    commit_own_entry();
+    catch_up();
     find_that_no_node_knows_the_time();
 
     ck_assert_uint_eq(proposed_time_in_cluster_of_one_ms(), OWN_ESTIMATE_MS);
@@ -120,7 +148,7 @@ TEST(founder_does_not_wait_for_second_estimate)
 {
     node.is_founding = true;
 
-    commit_own_entry();
+    catch_up();
     find_that_no_node_knows_the_time();
 
     ck_assert_uint_eq(proposed_time_ms(), OWN_ESTIMATE_MS);
@@ -132,7 +160,7 @@ TEST(replayed_time_ends_founding)
     node.is_founding = true;
 
     apply_entry_of_other_node((Record__Entry){.time_ms = OUTAGE_BEGAN_MS});
-    commit_own_entry();
+    catch_up();
     find_that_no_node_knows_the_time();
 
     ck_assert_uint_eq(proposed_time_ms(), NO_PROPOSAL);
