@@ -24,7 +24,7 @@ struct node_clock {
     bool has_applied_own;
     uint64_t marker_number; /* 0 until the marker is sent */
     uint64_t caught_up_ms;  /* monotonic; 0 until the marker is applied */
-    uint64_t probe_number; /* the first entry sent NODE_CLOCK_PROBE_MS after that; 0: none yet */
+    uint64_t probe_number;  /* the first entry sent NODE_CLOCK_PROBE_MS after that; 0: none yet */
     /* The log time when that entry was applied, which shows that no node knows the time; or 0. */
     uint64_t resumes_from_ms;
     uint64_t second_estimate_ms, second_estimate_at_ms; /* another node's, and when it came */
