@@ -8,7 +8,6 @@
 #include "base/buf.h"
 #include "base/minmax.h"
 
-#define SECTOR_BYTES 4096u
 #define TEMPORARY_SUFFIX ".tmp"
 
 enum varve_status env_file_write_paced(struct env_file *file, uint64_t offset,
@@ -19,7 +18,11 @@ enum varve_status env_file_write_paced(struct env_file *file, uint64_t offset,
     const uint64_t piece = ENV_PACED_PIECE_BYTES;
     for (size_t done = 0, size = 0; done < data.size; done += size) {
         const uint64_t at = offset + done;
-        size = min_u64(piece - at % piece, data.size - done);
+
+        /* The sectors that time the disk are written singly. The kernel may keep a larger write in
+         * one folio, and would send all of that. */
+        const uint64_t step = at < ENV_PACED_PROBE_BYTES ? ENV_SECTOR_BYTES : piece;
+        size = min_u64(step - at % step, data.size - done);
         RETURN_UNLESS_OK(env_file_write(file, at, varve_slice_of(data.data + done, size)));
         if ((at + size) % piece == 0)
             RETURN_UNLESS_OK(env_file_write_back(file, at + size - piece, piece));
@@ -99,7 +102,7 @@ enum varve_status env_file_salvage(struct env_file *file, uint64_t offset, void 
 
     /* Read again sector by sector, so that a bad one costs only its own bytes. */
     for (size_t at = 0, piece = 0; at < size; at += piece) {
-        piece = min_u64(SECTOR_BYTES - (offset + at) % SECTOR_BYTES, size - at);
+        piece = min_u64(ENV_SECTOR_BYTES - (offset + at) % ENV_SECTOR_BYTES, size - at);
         enum varve_status status = env_file_read(file, offset + at, (char *)data + at, piece, &got);
         if (status == VARVE_IO) {
             memset((char *)data + at, 0, piece);

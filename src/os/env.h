@@ -73,8 +73,8 @@ struct env_file_ops {
     /* Like write, but only overwrites existing bytes, and may use mmap. It is cheaper than write
      * but slows the next sync, so it suits data that is not synced soon. If NULL, write is used. */
     enum varve_status (*store)(struct env_file *file, uint64_t offset, struct varve_slice data);
-    /* Starts the writeback of a range, and waits for any writeback of the bytes before it. Makes
-     * nothing durable. A failure counts as a failed sync. May be NULL. */
+    /* Waits until few enough earlier pieces are in flight, and starts the writeback of this one.
+     * Makes nothing durable. A failure counts as a failed sync. May be NULL. */
     enum varve_status (*write_back)(struct env_file *file, uint64_t offset, uint64_t size);
     /* Makes the data durable, along with the metadata needed to read it (fdatasync). Never retry a
      * failed sync. */
@@ -314,7 +314,7 @@ static inline enum varve_status env_file_close(struct env_file *file)
 #undef ENV_CALL
 
 /* Like env_file_write, for a large file that is written from front to back, in parts of any size.
- * Waits for the disk, so that at most two pieces of the file are ahead of a sync of the WAL. The
+ * Waits for the disk, so that only a few pieces of the file are ahead of a sync of the WAL. The
  * file still needs its sync. After a failure the caller must give the file up: earlier parts may be
  * lost, and no later write or sync would report that. */
 MUST_CHECK enum varve_status env_file_write_paced(struct env_file *file, uint64_t offset,
@@ -323,6 +323,8 @@ MUST_CHECK enum varve_status env_file_write_paced(struct env_file *file, uint64_
  * journal, and the journal's commit. So the piece is small. With half its size, compactions became
  * slower. */
 #define ENV_PACED_PIECE_BYTES THRESHOLD(256u << 10, 4096)
+#define ENV_SECTOR_BYTES 4096u
+#define ENV_PACED_PROBE_BYTES (2 * ENV_SECTOR_BYTES) /* a file's first sectors time the disk */
 
 struct buf;
 /* Reads a whole small file into `ret`. VARVE_TOO_LARGE if it is larger than `max_bytes`. */

@@ -1,6 +1,6 @@
 /*
- * The real environment. All calls except `store` go directly to the kernel and keep no state here,
- * so the kernel provides the thread safety.
+ * The real environment. All calls except `store` and `write_back` go directly to the kernel and
+ * keep no state here, so the kernel provides the thread safety.
  *
  * env_hold_dir returns a "held directory": an environment that wraps another one. Paths that begin
  * with the held directory are resolved relative to its descriptor, by openat and its relatives;
@@ -30,6 +30,7 @@
 #include "os/mmap_window.h"
 #include "os/process/fork_safety.h"
 #include "os/system_info.h"
+#include "os/writeback.h"
 
 /* The process's umask applies to these modes. */
 #define FILE_MODE 0640
@@ -42,7 +43,7 @@ struct posix_file {
     atomic_bool lacks_nowait;  /* its file system or the kernel has no non-blocking reads */
     struct mmap_window window; /* used by `store` */
     struct lock_lease *lease;  /* guards changes of the file; may be NULL */
-    enum { WAITS_UNTRIED, WAITS_WORK, WAITS_REFUSED } waits; /* used by `write_back` */
+    struct writeback writeback;
 };
 
 struct posix_env {
@@ -250,39 +251,10 @@ static enum varve_status file_store(struct env_file *file, uint64_t offset, stru
     return status == VARVE_OK ? lock_lease_check(posix->lease) : status;
 }
 
-/* Returns whether this errno of sync_file_range may mean that a sandbox or the file system refuses
- * the call. That only loses the pacing. */
-static bool is_refusal(int error)
-{
-    return error == ENOSYS || error == EPERM || error == EOPNOTSUPP || error == EINVAL ||
-           error == ESPIPE;
-}
-
-/* Starts the new range before it waits for the earlier ones, so that the disk is never idle. */
 static enum varve_status file_write_back(struct env_file *file, uint64_t offset, uint64_t size)
 {
     struct posix_file *posix = posix_file(file);
-
-    /* A wait returns whatever errno the writeback has met, and on a network file system that can
-     * look like a refusal. So try one before any writeback has been started. */
-    if (posix->waits == WAITS_UNTRIED) {
-        const bool works = sync_file_range(posix->fd, 0, 1, SYNC_FILE_RANGE_WAIT_BEFORE) == 0;
-        if (!works && !is_refusal(errno))
-            return posix_status(errno);
-        posix->waits = works ? WAITS_WORK : WAITS_REFUSED;
-    }
-
-    /* This call does not wait, so it leaves any write error for the sync to report. */
-    if (sync_file_range(posix->fd, (off_t)offset, (off_t)size, SYNC_FILE_RANGE_WRITE) != 0 &&
-        !is_refusal(errno))
-        return posix_status(errno);
-
-    /* Nothing lies before the offset 0, and a size of 0 would mean the whole file. */
-    if (offset == 0 || posix->waits == WAITS_REFUSED)
-        return VARVE_OK;
-    if (sync_file_range(posix->fd, 0, (off_t)offset, SYNC_FILE_RANGE_WAIT_BEFORE) != 0)
-        return posix_status(errno); /* it is reported only once, so fdatasync would succeed */
-    return VARVE_OK;
+    return writeback_start(&posix->writeback, posix->fd, offset, size);
 }
 
 /* Never repeat a failed fdatasync: the second call may report success for pages that the kernel has

@@ -13,8 +13,9 @@ pytestmark = pytest.mark.quick
 
 VALUE_BYTES = MIB // 4
 DATA_BYTES = 8 * MIB
-# Two pieces of a paced file, which ENV_PACED_PIECE_BYTES defines.
-PACED_BYTES_MAX = MIB // 2
+# The widest window of a paced file, and the piece that waits for room in it. The window depends on
+# this machine's disk; tests/unit/os/test_writeback.c checks it for modeled ones.
+PACED_BYTES_MAX = 2 * MIB + MIB // 4
 # A restore syncs each batch, which has 1 MiB and one more value. The WAL first grows by as many
 # zeros, or by up to 1 MiB more.
 REPLAYED_BYTES_MAX = 2 * (MIB + VALUE_BYTES) + MIB

@@ -11,8 +11,8 @@
 #include "suite.h"
 #include "tmpdir.h"
 
-/* Its table has eight pieces, and so several waits. */
-static uint8_t value[8 * ENV_PACED_PIECE_BYTES];
+/* Its table has more pieces than the widest window, and so several waits. */
+static uint8_t value[16 * ENV_PACED_PIECE_BYTES];
 
 static void choose_options(struct varve_options *options)
 {
@@ -123,7 +123,7 @@ static uint64_t reserve_bytes(struct fixture *f)
 /* All writes wait while a commit writes to the reserve, and that goes at the disk's pace. */
 TEST(each_commit_enlarges_the_reserve_by_at_most_one_step)
 {
-    enum { VALUES = 16 }; /* 32 MiB, so the reserve of a nearly full disk has several steps */
+    enum { VALUES = 8 }; /* 32 MiB, so the reserve of a nearly full disk has several steps */
     struct fixture f;
     open_with_large_value(&f);
     for (int i = 1; i < VALUES; i++)
@@ -142,15 +142,16 @@ TEST(each_commit_enlarges_the_reserve_by_at_most_one_step)
 
 /* On a real disk. The linker replaces two functions of the C library with those below. */
 
-static int wait_error;  /* the errno of each call that waits; 0: they succeed */
-static bool is_refusal; /* they also fail before any writeback has been started */
+static int wait_error;   /* the errno of each call that waits; 0: they succeed */
+static bool is_refusal;  /* they also fail before any writeback has been started */
+static off_t good_bytes; /* otherwise, a wait for at most this many bytes succeeds */
 static unsigned failed_waits;
 
 int __real_sync_file_range(int fd, off_t offset, off_t size, unsigned flags);
 int __wrap_sync_file_range(int fd, off_t offset, off_t size, unsigned flags);
 int __wrap_sync_file_range(int fd, off_t offset, off_t size, unsigned flags)
 {
-    const bool awaits_data = size >= (off_t)ENV_PACED_PIECE_BYTES;
+    const bool awaits_data = size > good_bytes;
     if (wait_error != 0 && (flags & SYNC_FILE_RANGE_WAIT_BEFORE) != 0 &&
         (awaits_data || is_refusal)) {
         failed_waits++;
@@ -198,6 +199,7 @@ static struct varve_db *open_on_real_disk(struct tmpdir *dir)
     tmpdir_make(dir);
     wait_error = 0;
     is_refusal = false;
+    good_bytes = 1; /* the size of the trial wait, before any writeback */
     failed_waits = 0;
     must_ok(
         db_open(tmpdir_path(dir, "store"), &options, env_posix(), /* stepped */ true, &db, NULL));
@@ -218,6 +220,23 @@ TEST_EACH(write_error_in_a_wait_fails_a_copied_backup, row, write_errors)
     ck_status(status, row->status);
     ck_assert_uint_eq(failed_waits, 1); /* it is not tried again */
     ck_assert(!rig_path_exists(env_posix(), tmpdir_path(&dir, "backup")));
+    ck_ok(varve_close(db));
+    tmpdir_remove(&dir);
+}
+
+/* The test above fails the wait that times the disk. Waits for room in the window come later. */
+TEST(write_error_in_later_wait_fails_copied_backup)
+{
+    struct tmpdir dir;
+    struct varve_db *db = open_on_real_disk(&dir);
+
+    wait_error = EIO;
+    good_bytes = ENV_PACED_PROBE_BYTES;
+    const enum varve_status status =
+        varve_backup_create(db, tmpdir_path(&dir, "backup"), /* flags */ 0, NULL, NULL);
+
+    ck_status(status, VARVE_IO);
+    ck_assert_uint_eq(failed_waits, 1);
     ck_ok(varve_close(db));
     tmpdir_remove(&dir);
 }

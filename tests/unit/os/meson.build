@@ -6,3 +6,7 @@ foreach name : ['arena', 'crash_cut', 'crash_env', 'crash_posix', 'env_posix', '
       ? ['unit', 'concurrent'] : 'unit'),
     env: test_env)
 endforeach
+test('unit-os-writeback',
+  executable('test_os_writeback', 'test_writeback.c', dependencies: [testlib_dep],
+    link_args: ['-Wl,--wrap=sync_file_range,--wrap=monotonic_us,--wrap=fstat64']),
+  suite: 'unit', env: test_env)
