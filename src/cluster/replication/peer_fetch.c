@@ -5,6 +5,10 @@
 #include "cluster/replication/etcd_link.h"
 #include "cluster/replication/node_shared.h"
 #include "cluster/transfer/snapshot_transfer.h"
+#include "os/clock.h"
+
+#define RETRY_PAUSE_MS 200u
+#define QUIET_MS 5000u /* how long a download may fail before the node warns */
 
 /* Records the revision of the log that the requested checkpoint will at least have. The peer makes
  * it after a read barrier, so it has every entry that is committed by now. */
@@ -139,10 +143,14 @@ bool peer_fetch_probe(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_
     return has_checkpoint;
 }
 
-bool peer_fetch_download(struct cluster *cluster, uint32_t *wait_ms)
+enum varve_status peer_fetch_download(struct cluster *cluster)
 {
-    struct snapshot_transfer transfer = describe_transfer(cluster, *wait_ms);
-    const bool has_store = try_peers(cluster, &transfer, snapshot_transfer_run);
-    *wait_ms = transfer.wait_ms;
-    return has_store;
+    /* Each attempt builds on what the earlier ones have recorded in `transfer`. */
+    struct snapshot_transfer transfer = describe_transfer(cluster, /* wait_ms */ 0);
+    const uint64_t began_ms = monotonic_ms();
+    while (!node_stop_requested(cluster) && !try_peers(cluster, &transfer, snapshot_transfer_run)) {
+        if (node_sleep(cluster, RETRY_PAUSE_MS) && monotonic_ms() > began_ms + QUIET_MS)
+            node_warn(cluster, "waiting for a ready node that can give this one its store");
+    }
+    return node_stop_requested(cluster) ? VARVE_CANCELLED : VARVE_OK;
 }

@@ -8,12 +8,16 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "base/status.h"
+
 struct cluster;
 
-/* Both ask the ready peers until one has made a checkpoint, and return false if none has. The first
- * only returns the checkpoint's size, and the second downloads it. `*wait_ms` is as in struct
- * snapshot_transfer. */
+/* Asks the ready peers until one has made a checkpoint, and returns its size in `ret_bytes`. Returns
+ * false if none has. `*wait_ms` is as in struct snapshot_transfer. */
 bool peer_fetch_probe(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
-bool peer_fetch_download(struct cluster *cluster, uint32_t *wait_ms);
+
+/* Downloads a ready peer's store into the data directory. Retries until that succeeds, and returns
+ * VARVE_CANCELLED if the node stops first. */
+MUST_CHECK enum varve_status peer_fetch_download(struct cluster *cluster);
 
 #endif

@@ -239,6 +239,13 @@ static enum varve_status prepare_dir(struct transfer_job *job)
         return VARVE_INVALID;
     RETURN_UNLESS_OK(status);
 
+    /* That store is this transfer's own. A repeated sync proves nothing, so install it again. */
+    if (job->transfer->has_unsynced_store) {
+        RETURN_UNLESS_OK(write_placeholder(&job->dir, job->error));
+        job->transfer->has_unsynced_store = false;
+        return VARVE_OK;
+    }
+
     struct store_files files = {.env = job->dir.env, .dir = job->dir.path};
     status = explain_disk_status(job->error, store_scan_read(files.env, files.dir, &files.scan),
                                  files.dir);
@@ -420,10 +427,13 @@ static enum varve_status install_current(struct transfer_job *job)
     status = filename_path(current, files.dir, FILE_CURRENT, 0);
     if (status == VARVE_OK)
         status = env_sync_dir(files.env, files.dir);
-    if (status == VARVE_OK)
-        status = env_rename(files.env, temporary, current);
+    RETURN_UNLESS_OK(explain_disk_status(job->error, status, files.dir));
+
+    /* Even a rename that reports a failure may have taken effect. */
+    status = env_rename(files.env, temporary, current);
     if (status == VARVE_OK)
         status = env_sync_dir(files.env, files.dir);
+    job->transfer->has_unsynced_store = status != VARVE_OK;
     return explain_disk_status(job->error, status, files.dir);
 }
 

@@ -30,15 +30,17 @@ struct snapshot_transfer {
     const struct log *log; /* is told why a call takes long */
 
     uint64_t checkpoint_bytes; /* the result of snapshot_transfer_probe */
+    bool has_unsynced_store;   /* false at first; true if the last run failed in its final step */
 };
 
 /* Has the peer make a checkpoint, and sets `checkpoint_bytes` to its size. Downloads nothing. */
 MUST_CHECK enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
                                                      struct varve_error *ret_error);
 
-/* Fills `data_dir`, which holds no store, with a replica. After a failure or a crash it still holds
- * no store, and the next call keeps the files whose checksums match. VARVE_LOCKED, VARVE_INVALID:
- * the directory cannot be used. Any other failure may pass, or be the peer's alone. */
+/* Fills `data_dir`, which holds no store, with a replica. After a failure or a crash it holds
+ * either no store or the complete replica, and the next call with the same `transfer` keeps the
+ * files whose checksums match. Returns VARVE_LOCKED or VARVE_INVALID if the directory cannot be
+ * used. Any other failure may be transient, or be the peer's alone. */
 MUST_CHECK enum varve_status snapshot_transfer_run(struct snapshot_transfer *transfer,
                                                    struct varve_error *ret_error);
 

@@ -1,6 +1,7 @@
 /* A node fetches a store from a peer that serves its checkpoints on a socket, honestly or not. The
  * peer's store is at version 1, and has one table with one large value. */
 #include <arpa/inet.h>
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/sendfile.h>
@@ -251,6 +252,43 @@ TEST_EACH(a_failed_fetch_leaves_no_store_and_the_next_one_continues_it, failure,
     expect_fetch_yields_the_store();
 
     ck_assert(!table_was_downloaded());
+}
+
+/* The linker replaces fsync, with which directories are synced. Each call by this thread takes the
+ * next bit of `failing_syncs`, and fails if it is set. The peer's thread is not affected. */
+static _Thread_local unsigned failing_syncs;
+
+int __real_fsync(int fd);
+int __wrap_fsync(int fd);
+int __wrap_fsync(int fd)
+{
+    const bool fails = (failing_syncs & 1) != 0;
+    failing_syncs >>= 1;
+    if (!fails)
+        return __real_fsync(fd);
+    errno = EIO;
+    return -1;
+}
+
+/* The last sync follows the rename that makes the files a store, so a retry finds one there. */
+TEST(fetch_is_retried_after_any_failed_directory_syncs)
+{
+    enum { SYNCS = 4 }; /* the three of a fetch, and the first of a retry */
+    struct varve_db *db = NULL;
+
+    for (unsigned pattern = 1; pattern < 1u << SYNCS; pattern++) {
+        enum varve_status status = VARVE_IO;
+        failing_syncs = pattern;
+        for (unsigned attempt = 0; attempt <= SYNCS && status == VARVE_IO; attempt++)
+            status = snapshot_transfer_run(&peer.transfer, NULL);
+        failing_syncs = 0;
+
+        ck_assert_msg(status == VARVE_OK, "%s with pattern %#x", varve_status_name(status),
+                      pattern);
+        ck_ok(open_replica(peer.new_dir, OPEN_EXISTING, &db));
+        ck_ok(varve_close(db));
+        ck_ok(snapshot_transfer_discard_store(peer.new_dir, NULL));
+    }
 }
 
 /* After the first round only: damages the fetched table, advances the peer to version 2, and says
