@@ -1,17 +1,19 @@
 #!/bin/sh
 # Latency under an open-loop load, through a flush, a compaction and a backup: of varved, of Redis
-# with `appendfsync always`, and of etcd. Each runs on this machine's disk, and on one of 125 MB/s.
+# with `appendfsync always`, and of etcd. Each runs on this machine's disk ("local"), on one of
+# 125 MB/s ("slow"), and on one of 250 MB/s with 10 ms of latency ("far").
 #
 #   sh tests/bench/latency.sh
 #
 # RATE (3,000) requests fall due each second. Half are durable PUTs and half are GETs, of KEYS
-# (100,000) values of 4,000 bytes. etcd gets a third of that rate. The steady phase lasts
-# SECONDS_STEADY (8). BESIDE names the varved of an earlier build, which then takes turns too.
+# (100,000) values of 4,000 bytes. The far disk gets a fifth of that rate, and etcd a third of
+# what the others get. The steady phase lasts SECONDS_STEADY (8). BESIDE names the varved of an
+# earlier build, which then takes turns too.
 # Prints Markdown tables with the medians of ROUNDS (5), and draws the last round on the slow disk
 # as PICTURE (latency.png in the build).
 #
-# It needs root or sudo for the slow disk, and 4 GiB of free memory. Installs Debian's packages if
-# necessary. Takes 30 minutes.
+# It needs root or sudo for the last two disks, and 4 GiB of free memory. Installs Debian's packages
+# if necessary. Takes about an hour.
 title="latency"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
@@ -20,20 +22,27 @@ title="latency"
 bench=$root/tests/bench
 
 prepare
-install_packages qemu-system-common libnbd-bin fuse3 python3-matplotlib ||
+install_packages qemu-system-common nbdkit libnbd-bin fuse3 python3-matplotlib ||
     fail "tools cannot be installed"
 install_server redis-server
 PATH=$root/build-tools:$PATH
 (cd "$root" && install_etcd) || fail "etcd cannot be installed"
 
-for _ in $(seq "${ROUNDS:-5}"); do
-    python3 "$bench/latency.py" "$work" local "$work" || fail "see above"
-
+# run_on_disk NAME MB_PER_S LATENCY_MS RATE runs one round on an emulated disk.
+run_on_disk() {
     # shellcheck disable=SC2016 # slow_disk.sh sets the variable
     as_root env PATH="$PATH" PYTHONPATH="$PYTHONPATH" VARVED="$VARVED" BESIDE="${BESIDE:-}" \
-        RATE="${RATE:-}" KEYS="${KEYS:-}" SECONDS_STEADY="${SECONDS_STEADY:-}" \
+        KEYS="${KEYS:-}" SECONDS_STEADY="${SECONDS_STEADY:-}" \
+        MB_PER_S="$2" LATENCY_MS="$3" RATE="$4" \
         sh "$bench/slow_disk.sh" sh -c 'python3 -B "$@" "$SLOW_DISK"' sh \
-        "$bench/latency.py" "$work" slow || fail "see above"
+        "$bench/latency.py" "$work" "$1" || fail "see above"
+}
+
+for _ in $(seq "${ROUNDS:-5}"); do
+    python3 "$bench/latency.py" "$work" local "$work" || fail "see above"
+    run_on_disk slow 125 0 "${RATE:-3000}"
+    # A durable PUT takes several round trips, so the full rate would need more connections.
+    run_on_disk far 250 10 $((${RATE:-3000} / 5))
 done
 /usr/bin/python3 "$bench/latency_plot.py" "$work/slow.json" \
     "${PICTURE:-$build/latency.png}" || fail "the plot"
