@@ -55,6 +55,15 @@ export function keyToText(key) {
 }
 
 /**
+ * Returns `toBinary` of the key for which `keyToText` returned this text.
+ * @param {string} text
+ */
+export function keyTextToBinary(text) {
+  if (isWellFormed(text)) return toBinary(text);
+  return text.replace(/[\udc80-\udcff]/g, (one) => String.fromCharCode(one.charCodeAt(0) - 0xdc00));
+}
+
+/**
  * Throws a `TypeError` if the key is not UTF-8, because no call would accept its text.
  * @param {Uint8Array} key
  */

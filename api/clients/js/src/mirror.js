@@ -1,8 +1,9 @@
 // A copy of a prefix in memory, which follows the change feed.
 
 import { FeedClock, ServerClock, startStopwatch } from "./clock.js";
-import { checkOptions, toBinary } from "./encoding.js";
+import { checkOptions } from "./encoding.js";
 import { RefusedError } from "./errors.js";
+import { ItemTable } from "./item-table.js";
 import { backoff, sleep } from "./transport.js";
 import { HEARTBEAT_S, subscribe } from "./watch.js";
 
@@ -22,20 +23,11 @@ import { HEARTBEAT_S, subscribe } from "./watch.js";
 const EXPIRY_CHECK_MS = 1000;
 
 /**
- * @param {Item} item
- * @param {ServerClock} clock
- */
-function hasExpired({ expiresAt }, clock) {
-  return expiresAt !== null && expiresAt.getTime() <= clock.now();
-}
-
-/**
  * The items with a prefix, by their whole keys, like a `Map` that cannot be written. Get one from
  * `Client.mirror`. A key disappears when it expires on the server.
  */
 export class Mirror {
-  /** By `toBinary` of the key. @type {Map<string, Item>} */
-  #items = new Map();
+  #items = new ItemTable();
   #closing = new AbortController();
   /** The clock that the items' expiries refer to. */
   #clock = new ServerClock(null);
@@ -75,13 +67,12 @@ export class Mirror {
   }
 
   get size() {
-    return this.#unexpiredEntries().length;
+    return this.#items.count(this.#clock.now());
   }
 
   /** @param {Data} key */
   get(key) {
-    const item = this.#items.get(toBinary(key));
-    return item && !hasExpired(item, this.#clock) ? item : undefined;
+    return this.#items.get(key, this.#clock.now());
   }
 
   /** @param {Data} key */
@@ -91,8 +82,7 @@ export class Mirror {
 
   /** Iterates in the order of the keys, as `keys` and `entries` do. */
   *values() {
-    const sorted = this.#unexpiredEntries().sort(([a], [b]) => (a < b ? -1 : 1));
-    for (const [, item] of sorted) yield item;
+    yield* this.#items.snapshot(this.#clock.now());
   }
 
   *keys() {
@@ -116,10 +106,6 @@ export class Mirror {
   /** Stops following. Until then, the mirror keeps Node from exiting. */
   close() {
     this.#closing.abort();
-  }
-
-  #unexpiredEntries() {
-    return [...this.#items].filter(([, item]) => !hasExpired(item, this.#clock));
   }
 
   /**
@@ -170,12 +156,8 @@ export class Mirror {
 
   /** @param {Commit} commit */
   #apply({ reset, changes, revision }) {
-    if (reset) this.#items.clear();
-    for (const change of changes) {
-      if (change.type === "put") this.#items.set(toBinary(change.item.keyBytes), change.item);
-      else if (change.type === "delete") this.#items.delete(toBinary(change.keyBytes));
-      else this.#drop((item) => change.has(item.keyBytes));
-    }
+    if (reset) this.#items = new ItemTable();
+    for (const change of changes) this.#items.apply(change);
 
     this.revision = revision;
     this.error = undefined;
@@ -186,16 +168,9 @@ export class Mirror {
   /** The feed does not report expiry. */
   async #dropExpired() {
     while (!this.#closing.signal.aborted) {
-      const before = this.#items.size;
-      this.#drop((item) => hasExpired(item, this.#clock));
-      if (this.#items.size < before) this.#notify();
+      if (this.#items.removeExpired(this.#clock.now())) this.#notify();
       await sleep(EXPIRY_CHECK_MS, this.#closing.signal);
     }
-  }
-
-  /** @param {(item: Item) => boolean} isGone */
-  #drop(isGone) {
-    for (const [key, item] of this.#items) if (isGone(item)) this.#items.delete(key);
   }
 
   /** Calls the callback soon. An error is logged, since one that is uncaught would end Node. */

@@ -505,6 +505,8 @@ class Mirror(MirrorBase):
             await self._notify()
             await self._follow()
 
+        if self._mutex.locked():  # the fork may have interrupted a change
+            self._items = self._items.reindexed()
         self._mutex, self._callback_mutex = threading.Lock(), threading.Lock()
         if self._is_open():
             # The copy is as old as the fork, which may be hours ago. So reads wait for a new one.

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
-import math
 import threading
 from abc import abstractmethod
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 
 from ._errors import Refused, VarveError
-from ._models import Commit, Deleted, DeletedRange, Item, Key, to_bytes, uptime
+from ._item_table import ItemTable
+from ._models import Commit, Item, Key, to_bytes, uptime
 from ._transport import Transport, backoff
 from ._watch import HEARTBEAT, Subscription
 
@@ -29,10 +29,9 @@ class MirrorBase(Mapping[str, Item]):
         self.error: VarveError | None = None
         self._transport, self._prefix = transport, prefix
         self._subscription = self._subscribe()
-        self._mutex = threading.Lock()  # guards _items, _clock and _next_expiry
-        self._items: dict[str, Item] = {}
+        self._mutex = threading.Lock()  # guards _items and _clock
+        self._items = ItemTable()
         self._clock = self._subscription.clock  # the expiries of the items refer to it
-        self._next_expiry = math.inf  # no item expires earlier
         self._current_at = uptime()
         self._is_stopped = False
 
@@ -47,22 +46,24 @@ class MirrorBase(Mapping[str, Item]):
     def __getitem__(self, key: Key) -> Item:
         self._before_read()
         with self._mutex:
-            item = self._items[to_bytes(key).decode(errors="surrogateescape")]
-            if item.expires_at and _expiry_of(item) <= self._clock.now():
-                raise KeyError(key)
+            item = self._items.get(to_bytes(key), self._clock.now())
+        if item is None:
+            raise KeyError(key)
         return item
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._sorted_snapshot())
+        return iter(self._snapshot())
 
     def __len__(self) -> int:
-        return len(self._snapshot())
+        self._before_read()
+        with self._mutex:
+            return self._items.count(self._clock.now())
 
     def items(self) -> ItemsView[str, Item]:
-        return self._sorted_snapshot().items()
+        return self._snapshot().items()
 
     def values(self) -> ValuesView[Item]:
-        return self._sorted_snapshot().values()
+        return self._snapshot().values()
 
     def _before_read(self) -> None:
         """The blocking client looks for a fork here."""
@@ -88,16 +89,7 @@ class MirrorBase(Mapping[str, Item]):
     def _snapshot(self) -> dict[str, Item]:
         self._before_read()
         with self._mutex:
-            return self._unexpired_items()
-
-    def _unexpired_items(self) -> dict[str, Item]:
-        """The caller holds the mutex."""
-        now = self._clock.now()
-        return {key: item for key, item in self._items.items() if _expiry_of(item) > now}
-
-    def _sorted_snapshot(self) -> dict[str, Item]:
-        items = self._snapshot()
-        return {key: items[key] for key in sorted(items, key=to_bytes)}  # as the server sorts
+            return self._items.snapshot(self._clock.now())
 
     def _subscribe(self) -> Subscription:
         # Each connection loads all keys again: one that resumes does not say when it has caught up.
@@ -162,11 +154,7 @@ class MirrorBase(Mapping[str, Item]):
 
     def _remove_expired_items(self) -> bool:
         with self._mutex:
-            if self._clock.now() < self._next_expiry:
-                return False
-            before, self._items = len(self._items), self._unexpired_items()
-            self._next_expiry = min(map(_expiry_of, self._items.values()), default=math.inf)
-            return len(self._items) < before
+            return self._items.remove_expired(self._clock.now())
 
     def _stop(self) -> None:
         self._is_stopped = True
@@ -174,19 +162,9 @@ class MirrorBase(Mapping[str, Item]):
 
     def _apply(self, commit: Commit) -> None:
         with self._mutex:
-            items = {} if commit.reset else self._items
-            for change in commit.changes:
-                match change:
-                    case Item():
-                        items[change.key] = change
-                        self._next_expiry = min(self._next_expiry, _expiry_of(change))
-                    case Deleted():
-                        items.pop(change.key, None)
-                    case DeletedRange():
-                        items = {key: item for key, item in items.items() if key not in change}
-            self._items, self._clock = items, self._subscription.clock
+            if commit.reset:
+                self._items = ItemTable(commit.changes)
+            else:
+                self._items.apply(commit.changes)
+            self._clock = self._subscription.clock
         self.revision, self.error, self._current_at = commit.revision, None, uptime()
-
-
-def _expiry_of(item: Item) -> float:
-    return item.expires_at.timestamp() if item.expires_at else math.inf
