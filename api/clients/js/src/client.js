@@ -86,6 +86,7 @@ import { watch } from "./watch.js";
  * @typedef {RangeOptions & { delimiter?: Data }} ListOptions
  */
 
+const BATCH_OPS_MAX = 10_000;
 const PAGE_ITEMS = 1000;
 /** After an update's function has taken this long, the key's expiry is read again. */
 const SLOW_UPDATE_MS = 100;
@@ -157,21 +158,24 @@ export class Client {
   async getMany(keys, options = {}) {
     const { signal } = checkOptions(options, "signal");
     if (!Array.isArray(keys)) throw new TypeError("Expected an array of keys");
-    const getEach = () => Promise.all(keys.map((key) => this.get(key, options)));
-    if (keys.length < 2) return getEach();
+    const keys64 = keys.map(encodeKey);
 
-    try {
-      const documents = await readSnapshot(this.#transport, keys.map(encodeKey), { signal });
-      return documents.map((document) => (document ? new Item(document) : null));
-    } catch (error) {
-      if (!(error instanceof RefusedError)) throw error;
-      if (error.code === "cross_slot") return getEach(); // the keys are in several groups
-      if (error.status !== 413) throw error;
+    // Only the server knows how many keys fit into a batch. The size that has worked carries over
+    // to the next part, and grows slowly in case a few large values made it small.
+    /** @type {(Item | null)[]} */
+    const items = [];
+    let size = BATCH_OPS_MAX;
+    while (items.length < keys64.length) {
+      const part = keys64.slice(items.length, items.length + size);
+      try {
+        items.push(...(await this.#getPart(part, signal)));
+        size = Math.min(size + Math.ceil(size / 8), BATCH_OPS_MAX);
+      } catch (error) {
+        if (!(error instanceof RefusedError && error.status === 413 && part.length > 1)) throw error;
+        size = part.length >> 1;
+      }
     }
-
-    const half = keys.length >> 1;
-    const first = await this.getMany(keys.slice(0, half), options);
-    return first.concat(await this.getMany(keys.slice(half), options));
+    return items;
   }
 
   /**
@@ -459,6 +463,23 @@ export class Client {
     }
     const lock = await acquire(this, this.#transport, this.#makeSender(), key, rest[0]);
     return work ? hold(lock, work) : lock;
+  }
+
+  /**
+   * Reads the keys in one batch, or one by one if they are in several groups.
+   * @param {string[]} keys In base64url.
+   * @param {AbortSignal} [signal]
+   */
+  async #getPart(keys, signal) {
+    const readEach = () => Promise.all(keys.map((key) => this.#transport.readKey(key, { signal })));
+    const readTogether = () =>
+      readSnapshot(this.#transport, keys, { signal }).catch((error) => {
+        if (error instanceof RefusedError && error.code === "cross_slot") return readEach();
+        throw error;
+      });
+
+    const documents = await (keys.length === 1 ? readEach() : readTogether());
+    return documents.map((document) => (document ? new Item(document) : null));
   }
 
   /**

@@ -27,6 +27,7 @@ from ._models import (
 from ._transaction import TransactionBase, Tx, run_transaction
 from ._transport import Request, T, Transport
 
+_BATCH_OPS_MAX = 10_000
 _PAGE_ITEMS = 1000
 _COUNT_WAIT = 3600  # a count takes as long as its range is large
 
@@ -47,19 +48,33 @@ class Store:
         if isinstance(keys, (str, bytes)):
             raise TypeError("get_many() takes a list of keys")
         keys = list(keys)
-        if len(keys) < 2:
-            return [await self.get(key) for key in keys]
+
+        # Only the server knows how many keys fit into a batch. The size that has worked carries
+        # over to the next part, and grows slowly in case a few large values made it small.
+        items: list[Item | None] = []
+        size = _BATCH_OPS_MAX
+        while part := keys[len(items) : len(items) + size]:
+            try:
+                items += await self._get_part(part)
+            except Refused as error:
+                if error.status != 413 or len(part) == 1:
+                    raise
+                size = len(part) // 2
+            else:
+                size = min(size + math.ceil(size / 8), _BATCH_OPS_MAX)
+        return items
+
+    async def _get_part(self, keys: list[Key]) -> list[Item | None]:
+        """Reads the keys in one batch, or one by one if they are in several groups."""
+        if len(keys) == 1:
+            return [await self.get(keys[0])]
 
         try:
             documents = await read_snapshot(self.transport, keys)
         except Refused as error:
-            if error.code == "cross_slot":  # the keys are in several groups
-                return [await self.get(key) for key in keys]
-            if error.status != 413:
+            if error.code != "cross_slot":
                 raise
-            half = len(keys) // 2
-            return await self.get_many(keys[:half]) + await self.get_many(keys[half:])
-
+            return [await self.get(key) for key in keys]
         return [None if document is None else decode_item(document) for document in documents]
 
     async def put(
