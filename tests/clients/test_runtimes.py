@@ -140,10 +140,10 @@ class NodeDifferences(Differences, Case):
     Driver = NodeDriver
 
     def test_many_gets_of_a_transaction_share_its_signal_without_a_warning(self):
-        # Node warns from the eleventh listener on. Before 20.16 the client cannot prevent that.
+        # Node warns from the eleventh listener on.
         script = """import { connect } from "%s";
             const getAll = (tx) => Promise.all([..."abcdefghijk"].map((key) => tx.get(key)));
-            const signal = process.getBuiltinModule && new AbortController().signal;
+            const { signal } = new AbortController();
             await connect("%s").transaction(getAll, { signal });""" % (CLIENT, self.url)
 
         done = subprocess.run(

@@ -111,14 +111,6 @@ export function sendOnce(body = "") {
 }
 
 /**
- * Keeps Node from warning of a leak when more than ten requests at once listen to one signal.
- * @param {AbortSignal} [signal]
- */
-export function allowManyListeners(signal) {
-  if (signal) process?.getBuiltinModule?.("node:events").setMaxListeners(0, signal);
-}
-
-/**
  * Resolves when all promises that wait for no timer and no I/O have run. It uses a message, because
  * a timer takes at least a millisecond, and far longer in a hidden tab.
  */

@@ -1,5 +1,6 @@
 // A copy of a prefix in memory, which follows the change feed.
 
+import { onAbort } from "./abort.js";
 import { FeedClock, ServerClock, startStopwatch } from "./clock.js";
 import { checkOptions } from "./encoding.js";
 import { RefusedError } from "./errors.js";
@@ -50,7 +51,8 @@ export class Mirror {
     signal?.throwIfAborted();
     const mirror = new Mirror();
     mirror.#onChange = onChange;
-    signal?.addEventListener("abort", () => mirror.close(), { signal: mirror.#closing.signal });
+    const stopListening = onAbort(signal, () => mirror.close());
+    onAbort(mirror.#closing.signal, stopListening);
 
     await new Promise((resolve, reject) => mirror.#follow(transport, prefix, resolve, reject));
     void mirror.#dropExpired();

@@ -8,7 +8,7 @@
 
 import { readSnapshot } from "./batch.js";
 import { checkOptions, decodeKey, encodeKey, encodeTtl, encodeValue } from "./encoding.js";
-import { allowManyListeners, nextTask } from "./environment.js";
+import { nextTask } from "./environment.js";
 import { ConflictError, OutcomeUnknownError, RefusedError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
 import { stringifyJson } from "./json.js";
@@ -265,7 +265,6 @@ export class Attempt {
  */
 export async function runTransaction(fn, context) {
   const { limits, turns } = context;
-  allowManyListeners(limits.signal);
   limits.signal?.throwIfAborted();
   let attempt = new Attempt(context);
   let outcome = await attempt.run(fn, { givesWay: true });

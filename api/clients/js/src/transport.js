@@ -1,5 +1,6 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
+import { onAbort } from "./abort.js";
 import { ServerClock } from "./clock.js";
 import { decodeKey, encodeQuery, keyToText } from "./encoding.js";
 import {
@@ -17,6 +18,7 @@ import {
   UnavailableError,
   VarveError,
 } from "./errors.js";
+import { Queue } from "./queue.js";
 
 /**
  * @typedef {object} Request
@@ -71,11 +73,11 @@ export function sleep(ms, signal) {
   return new Promise((resolve) => {
     const finish = () => {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", finish);
+      stopListening();
       resolve();
     };
     const timer = setTimeout(finish, signal?.aborted ? 0 : ms);
-    signal?.addEventListener("abort", finish);
+    const stopListening = onAbort(signal, finish);
   });
 }
 
@@ -93,8 +95,8 @@ export function backoff() {
 
 export class Semaphore {
   #free;
-  /** In the order of their arrival. @type {Set<() => void>} */
-  #waiters = new Set();
+  /** @type {Queue<() => void>} */
+  #waiters = new Queue();
 
   /** @param {number} count */
   constructor(count) {
@@ -111,18 +113,18 @@ export class Semaphore {
 
     await new Promise((resolve, reject) => {
       const finish = () => {
-        this.#waiters.delete(finish);
-        signal?.removeEventListener("abort", finish);
+        leaveQueue();
+        stopListening();
         if (signal?.aborted) reject(signal.reason);
         else resolve(undefined);
       };
-      this.#waiters.add(finish);
-      signal?.addEventListener("abort", finish);
+      const leaveQueue = this.#waiters.push(finish);
+      const stopListening = onAbort(signal, finish);
     });
   }
 
   release() {
-    const [next] = this.#waiters;
+    const next = this.#waiters.first;
     if (next) next();
     else this.#free++;
   }
@@ -132,7 +134,7 @@ export class Semaphore {
 class Guard {
   #controller = new AbortController();
   #abort = () => this.#controller.abort(new DOMException("Timed out", "TimeoutError"));
-  #outer;
+  #stopListening;
   #timeoutMs;
   signal = this.#controller.signal;
 
@@ -142,8 +144,7 @@ class Guard {
    */
   constructor(timeoutMs, outer) {
     this.#timeoutMs = timeoutMs;
-    this.#outer = outer;
-    outer?.addEventListener("abort", this.#abort);
+    this.#stopListening = onAbort(outer, this.#abort);
   }
 
   /**
@@ -171,7 +172,7 @@ class Guard {
   }
 
   release() {
-    this.#outer?.removeEventListener("abort", this.#abort);
+    this.#stopListening();
   }
 }
 

@@ -1,6 +1,8 @@
 // Lets the callers of one client take turns on keys, in the order in which they came.
 
+import { onAbort } from "./abort.js";
 import { UnavailableError } from "./errors.js";
+import { Queue } from "./queue.js";
 
 /**
  * @typedef {object} Limits
@@ -9,8 +11,12 @@ import { UnavailableError } from "./errors.js";
  */
 
 /**
- * One caller's place in the queues of its keys. It has no keys once it has left them.
- * @typedef {{ keys: string[], hasTurn: boolean, wake?: () => void }} Ticket
+ * One caller's place in the queues of its keys.
+ * @typedef {object} Ticket
+ * @property {Map<string, () => void>} exits For each key, the function that leaves its queue. It is
+ *   empty once the ticket has left them.
+ * @property {number} queuesBehind In how many of the queues it is not first. At 0 it has the turn.
+ * @property {() => void} [wake]
  */
 
 /**
@@ -18,7 +24,7 @@ import { UnavailableError } from "./errors.js";
  * the turn when it is first in all.
  */
 export class Turns {
-  /** @type {Map<string, Ticket[]>} */
+  /** @type {Map<string, Queue<Ticket>>} */
   #queues = new Map();
 
   /**
@@ -26,7 +32,7 @@ export class Turns {
    * @param {string} key
    */
   isTaken(key) {
-    return this.#queues.get(key)?.[0]?.hasTurn ?? false;
+    return this.#queues.get(key)?.first?.queuesBehind === 0;
   }
 
   /**
@@ -43,7 +49,7 @@ export class Turns {
     const ticket = this.#joinQueues(keys);
     let lapse;
     try {
-      if (!ticket.hasTurn) await waitForTurn(ticket, limits);
+      if (ticket.queuesBehind > 0) await waitForTurn(ticket, limits);
       if (limits.lapsesAfterMs) {
         lapse = startTimer(() => this.#leaveQueues(ticket), limits.lapsesAfterMs);
       }
@@ -56,34 +62,32 @@ export class Turns {
 
   /** @param {string[]} keys */
   #joinQueues(keys) {
-    const ticket = { keys: [...new Set(keys)], hasTurn: false };
-    for (const key of ticket.keys) {
-      const queue = this.#queues.get(key) ?? [];
-      queue.push(ticket);
+    /** @type {Ticket} */
+    const ticket = { exits: new Map(), queuesBehind: 0 };
+    for (const key of new Set(keys)) {
+      const queue = this.#queues.get(key) ?? new Queue();
+      if (queue.first) ticket.queuesBehind++;
+      ticket.exits.set(key, queue.push(ticket));
       this.#queues.set(key, queue);
     }
-    this.#giveTurnIfFirst(ticket);
     return ticket;
   }
 
   /** @param {Ticket} ticket */
-  #giveTurnIfFirst(ticket) {
-    ticket.hasTurn = ticket.keys.every((key) => this.#queues.get(key)?.[0] === ticket);
-    if (ticket.hasTurn) ticket.wake?.();
-  }
-
-  /** @param {Ticket} ticket */
   #leaveQueues(ticket) {
-    const successors = new Set();
-    for (const key of ticket.keys) {
-      const queue = /** @type {Ticket[]} */ (this.#queues.get(key));
-      queue.splice(queue.indexOf(ticket), 1);
-      if (queue.length > 0) successors.add(queue[0]);
-      else this.#queues.delete(key);
-    }
-    ticket.keys = [];
+    for (const [key, exit] of ticket.exits) {
+      const queue = /** @type {Queue<Ticket>} */ (this.#queues.get(key));
+      const wasFirst = queue.first === ticket;
+      exit();
 
-    for (const successor of successors) this.#giveTurnIfFirst(successor);
+      const successor = queue.first;
+      if (!successor) this.#queues.delete(key);
+      else if (wasFirst) {
+        successor.queuesBehind--;
+        if (successor.queuesBehind === 0) successor.wake?.();
+      }
+    }
+    ticket.exits.clear();
   }
 }
 
@@ -104,15 +108,15 @@ async function waitForTurn(ticket, { deadline, signal }) {
   await new Promise((resolve) => {
     const wake = () => {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", wake);
+      stopListening();
       resolve(undefined);
     };
     const timer = startTimer(wake, deadline - performance.now());
-    signal?.addEventListener("abort", wake);
+    const stopListening = onAbort(signal, wake);
     ticket.wake = wake;
   });
 
   signal?.throwIfAborted();
-  if (ticket.hasTurn) return;
+  if (ticket.queuesBehind === 0) return;
   throw new UnavailableError("Timed out waiting for other transactions on the same keys");
 }

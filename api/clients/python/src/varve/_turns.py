@@ -5,15 +5,16 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections import deque
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from itertools import islice
 from typing import Protocol
 
 from ._errors import Unavailable
 
-_LAPSE_CHECK_SECONDS = 0.5
+_SLEEP_SECONDS_MAX = 3600  # a thread cannot wait with an infinite timeout
 
 
 class Signal(Protocol):
@@ -31,28 +32,41 @@ class _Ticket:
     """One caller's place in the queues of its keys."""
 
     keys: set[Hashable]  # empty once it has left them
-    signal: Signal
     lapses_after: float
-    has_turn: bool = False
+    queues_behind: int = 0  # in how many of its queues it is not first
     lapses_at: float = math.inf
+    signal: Signal | None = None  # of the caller's latest sleep, until it is woken
+
+    @property
+    def has_turn(self) -> bool:
+        return self.queues_behind == 0
+
+    def wake(self) -> None:
+        signal, self.signal = self.signal, None
+        if signal is not None:
+            signal.set()
 
 
 class Turns:
     """A queue for each key that is in use. Threads may share it, or the tasks of one event loop.
 
     A caller joins the queues of all its keys at once, and has the turn when it is first in all.
+
+    The blocking client has no timers, so the caller that is second in a queue ends a turn that has
+    lapsed. All others sleep until they are woken or time out.
     """
 
     def __init__(self, make_signal: Callable[[], Signal]) -> None:
         self._make_signal = make_signal
         self._mutex = threading.Lock()  # guards _queues and the tickets; never held while waiting
-        self._queues: dict[Hashable, deque[_Ticket]] = {}
+        # Unlike a deque, an OrderedDict lets a ticket leave from the middle in constant time.
+        self._queues: dict[Hashable, OrderedDict[_Ticket, None]] = {}
 
     def is_taken(self, key: Hashable) -> bool:
         """Returns whether somebody has the turn on this key, and is not just waiting for it."""
         with self._mutex:
             self._end_lapsed_turns([key])
-            return key in self._queues and self._queues[key][0].has_turn
+            return key in self._queues and self._first(key).has_turn
 
     @asynccontextmanager
     async def take(
@@ -63,11 +77,9 @@ class Turns:
         Raises Unavailable if the turn has not come by `deadline`, a time of time.monotonic. A block
         that takes more than `lapses_after` seconds continues, but no longer keeps others waiting.
         """
-        ticket = _Ticket(set(keys), self._make_signal(), lapses_after)
+        ticket = _Ticket(set(keys), lapses_after)
         with self._mutex:
-            for key in ticket.keys:
-                self._queues.setdefault(key, deque()).append(ticket)
-            self._give_turn_if_first(ticket)
+            self._join_queues(ticket)
 
         try:
             await self._wait_for_turn(ticket, deadline)
@@ -78,37 +90,62 @@ class Turns:
                 self._leave_queues(ticket)
 
     async def _wait_for_turn(self, ticket: _Ticket, deadline: float) -> None:
-        while not ticket.has_turn:
-            seconds_left = deadline - time.monotonic()
-            if seconds_left <= 0:
-                raise Unavailable("timed out waiting for other transactions on the same keys")
-
-            # The blocking client has no timers, so it is the waiters who end a lapsed turn.
-            await ticket.signal.wait(min(seconds_left, _LAPSE_CHECK_SECONDS))
+        while True:
             with self._mutex:
                 self._end_lapsed_turns(ticket.keys)
+                if ticket.has_turn:
+                    return
+                watched = [key for key in ticket.keys if self._second(key) is ticket]
+                lapses = [self._first(key).lapses_at for key in watched]
+                signal = ticket.signal = self._make_signal()
+
+            now = time.monotonic()
+            if now >= deadline:
+                raise Unavailable("timed out waiting for other transactions on the same keys")
+            await signal.wait(min(deadline, now + _SLEEP_SECONDS_MAX, *lapses) - now)
 
     # The callers of the following methods hold the mutex.
 
-    def _give_turn_if_first(self, ticket: _Ticket) -> None:
-        if not ticket.has_turn and all(self._queues[key][0] is ticket for key in ticket.keys):
-            ticket.has_turn, ticket.lapses_at = True, time.monotonic() + ticket.lapses_after
-            ticket.signal.set()
+    def _first(self, key: Hashable) -> _Ticket:
+        return next(iter(self._queues[key]))
+
+    def _second(self, key: Hashable) -> _Ticket | None:
+        return next(islice(self._queues[key], 1, None), None)
+
+    def _join_queues(self, ticket: _Ticket) -> None:
+        for key in ticket.keys:
+            ticket.queues_behind += key in self._queues
+            self._queues.setdefault(key, OrderedDict())[ticket] = None
+        if ticket.has_turn:
+            self._begin_turn(ticket)
+
+    def _begin_turn(self, ticket: _Ticket) -> None:
+        ticket.lapses_at = time.monotonic() + ticket.lapses_after
+        ticket.wake()
+        for key in ticket.keys:
+            self._announce_lapse(key)
+
+    def _announce_lapse(self, key: Hashable) -> None:
+        """Wakes the second caller in a queue, so that it sleeps only until the turn lapses."""
+        if self._first(key).lapses_at < math.inf and (second := self._second(key)):
+            second.wake()
 
     def _end_lapsed_turns(self, keys: Iterable[Hashable]) -> None:
         for key in keys:
-            if key in self._queues and self._queues[key][0].lapses_at <= time.monotonic():
-                self._leave_queues(self._queues[key][0])
+            if key in self._queues and self._first(key).lapses_at <= time.monotonic():
+                self._leave_queues(self._first(key))
 
     def _leave_queues(self, ticket: _Ticket) -> None:
-        successors = set()
         for key in ticket.keys:
-            self._queues[key].remove(ticket)
-            if self._queues[key]:
-                successors.add(self._queues[key][0])
-            else:
+            was_first, was_second = self._first(key) is ticket, self._second(key) is ticket
+            del self._queues[key][ticket]
+            if not self._queues[key]:
                 del self._queues[key]
+            elif was_first:
+                successor = self._first(key)
+                successor.queues_behind -= 1
+                if successor.has_turn:
+                    self._begin_turn(successor)
+            elif was_second:
+                self._announce_lapse(key)
         ticket.keys = set()
-
-        for successor in successors:
-            self._give_turn_if_first(successor)
