@@ -1,6 +1,7 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
 import { onAbort } from "./abort.js";
+import { readLines, readText, tooLargeError } from "./body.js";
 import { ServerClock } from "./clock.js";
 import { decodeKey, encodeQuery, keyToText } from "./encoding.js";
 import {
@@ -157,18 +158,11 @@ class Guard {
   }
 
   /**
-   * Reads a whole body, for as long as bytes keep coming.
-   * @param {ReadableStream | null} body
+   * Resolves to the next bytes of a body, or to undefined at its end.
+   * @param {ReadableStreamDefaultReader<Uint8Array>} [reader]
    */
-  async readText(body) {
-    const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
-    let text = "";
-    while (reader) {
-      const { done, value } = await this.limit(reader.read());
-      if (done) break;
-      text += value;
-    }
-    return text;
+  async read(reader) {
+    return reader && (await this.limit(reader.read())).value;
   }
 
   release() {
@@ -352,7 +346,8 @@ export class Transport {
         const mayGoOn =
           error instanceof UnavailableError ||
           error.code === "history_gone" ||
-          error.code === "untrusted_certificate";
+          error.code === "untrusted_certificate" ||
+          error.code === "response_too_large";
         if (mayGoOn || error instanceof OutcomeUnknownError) {
           this.#failedAt.set(url, performance.now());
         }
@@ -396,7 +391,7 @@ export class Transport {
     const guard = new Guard(timeoutMs + (request.waitMs ?? 0), signal);
     const headers = { ...request.headers };
     if (this.#token !== undefined) headers.Authorization = `Bearer ${this.#token}`;
-    let response, document, clock;
+    let response, text, document, clock;
     try {
       const init = /** @type {RequestInit} */ ({
         method: request.method,
@@ -412,13 +407,15 @@ export class Transport {
       response = await guard.limit(this.#fetch(`${url}${request.path}?${query}`, init), sendingMs);
       this.#respondedAt.set(url, performance.now());
       this.#clock = clock = new ServerClock(response.headers.get("Date"));
-      if (response.status < 500 && !response.headers.has("Retry-After")) {
-        this.#servedAt = performance.now();
-      }
       if (request.isStream && response.ok && response.body) {
+        this.#noteIfServed(response);
         return { revision: 0, document: this.#readLines(url, response.body, guard), clock };
       }
-      document = parseBody(response, await guard.readText(response.body));
+
+      const reader = response.body?.getReader();
+      text = await readText(response, () => guard.read(reader));
+      if (text === undefined) stopReading(reader);
+      document = text ? JSON.parse(text) : undefined;
     } catch (cause) {
       guard.release();
       signal?.throwIfAborted();
@@ -426,9 +423,22 @@ export class Transport {
     }
 
     guard.release();
+
+    // An error's status is enough without its body, but a success is of no use.
+    if (response.ok && text === undefined) {
+      const tooLarge = tooLargeError(url);
+      throw isWrite(request) ? new OutcomeUnknownError(tooLarge.message) : tooLarge;
+    }
+
+    this.#noteIfServed(response);
     if (!response.ok && response.status !== 304) throw errorOf(request, response, document);
     const revision = Number(response.headers.get("X-Varve-Revision"));
     return { revision, document, clock };
+  }
+
+  /** @param {Response} response */
+  #noteIfServed({ status, headers }) {
+    if (status < 500 && !headers.has("Retry-After")) this.#servedAt = performance.now();
   }
 
   /**
@@ -437,26 +447,29 @@ export class Transport {
    * @param {Guard} guard
    */
   async *#readLines(url, body, guard) {
-    const reader = body.pipeThrough(new TextDecoderStream()).getReader();
-    let begun = "";
+    const reader = body.getReader();
+    const read = () =>
+      guard.read(reader).catch((cause) => {
+        throw new UnavailableError(`The stream from ${url} was cut off`, { cause });
+      });
     try {
-      while (true) {
-        const { done, value } = await guard.limit(reader.read()).catch((cause) => {
-          this.#failedAt.set(url, performance.now());
-          throw new UnavailableError(`The stream from ${url} was cut off`, { cause });
-        });
-        if (done) return;
-
-        const lines = value.split("\n");
-        lines[0] = begun + lines[0];
-        begun = lines.pop() ?? "";
-        for (const line of lines) yield JSON.parse(line);
-      }
+      yield* readLines(url, read);
+    } catch (error) {
+      this.#failedAt.set(url, performance.now());
+      throw error;
     } finally {
       guard.release();
-      reader.cancel().catch(() => {}); // it rejects if the stream has broken
+      stopReading(reader);
     }
   }
+}
+
+/**
+ * Closes the connection, unless the whole body has arrived.
+ * @param {ReadableStreamDefaultReader} [reader]
+ */
+function stopReading(reader) {
+  reader?.cancel().catch(() => {}); // it rejects if the stream has broken
 }
 
 /**
@@ -475,16 +488,6 @@ function readNewToken(rereadToken, refusedToken, { message, status, problem }) {
     message += `: ${Object(error).message}`;
   }
   throw new RefusedError(message, { status, problem });
-}
-
-/**
- * @param {Response} response
- * @param {string} text
- */
-function parseBody({ ok, headers }, text) {
-  // A proxy's own errors are not JSON.
-  const isJson = ok || headers.get("Content-Type") === "application/problem+json";
-  return text && isJson ? JSON.parse(text) : undefined;
 }
 
 /** @param {Request} request */

@@ -16,6 +16,7 @@ try:
 except ModuleNotFoundError as missing:
     raise ModuleNotFoundError("varve.aio needs aiohttp: install varve-client[async]") from missing
 
+from ._body import Body
 from ._settings import Settings
 from ._transport import IDLE_SECONDS, Attempt, NoResponse, NotSent, Reply, T, Untrusted
 from ._turns import Turns
@@ -40,7 +41,18 @@ def _make_session(settings: Settings, **options: Any) -> aiohttp.ClientSession:
         connector=aiohttp.TCPConnector(limit=0, **options),  # connection_slot is the limit
         cookie_jar=aiohttp.DummyCookieJar(),
         trace_configs=[trace],
+        # aiohttp would inflate a body before its size can be checked.
+        headers={"Accept-Encoding": "identity"},
+        auto_decompress=False,
     )
+
+
+async def _read_body(response: aiohttp.ClientResponse) -> Body:
+    body = Body(response.status, response.headers)
+    async with response:  # it closes the connection unless the whole body has arrived
+        while not body.is_dropped and (data := await response.content.readany()):
+            body.append(data)
+    return body
 
 
 class _Stream:
@@ -163,8 +175,7 @@ class AsyncNetwork:
             state.responses.add(response)
             if request.is_stream and response.status == 200:
                 return Reply(response.status, response.headers, _Stream(response))
-            async with response:
-                return Reply(response.status, response.headers, await response.read())
+            return Reply(response.status, response.headers, await _read_body(response))
         except _ERRORS as error:
             reason = str(error) or "timed out"
             if progress["is_sent"]:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 from urllib.parse import urlencode
 
+from ._body import Body, too_large_error
 from ._clock import ServerClock
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
 from ._models import Key, decode_key, encode_key
@@ -94,7 +95,7 @@ class Reply:
 
     status: int
     headers: Mapping[str, str]
-    body: bytes | Stream
+    body: Body | Stream
 
 
 @dataclass
@@ -271,6 +272,11 @@ class Transport:
             hint = "; if the server uses TLS, write https://" if url.startswith("http:") else ""
             raise kind(f"no response from {url}: {error}{hint}") from error
 
+        # An error's status is enough without its body, but a success is of no use.
+        if reply.status < 300 and isinstance(reply.body, Body) and reply.body.is_dropped:
+            too_large = too_large_error(url)
+            raise OutcomeUnknown(str(too_large)) if request.is_write else too_large
+
         self._clock = clock = ServerClock(reply.headers.get("Date", ""))
         if reply.status < 500 and "Retry-After" not in reply.headers:
             self._served_at = time.monotonic()
@@ -294,19 +300,17 @@ def _read_new_token(file: Path, refused_token: str | None, refusal: Refused) -> 
 
 def _concerns_one_node(error: VarveError) -> bool:
     # A node that has joined late lacks changes that the others may still have.
-    return isinstance(error, Unavailable) or error.code in ("history_gone", "untrusted_certificate")
+    codes = "history_gone", "untrusted_certificate", "response_too_large"
+    return isinstance(error, Unavailable) or error.code in codes
 
 
 def _parse_body(reply: Reply) -> Any:
-    if not isinstance(reply.body, bytes):
+    if not isinstance(reply.body, Body):
         return reply.body
-
-    # A proxy's own errors are not JSON.
-    is_problem = reply.headers.get("Content-Type") == "application/problem+json"
-    if not reply.body or (reply.status >= 300 and not is_problem):
+    if not reply.body.data:
         return None
     try:
-        return json.loads(reply.body)
+        return json.loads(reply.body.data)
     except ValueError as error:
         raise NoResponse("the response is not JSON") from error
 

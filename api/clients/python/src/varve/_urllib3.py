@@ -16,6 +16,7 @@ from weakref import WeakSet
 import urllib3
 from urllib3.connection import HTTPConnection
 
+from ._body import Body
 from ._settings import Settings
 from ._transport import IDLE_SECONDS, Attempt, NoResponse, NotSent, Reply, T, Untrusted
 from ._turns import Turns
@@ -79,10 +80,21 @@ class _Connection(HTTPConnection):
             super().send(view[start : start + (1 << 16)])
 
 
+def _read_body(response: Any) -> Body:
+    """Reads a response, and returns its connection to the pool."""
+    body = Body(response.status, response.headers)
+    while not body.is_dropped and (data := response.read(1 << 16, decode_content=False)):
+        body.append(data)
+    if body.is_dropped:
+        response.close()
+    response.release_conn()
+    return body
+
+
 class _Stream:
     def __init__(self, response: Any) -> None:
         self._response = response
-        self._chunks = response.stream()
+        self._chunks = response.stream(decode_content=False)
         self._socket = response.connection.last_socket
         self._pid = os.getpid()
 
@@ -163,10 +175,11 @@ class BlockingNetwork:
                 timeout=urllib3.Timeout(connect=attempt.connect_timeout, read=attempt.read_timeout),
                 retries=False,
                 redirect=False,
-                preload_content=not request.is_stream,
+                preload_content=False,
+                enforce_content_length=True,
             )
             if not request.is_stream or response.status != 200:
-                return Reply(response.status, response.headers, response.data or b"")
+                return Reply(response.status, response.headers, _read_body(response))
         except _ERRORS as error:
             state.failed_at = time.monotonic()
             raise NoResponse(error) from error

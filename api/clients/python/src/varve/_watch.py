@@ -6,6 +6,7 @@ import json
 from collections import deque
 from typing import Any
 
+from ._body import DOCUMENT_BYTES_MAX, too_large_error
 from ._clock import RESOLUTION, ServerClock
 from ._errors import Refused, Unavailable
 from ._models import (
@@ -106,6 +107,10 @@ class Subscription:
             if b"\n" in data:
                 *lines, self._partial_line = self._partial_line.split(b"\n")
                 self._lines.extend(lines)
+            elif len(self._partial_line) > DOCUMENT_BYTES_MAX:
+                self._partial_line.clear()
+                self._transport.note_failure(self._url)
+                raise too_large_error(self._url)
         return json.loads(self._lines.popleft())
 
     async def _read(self) -> bytes:
