@@ -19,6 +19,40 @@ const NEWLINE = 10;
  */
 
 /**
+ * Collects chunks in little more memory than their size. It copies them, since a small chunk may
+ * keep a large buffer alive, and decodes them only at the end, since text may take twice as much.
+ */
+class Bytes {
+  size = 0;
+  /** @type {Uint8Array[]} */
+  #fullBlocks = [];
+  #block = new Uint8Array();
+  #used = 0;
+
+  /** @param {Uint8Array} chunk */
+  append(chunk) {
+    const fitting = chunk.subarray(0, this.#block.length - this.#used);
+    this.#block.set(fitting, this.#used);
+    this.#used += fitting.length;
+
+    const rest = chunk.subarray(fitting.length);
+    if (rest.length > 0) {
+      this.#fullBlocks.push(this.#block);
+      this.#block = new Uint8Array(Math.max(rest.length, Math.min(this.size, MIB)));
+      this.#block.set(rest);
+      this.#used = rest.length;
+    }
+    this.size += chunk.length;
+  }
+
+  toText() {
+    const decoder = new TextDecoder();
+    const parts = this.#fullBlocks.map((block) => decoder.decode(block, { stream: true }));
+    return parts.join("") + decoder.decode(this.#block.subarray(0, this.#used));
+  }
+}
+
+/**
  * Resolves to the text of a body, or to undefined if it is too large. The caller must then close
  * the connection.
  * @param {{ status: number, headers: Pick<Headers, "get"> }} response
@@ -30,14 +64,12 @@ export async function readText({ status, headers }, read) {
   const bytesMax = status < 300 ? DOCUMENT_BYTES_MAX : isProblem ? PROBLEM_BYTES_MAX : 0;
   if (Number(headers.get("Content-Length")) > bytesMax) return undefined;
 
-  const chunks = [];
-  let size = 0;
+  const body = new Bytes();
   for (let chunk = await read(); chunk; chunk = await read()) {
-    size += chunk.length;
-    if (size > bytesMax) return undefined;
-    chunks.push(chunk);
+    if (body.size + chunk.length > bytesMax) return undefined;
+    body.append(chunk);
   }
-  return decode(chunks);
+  return body.toText();
 }
 
 /**
@@ -46,21 +78,18 @@ export async function readText({ status, headers }, read) {
  * @param {ReadChunk} read
  */
 export async function* readLines(url, read) {
-  /** The line that has not ended yet. @type {Uint8Array[]} */
-  let begun = [];
-  let size = 0;
+  let begun = new Bytes();
   for (let chunk = await read(); chunk; chunk = await read()) {
     const end = chunk.lastIndexOf(NEWLINE);
     if (end >= 0) {
-      const lines = decode([...begun, chunk.subarray(0, end)]).split("\n");
-      [begun, size] = [[], 0];
+      begun.append(chunk.subarray(0, end));
+      const lines = begun.toText().split("\n");
+      begun = new Bytes();
       for (const line of lines) yield JSON.parse(line);
     }
 
-    const rest = chunk.subarray(end + 1);
-    size += rest.length;
-    if (size > DOCUMENT_BYTES_MAX) throw tooLargeError(url);
-    begun.push(rest);
+    begun.append(chunk.subarray(end + 1));
+    if (begun.size > DOCUMENT_BYTES_MAX) throw tooLargeError(url);
   }
 }
 
@@ -72,14 +101,4 @@ export function tooLargeError(url) {
   const limit = `${DOCUMENT_BYTES_MAX / MIB} MiB`;
   const message = `The response from ${url} exceeds ${limit}; check the URL and any proxy`;
   return new RefusedError(message, { problem: { code: "response_too_large" } });
-}
-
-/**
- * Returns the text of chunks. They are kept as bytes until then, since text may take twice as much.
- * @param {Uint8Array[]} chunks
- */
-function decode(chunks) {
-  const decoder = new TextDecoder();
-  const last = chunks.length - 1;
-  return chunks.map((chunk, at) => decoder.decode(chunk, { stream: at < last })).join("");
 }

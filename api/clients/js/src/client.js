@@ -171,7 +171,8 @@ export class Client {
         items.push(...(await this.#getPart(part, signal)));
         size = Math.min(size + Math.ceil(size / 8), BATCH_OPS_MAX);
       } catch (error) {
-        if (!(error instanceof RefusedError && error.status === 413 && part.length > 1)) throw error;
+        if (!(error instanceof RefusedError && error.status === 413 && part.length > 1))
+          throw error;
         size = part.length >> 1;
       }
     }
