@@ -194,6 +194,17 @@ const commands = {
   },
   the_mirror: () => copy,
   add_and_describe_type: ([key, by]) => db.add(key, by).then((sum) => `${typeof sum} ${sum}`),
+  async open_quiet_mirror([prefix]) {
+    copy = await db.mirror(prefix, { signal: ending.signal });
+  },
+  mirror_size: () => copy.size,
+  mirror_revision: () => copy.revision,
+  async sizes_by_each_read([key]) {
+    await commands.open_quiet_mirror([key]);
+    const listed = (await db.range({ prefix: key }).next()).value;
+    return [await db.get(key), listed, copy.get(key)].map((item) => item.value.length);
+  },
+  cpu_time: () => (process.cpuUsage().user + process.cpuUsage().system) / 1e6,
   close_mirror: () => copy.close(),
   last_callback: () => seen,
   read_mirror: () => ({

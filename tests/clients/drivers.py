@@ -17,6 +17,7 @@ import os
 import pathlib
 import subprocess
 import threading
+import time
 
 from chromium import Browser, Tab
 from harness import (
@@ -272,6 +273,26 @@ class PythonDriver:
         self.copy = self.db.mirror(prefix, on_change=on_change)
         self.blocks.callback(self.copy.close)
 
+    def open_quiet_mirror(self, prefix):
+        """Like `mirror`, without the callback, which lists all keys."""
+        self.copy = self.db.mirror(prefix)
+        self.blocks.callback(self.copy.close)
+
+    def mirror_size(self):
+        return len(self.copy)
+
+    def mirror_revision(self):
+        return self.copy.revision
+
+    def sizes_by_each_read(self, key):
+        """The size of a key's value by `get`, by `range`, and in a mirror."""
+        self.open_quiet_mirror(key)
+        items = self.db.get(key), *self.db.range(key), *self.copy.values()
+        return [len(item.value) for item in items]
+
+    def cpu_time(self):
+        return time.process_time()
+
     def close_mirror(self):
         self.copy.close()
 
@@ -381,6 +402,12 @@ class Blocking:
 
     def __contains__(self, key):
         return key in self.target
+
+    def __len__(self):
+        return len(self.target)
+
+    def __bool__(self):
+        return bool(self.target)
 
     def __enter__(self):
         return self.__aenter__()

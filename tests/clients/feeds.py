@@ -4,6 +4,8 @@ A watch yields commits. One with `reset` replaces all that the caller has known.
 of a prefix in memory, which is `stale` while it does not follow the feed.
 """
 
+import random
+
 from drivers import ALL_BYTES, op
 from harness import until
 from scenario import LONG_TTL_S, Scenario
@@ -101,6 +103,44 @@ class FeedScenarios(Scenario):
         until(lambda: self.mirror_holds({"d": "2"}), "the key expires")
         self.assertFalse(self.call("mirror_has", prefix + "c"))
         self.assertTrue(self.call("mirror_has", prefix + "d"))
+
+    def test_large_mirror_matches_store_after_random_changes(self):
+        """The mirror's indexes keep up to 1,024 keys in a block, so these keys fill several. Some
+        keys and bounds are not UTF-8."""
+        rng = random.Random(1)
+        keys = [self.prefix + "%04d" % i + end for i in range(2000) for end in ("", "\xff")]
+        self.call("open_quiet_mirror", self.prefix)
+
+        for range_size in 1500, 300, 7:
+            puts = [
+                op("put", key, "", **rng.choice([{}, {"ttl": LONG_TTL_S}, {"ttl": LONG_TTL_S / 2}]))
+                for key in rng.sample(keys, 3000)
+            ]
+            deletes = [op("delete", key) for key in rng.sample(keys, 100)]
+            self.call("batch", puts + deletes)
+            first = rng.randrange(len(keys) - range_size) | 1  # a key that is not UTF-8
+            self.call("delete_range", start=keys[first], end=keys[first + range_size - 1])
+        expiring = [op("put", key, "", ttl=0.001) for key in rng.sample(keys, 1500)]
+        revision = self.call("batch", expiring)["revision"]
+
+        until(lambda: self.call("mirror_revision") >= revision)
+        until(lambda: self.call("mirror_size") == self.call("count", self.prefix))
+        mirrored = self.call("read_mirror")["values"]
+        self.assertEqual(
+            [key.replace("\udcff", "\xff") for key in mirrored],
+            [item["key"] for item in self.call("range", self.prefix)],
+        )
+
+    def test_closed_mirror_does_not_count_expired_keys(self):
+        """Nothing removes them any more."""
+        self.call("put", self.prefix + "a", "1", ttl=LONG_TTL_S)
+        self.call("put", self.prefix + "b", "2", ttl=0.5)
+        self.call("mirror", self.prefix)
+
+        self.call("close_mirror")
+
+        until(lambda: self.call("mirror_size") == 1)
+        self.assertTrue(self.mirror_holds({"a": "1"}, stale=True))
 
     def callback_has_seen(self, *names):
         """Whether the mirror had exactly these keys when it last called its callback."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import math
 import random
 import unittest.mock
 import weakref
@@ -189,6 +190,26 @@ class Tasks(Case):
 
             self.assertEqual(queues, {})
             await db.delete(self.prefix)
+
+        self.run_and_assert_no_key_is_left(scenario)
+
+    def test_turns_lapse_whoever_is_second_in_the_queue(self):
+        """Only the second caller watches for a lapse. That job passes on when the caller is
+        cancelled, and when it gets the turn itself."""
+
+        async def scenario(db):
+            async def hang_in_turn(name):
+                async with db._network.turns().take(["k"], math.inf, lapses_after=0.05):
+                    holders.put_nowait(name)
+                    await asyncio.Event().wait()
+
+            holders = asyncio.Queue()
+            tasks = {name: asyncio.create_task(hang_in_turn(name)) for name in "abcd"}
+            await asyncio.sleep(0)
+
+            tasks["b"].cancel()
+
+            self.assertEqual([await holders.get() for _ in range(3)], ["a", "c", "d"])
 
         self.run_and_assert_no_key_is_left(scenario)
 

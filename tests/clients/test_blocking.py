@@ -156,6 +156,15 @@ class PythonFork(BlockingCase):
                 self.assert_passes_in_forked_child(lambda: put_and_see_it_in_the_mirror("child"))
             put_and_see_it_in_the_mirror("parent")
 
+    def test_child_reads_mirror_forked_during_a_change(self):
+        """A closed mirror is not loaded again, so the child has to repair its indexes."""
+        with self.db.mirror("k") as mirror:
+            pass
+
+        with mirror._mutex:
+            del mirror._items._items[b"k"]  # the first step of a delete
+            self.assert_passes_in_forked_child(lambda: self.assertEqual(list(mirror), []))
+
     def test_the_first_read_of_a_mirror_in_a_child_is_current(self):
         def put_and_read_the_mirror_at_once():
             self.db.put("k", "new")

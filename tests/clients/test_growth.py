@@ -1,0 +1,202 @@
+"""The cost of a call does not grow with unrelated keys, or with the number of waiting calls.
+
+Tests count requests or timers where they can. The others compare the client's CPU time at two
+sizes, with a limit far below what visiting everything would cost.
+"""
+
+import asyncio
+import time
+import unittest.mock
+from collections.abc import Callable
+
+import pytest
+
+from constants import BATCH_OPS_MAX, KIB
+from drivers import NodeDriver, PythonDriver, op
+from harness import TOP, Daemon, b64, free_port, require_module, until
+from scenario import ENDLESS_S, LONG_TTL_S, Scenario
+
+pytestmark = pytest.mark.integration
+
+FEW, MANY = 1000, 50_000
+SLOWDOWN_MAX = 5  # of one operation, with 50 times as many keys or callers beside it
+ROUNDS = 3  # the fastest counts, since garbage collection or a compiler may slow any one down
+
+JS_SOURCES = (TOP / "api/clients/js/src").as_uri()
+
+
+class Growth(Scenario):
+    token = None
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.driver = cls.Driver()
+        cls.addClassCleanup(cls.driver.close)
+        cls.owner = Daemon()
+        cls.addClassCleanup(cls.owner.remove)
+        cls.urls = [cls.owner.start().url]
+        for size in FEW, MANY:
+            put = {"op": "put", "value": b64(b"v"), "ttl": LONG_TTL_S}
+            puts = [{**put, "key": "%d/%06d" % (size, i)} for i in range(size)]
+            for at in range(0, size, BATCH_OPS_MAX):
+                batch = {"ops": puts[at : at + BATCH_OPS_MAX]}
+                assert cls.owner.request("POST", "/kv/batch", batch).status == 200
+
+    def assert_mirror_cost_is_flat(self, work: Callable[[str], float]) -> None:
+        """`work` gets the prefix of the open mirror, and returns its CPU time."""
+        costs = {}
+        for size in FEW, MANY:
+            self.call("open_quiet_mirror", "%d/" % size)
+            costs[size] = min(work("%d/" % size) for _ in range(ROUNDS))
+            self.call("close_mirror")
+        self.assertLess(costs[MANY], SLOWDOWN_MAX * costs[FEW])
+
+    def test_mirror_length_does_not_visit_keys(self) -> None:
+        def read_length(_prefix: str) -> float:
+            began = self.call("cpu_time")
+            for _ in range(50):
+                self.call("mirror_size")
+            return self.call("cpu_time") - began
+
+        self.assert_mirror_cost_is_flat(read_length)
+
+    def test_mirror_range_delete_does_not_visit_other_keys(self) -> None:
+        def delete_ranges(prefix: str) -> float:
+            deletes = [op("delete_range", "%s%06d/" % (prefix, i)) for i in range(100)]
+            began = self.call("cpu_time")
+            revision = self.call("batch", deletes)["revision"]
+            until(lambda: self.call("mirror_revision") >= revision)
+            return self.call("cpu_time") - began
+
+        self.assert_mirror_cost_is_flat(delete_ranges)
+
+    def count_gets_sent(self, keys: list[str]) -> int:
+        """Calls get_many, and returns how many operations its batches had."""
+        proxy = self.connect_through_proxy()
+        self.assertEqual(self.call("get_many", keys), [None] * len(keys))
+        return b"".join(proxy.sent).count(b'"get"')
+
+    def test_get_many_sends_each_key_once(self) -> None:
+        keys = ["absent/%d" % i for i in range(4 * BATCH_OPS_MAX)]
+
+        self.assertEqual(self.count_gets_sent(keys), len(keys))
+
+    def test_get_many_remembers_how_many_keys_fit(self) -> None:
+        self.owner = Daemon(["--max-body-bytes=%d" % (4 * KIB)])  # about 100 gets
+        self.addCleanup(self.owner.remove)
+        self.owner.start()
+        keys = ["absent/%d" % i for i in range(1000)]
+
+        sent = self.count_gets_sent(keys)
+
+        # Halving sends the keys less than twice, and then at most a third of the parts fail.
+        self.assertLess(sent, (2 + 1.5) * len(keys))
+
+
+@pytest.mark.gate
+class Python(Growth, unittest.TestCase):
+    Driver = PythonDriver
+
+    def test_waiting_updates_sleep(self) -> None:
+        require_module("aiohttp")
+        aio = require_module("varve.aio")
+
+        async def count_timers_while_waiting() -> int:
+            async def block(_: object) -> None:
+                has_turn.set()
+                await asyncio.Event().wait()
+
+            has_turn, loop = asyncio.Event(), asyncio.get_running_loop()
+            async with aio.connect(self.urls, timeout=ENDLESS_S) as db:
+                updates = [asyncio.create_task(db.update("k", block)) for _ in range(FEW)]
+                await has_turn.wait()
+                with unittest.mock.patch.object(loop, "call_at", wraps=loop.call_at) as call_at:
+                    await asyncio.sleep(1)
+                for update in updates:
+                    update.cancel()
+                await asyncio.wait(updates)
+            return call_at.call_count
+
+        self.assertLess(asyncio.run(count_timers_while_waiting()), 10)  # the sleep's, and aiohttp's
+
+
+@pytest.mark.gate
+class Node(Growth, unittest.TestCase):
+    Driver = NodeDriver
+
+    def test_calls_that_share_a_signal_add_one_listener(self) -> None:
+        """Node visits all of a signal's listeners to add one."""
+        script = """
+            const { getEventListeners } = await import("node:events");
+            const { signal } = new AbortController();
+            const calls = Array.from({ length: 50 }, () => [
+              db.get("absent", { signal }),
+              db.update("shared", () => "", { signal }),
+            ]);
+            const during = getEventListeners(signal, "abort").length;
+            await Promise.all(calls.flat());
+            return [during, getEventListeners(signal, "abort").length];"""
+
+        self.assertEqual(self.call("evaluate", script), [1, 0])
+
+
+class LongQueues(unittest.TestCase):
+    """These use the queues directly, because requests would hide their cost."""
+
+    def test_cancelling_in_asyncio_does_not_visit_other_callers(self) -> None:
+        require_module("aiohttp")
+        aio = require_module("varve.aio")
+
+        async def cost_of_cancelling_last(size: int) -> float:
+            async with aio.connect("http://127.0.0.1:%d" % free_port()) as db:
+                turns = db._network.turns()
+
+                async def wait() -> None:
+                    async with turns.take(["k"], time.monotonic() + ENDLESS_S):
+                        await asyncio.Event().wait()
+
+                tasks = [asyncio.create_task(wait()) for _ in range(size)]
+                await asyncio.sleep(0)
+                costs = []
+                for _ in range(ROUNDS):
+                    last = [tasks.pop() for _ in range(100)]
+                    began = time.thread_time()
+                    for task in last:
+                        task.cancel()
+                    await asyncio.wait(last)
+                    costs.append(time.thread_time() - began)
+                for task in tasks:
+                    task.cancel()
+                await asyncio.wait(tasks)
+                return min(costs)
+
+        few, many = (asyncio.run(cost_of_cancelling_last(size)) for size in (FEW, MANY))
+
+        self.assertLess(many, SLOWDOWN_MAX * few)
+
+    def test_passing_a_turn_on_in_node_does_not_visit_other_callers(self) -> None:
+        """Compares the median time for 250 callers, in the queue of a key or for a connection."""
+        node = NodeDriver()
+        self.addCleanup(node.close)
+        script = """
+            const { Turns } = await import("%s/turns.js");
+            const { Semaphore } = await import("%s/transport.js");
+            const [turns, slots, ends] = [new Turns(), new Semaphore(1), []];
+            const now = () => process.cpuUsage().user + process.cpuUsage().system;
+            const wait = {
+              turn: (work) => turns.take(["k"], { deadline: Infinity }, work),
+              slot: (work) => slots.acquire().then(work).then(() => slots.release()),
+            }.%s;
+            const call = (_, at) => wait(() => at %% 250 === 0 && ends.push(now()));
+            await Promise.all(Array.from({ length: %d }, call));
+            const costs = ends.slice(1).map((end, at) => end - ends[at]).sort((a, b) => a - b);
+            return costs[costs.length >> 1];"""
+
+        for queue in "turn", "slot":
+            with self.subTest(queue):
+                many, few = (
+                    node.call("evaluate", script % (JS_SOURCES, JS_SOURCES, queue, size))
+                    for size in (4 * MANY, 4 * FEW)
+                )
+
+                self.assertLess(many, SLOWDOWN_MAX * few)
