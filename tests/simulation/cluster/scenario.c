@@ -74,6 +74,9 @@ static void run(void)
     etcd_start();
     start_nodes();
     sim_set_deadline(FOUNDING_TIME_MAX, "founding the cluster");
+    while (!node_is_ready(&nodes[0]))
+        sim_sleep(POLL_TIME);
+    sim_set_deadline(RECOVERY_TIME_MAX, "joining the cluster");
     await_success_on_all(try_to_write);
 
     sim_set_deadline(NEVER, NULL);
