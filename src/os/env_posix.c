@@ -25,12 +25,12 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "os/file/mmap_window.h"
+#include "os/file/writeback.h"
 #include "os/libc_compat.h"
 #include "os/lock_lease.h"
-#include "os/mmap_window.h"
 #include "os/process/fork_safety.h"
 #include "os/system_info.h"
-#include "os/writeback.h"
 
 /* The process's umask applies to these modes. */
 #define FILE_MODE 0640

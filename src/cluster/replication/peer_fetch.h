@@ -12,8 +12,8 @@
 
 struct cluster;
 
-/* Asks the ready peers until one has made a checkpoint, and returns its size in `ret_bytes`. Returns
- * false if none has. `*wait_ms` is as in struct snapshot_transfer. */
+/* Asks the ready peers until one has made a checkpoint, and returns its size in `ret_bytes`.
+ * Returns false if none has. `*wait_ms` is as in struct snapshot_transfer. */
 bool peer_fetch_probe(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
 
 /* Downloads a ready peer's store into the data directory. Retries until that succeeds, and returns

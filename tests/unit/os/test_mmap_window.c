@@ -9,7 +9,7 @@
 #include "kernel.h"
 #include "must.h"
 #include "os/env.h"
-#include "os/mmap_window.h"
+#include "os/file/mmap_window.h"
 #include "suite.h"
 #include "tmpdir.h"
 

@@ -1,7 +1,7 @@
 /*
- * os/mmap_window.h: appends to a file through a mapped window (mmap), which replaces a system call
- * by a copy in memory. As with write(), the data survives the process, and is durable after a sync
- * of the file.
+ * os/file/mmap_window.h: appends to a file through a mapped window (mmap), which replaces a system
+ * call by a copy in memory. As with write(), the data survives the process, and is durable after a
+ * sync of the file.
  *
  * A mapping cannot return an error. If the kernel cannot provide a page (the disk fails or is full,
  * the file was truncated) it sends SIGBUS. Therefore a window's pages are populated before use,
@@ -12,8 +12,8 @@
  * Not thread safe: the caller serializes writes to a file anyway. A zeroed struct is a closed
  * window.
  */
-#ifndef OS_MMAP_WINDOW_H
-#define OS_MMAP_WINDOW_H
+#ifndef OS_FILE_MMAP_WINDOW_H
+#define OS_FILE_MMAP_WINDOW_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -1,11 +1,11 @@
 /*
- * os/writeback.h: sends a large file to the disk piece by piece, with only as many pieces in flight
- * as the disk's round-trip time requires. README.md explains the design.
+ * os/file/writeback.h: sends a large file to the disk piece by piece, with only as many pieces in
+ * flight as the disk's round-trip time requires. ../README.md explains the design.
  *
  * Calls for one file must not overlap. A zeroed struct is that of a newly opened file.
  */
-#ifndef OS_WRITEBACK_H
-#define OS_WRITEBACK_H
+#ifndef OS_FILE_WRITEBACK_H
+#define OS_FILE_WRITEBACK_H
 
 #include <stdint.h>
 

@@ -2,7 +2,7 @@
  * The window moves forward through the file in steps. Written parts are not needed again, and the
  * fewer pages are mapped, the less a sync has to write-protect.
  */
-#include "os/mmap_window.h"
+#include "os/file/mmap_window.h"
 
 #include <assert.h>
 #include <fcntl.h>

@@ -1,5 +1,5 @@
 /* Paces a file's writeback with sync_file_range, and remembers each device's round-trip time. */
-#include "os/writeback.h"
+#include "os/file/writeback.h"
 
 #include <errno.h>
 #include <fcntl.h>
