@@ -112,21 +112,32 @@ enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t numbe
 #define SCAN_KEYS_DEFAULT 10
 #define SCAN_KEYS_MAX 10000
 
+/* Returns the lower of two end bounds. An empty slice is no bound. */
+static struct varve_slice earlier_end(struct varve_slice a, struct varve_slice b)
+{
+    return a.size == 0 || (b.size > 0 && varve_slice_compare(b, a) < 0) ? b : a;
+}
+
 /* Opens the command's iterator at the first key from `start` on, or resumes it in a later step.
- * Returns the iterator's status. A token with a prefix sees only the keys that begin with it. */
-static enum varve_status open_or_resume_walk(struct call *call, struct varve_slice start)
+ * Returns the iterator's status. A token with a prefix sees only the keys that begin with it. The
+ * iterator ends after the keys that begin with `wanted`, so it doesn't step over deleted keys
+ * beyond them. */
+static enum varve_status open_or_resume_walk(struct call *call, struct varve_slice start,
+                                             struct varve_slice wanted)
 {
     struct session_walk *walk = &call->session->progress.walk;
     if (work_is_cancelled(call->transaction->work))
         return VARVE_CANCELLED;
     if (walk->iterator != NULL)
         return varve_iterator_resume(walk->iterator);
-    uint8_t end[TOKEN_PREFIX_BYTES_MAX];
+    uint8_t token_end[TOKEN_PREFIX_BYTES_MAX], wanted_end[VARVE_KEY_BYTES_MAX];
+    wanted.size = min_u64(wanted.size, sizeof wanted_end);
     struct varve_slice prefix = access_prefix(&call->session->access);
     struct varve_iterator_options options = {
         .keys_only = true,
         .start = varve_slice_compare(start, prefix) > 0 ? start : prefix,
-        .end = slice_prefix_end(prefix, end),
+        .end =
+            earlier_end(slice_prefix_end(prefix, token_end), slice_prefix_end(wanted, wanted_end)),
         .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
     };
     RETURN_UNLESS_OK(transaction_iterate(call->transaction, &options, &walk->iterator));
@@ -145,16 +156,16 @@ static enum varve_status pause_walk_if_unfinished(struct call *call, enum varve_
     return work_pause(call->transaction->work, RETRY_BUDGET);
 }
 
-/* Calls `visit` for the keys from `start` on, until the step is over (VARVE_PAUSED), the keys
- * end (VARVE_END), or `visit` returns a status other than VARVE_OK. After VARVE_PAUSED from
- * `visit`, the next step begins with the same key. */
-static enum varve_status walk(struct call *call, struct varve_slice start,
-                              enum varve_status (*visit)(struct call *call, struct varve_slice key,
-                                                         const void *context),
-                              const void *context)
+/* Calls `visit` for the keys from `start` on, until the step is over (VARVE_PAUSED), the keys with
+ * the prefix `wanted` end (VARVE_END), or `visit` returns a status other than VARVE_OK. After
+ * VARVE_PAUSED from `visit`, the next step begins with the same key. */
+static enum varve_status
+walk(struct call *call, struct varve_slice start, struct varve_slice wanted,
+     enum varve_status (*visit)(struct call *call, struct varve_slice key, const void *context),
+     const void *context)
 {
     struct work *work = call->transaction->work;
-    enum varve_status status = open_or_resume_walk(call, start);
+    enum varve_status status = open_or_resume_walk(call, start, wanted);
     struct varve_iterator *iterator = call->session->progress.walk.iterator;
 
     /* In a sharded store, transaction_finish_move skips the keys of other groups after each
@@ -312,7 +323,7 @@ enum varve_status walk_scan(struct call *call)
     struct varve_slice start = buf_slice(&state->bound);
     if (varve_slice_compare(start, request.prefix) < 0)
         start = request.prefix;
-    status = walk(call, start, collect_key, &request);
+    status = walk(call, start, request.prefix, collect_key, &request);
     if (status == VARVE_END) /* the scan is complete */
         return reply_scan(call, NULL);
     if (status != VARVE_TOO_LARGE)
@@ -328,7 +339,7 @@ enum varve_status walk_keys(struct call *call)
 {
     struct scan_request request = {.pattern = call_argument(call, 1), .keys_max = UINT64_MAX};
     request.prefix = pattern_prefix(request.pattern);
-    enum varve_status status = walk(call, request.prefix, collect_key, &request);
+    enum varve_status status = walk(call, request.prefix, request.prefix, collect_key, &request);
     if (status == VARVE_TOO_LARGE) /* the reply is full */
         return call_refuse(call, "ERR too many keys match: use SCAN");
     if (status != VARVE_END)
@@ -345,7 +356,8 @@ static enum varve_status count_key(struct call *call, struct varve_slice key, co
 
 enum varve_status walk_dbsize(struct call *call)
 {
-    enum varve_status status = walk(call, (struct varve_slice){0}, count_key, NULL);
+    const struct varve_slice none = {0};
+    enum varve_status status = walk(call, none, none, count_key, NULL);
     if (status != VARVE_END)
         return status;
     reply_integer(call->reply, (int64_t)call->session->progress.count);
@@ -385,7 +397,8 @@ enum varve_status walk_randomkey(struct call *call)
 {
     struct session_progress *progress = &call->session->progress;
     struct buf *first = &progress->walk.bound, *last = &progress->walk.found, target = {0};
-    enum varve_status status = open_or_resume_walk(call, (struct varve_slice){0});
+    const struct varve_slice none = {0};
+    enum varve_status status = open_or_resume_walk(call, none, none);
     struct varve_iterator *iterator = progress->walk.iterator;
     struct work *work = call->transaction->work;
 
