@@ -60,7 +60,8 @@ struct feed {
         size_t recent_first, recent_count, recent_bytes;
         struct wal_chunk *large; /* held chunks above CHUNK_BYTES */
         size_t large_bytes;
-        uint64_t used_ms; /* the store time at which the last subscriber left */
+        struct wal_chunk *lingering; /* large chunks kept for further subscribers, newest first */
+        uint64_t used_ms;            /* the store time at which the last subscriber left */
     } mu GUARDED;
 };
 

@@ -14,7 +14,9 @@
 
 void wal_chunk_free(struct core *core, struct wal_chunk *chunk)
 {
-    memory_budget_charge(&core->memory, MEMORY_READS, -(int64_t)chunk->batches.capacity);
+    memory_budget_charge(&core->memory, MEMORY_READS,
+                         -(int64_t)(chunk->batches.capacity + chunk->index_bytes));
+    free(atomic_load(&chunk->index));
     buf_deinit(&chunk->batches);
     free(chunk);
 }

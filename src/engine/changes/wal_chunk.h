@@ -5,12 +5,14 @@
 #ifndef ENGINE_CHANGES_WAL_CHUNK_H
 #define ENGINE_CHANGES_WAL_CHUNK_H
 
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
 
 #include "base/buf.h"
 #include "format/batch_codec.h"
 
+struct chunk_index;
 struct core;
 struct wal_reader;
 struct wal_set;
@@ -31,10 +33,15 @@ struct wal_chunk {
     struct wal_place end;
     struct buf batches; /* all are valid; read them with wal_chunk_take_batch */
 
+    /* Set by chunk_index.c. */
+    _Atomic uint64_t readers;            /* subscribers that could have used an index */
+    _Atomic(struct chunk_index *) index; /* one allocation, or NULL */
+    size_t index_bytes;
+
     /* Guarded by feed.lock. */
     size_t holders; /* subscribers that read it */
-    bool is_recent;
-    struct wal_chunk *next_large;
+    bool is_recent, is_lingering;
+    struct wal_chunk *next_large, *next_lingering;
 };
 
 /* Reads consecutive commits from the WAL into a new chunk, which the caller frees with

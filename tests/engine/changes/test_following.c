@@ -513,6 +513,114 @@ TEST(subscribers_share_a_large_commit_and_a_second_one_waits_for_its_memory)
     fixture_close_and_deinit(&f);
 }
 
+enum { TENANTS = 40, KEYS_PER_TENANT = 3 };
+
+/* Returns a key such as "07/2", or the tenant's prefix "07" if `number` is negative. */
+static const char *tenant_key(char text[static 32], unsigned tenant, int number)
+{
+    snprintf(text, 32, number < 0 ? "%02u" : "%02u/%d", tenant, number);
+    return text;
+}
+
+static void subscribe_to_each_tenant(struct fixture *f, struct varve_changes *ret[static TENANTS])
+{
+    char start[32], end[32];
+    for (unsigned i = 0; i < TENANTS; i++) {
+        ret[i] = subscribe_to_range(f, tenant_key(start, i, -1), tenant_key(end, i + 1, -1), NULL);
+        arm_subscriber(ret[i]);
+    }
+}
+
+/* Commits one batch that puts the keys of all tenants, highest first. */
+static void put_keys_of_all_tenants(struct fixture *f, size_t value_bytes)
+{
+    char key[32];
+    struct varve_batch *batch = NULL;
+    void *value = must_calloc(1, value_bytes + 1);
+    must_ok(varve_batch_new(&batch));
+    for (int number = KEYS_PER_TENANT - 1; number >= 0; number--)
+        for (unsigned i = 0; i < TENANTS; i++)
+            must_ok(varve_batch_put(batch, varve_slice_str(tenant_key(key, i, number)),
+                                    varve_slice_of(value, value_bytes)));
+    must_ok(varve_write(f->db, batch, VARVE_SYNC_OFF, NULL));
+    varve_batch_free(batch);
+    free(value);
+}
+
+/* Reads all changes, checks their number, and returns how much of the WAL was searched. */
+static size_t count_searched_bytes(struct varve_changes *changes, unsigned expected_changes)
+{
+    struct varve_change change = {0};
+    size_t bytes = 0;
+    unsigned count = 0;
+    while (varve_changes_next(changes, &change) == VARVE_OK) {
+        bytes += change.read_bytes;
+        count += change.kind != VARVE_CHANGE_PROGRESS;
+    }
+    ck_assert_uint_eq(count, expected_changes);
+    return bytes;
+}
+
+/* The first subscribers decode the whole chunk, and the later ones use its index. */
+TEST(many_subscribers_each_see_their_changes_in_commit_order)
+{
+    struct fixture f;
+    struct varve_changes *tenants[TENANTS];
+    open_store(&f);
+    subscribe_to_each_tenant(&f, tenants);
+
+    put_keys_of_all_tenants(&f, 0);
+    rig_put(f.db, "no tenant", "", VARVE_SYNC_OFF);
+    ck_ok(rig_delete_range(f.db, "", "no", VARVE_SYNC_OFF, NULL));
+    put_keys_of_all_tenants(&f, 0);
+    rig_run_jobs(f.db);
+
+    for (unsigned i = 0; i < TENANTS; i++) {
+        char puts[64], expected[256];
+        snprintf(puts, sizeof puts, "put %02u/2=, put %02u/1=, put %02u/0=", i, i, i);
+        snprintf(expected, sizeof expected, "%s at 1; delete [%02u,%02u) at 3; %s at 4;", puts, i,
+                 i + 1, puts);
+        expect_changes_from_memory(tenants[i], expected);
+        ck_assert_uint_eq(varve_changes_position(tenants[i]), 4);
+        varve_changes_close(tenants[i]);
+    }
+    ck_assert_uint_eq(rig_stats(f.db).memory_read_bytes, 0);
+    fixture_close_and_deinit(&f);
+}
+
+static const struct shared_batch {
+    const char *name;
+    size_t value_bytes;
+} shared_batches[] = {
+    {"fits among the recent chunks", 1000},
+    {"exceeds the 4 MiB of recent chunks", MIB(5) / TENANTS / KEYS_PER_TENANT},
+};
+
+/* The subscribers read one after the other, as they do on the few threads of a server. */
+TEST_EACH(woken_subscribers_do_not_each_read_the_whole_batch, batch, shared_batches)
+{
+    const size_t batch_bytes = batch->value_bytes * TENANTS * KEYS_PER_TENANT;
+    struct fixture f;
+    struct varve_changes *tenants[TENANTS];
+    open_store(&f);
+    subscribe_to_each_tenant(&f, tenants);
+    put_keys_of_all_tenants(&f, batch->value_bytes);
+    rig_run_jobs(f.db);
+    const uint64_t read_before = fault_env_read_bytes(f.fault);
+
+    size_t searched_bytes = 0;
+    for (unsigned i = 0; i < TENANTS; i++)
+        searched_bytes += count_searched_bytes(tenants[i], KEYS_PER_TENANT);
+
+    ck_assert_uint_lt(searched_bytes, 10 * batch_bytes); /* eight decode it before it's indexed */
+    ck_assert_uint_lt(fault_env_read_bytes(f.fault) - read_before, 2 * batch_bytes);
+    feed_tend(&f.db->feed);
+    ck_assert_uint_lt(rig_stats(f.db).memory_read_bytes, MIB(4));
+    for (unsigned i = 0; i < TENANTS; i++)
+        varve_changes_close(tenants[i]);
+    fixture_close_and_deinit(&f);
+}
+
 /*
  * Watches, compared with a model.
  */
