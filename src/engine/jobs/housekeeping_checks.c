@@ -128,11 +128,11 @@ static bool range_tombstones_reduce(struct housekeeping *self)
 static void range_compaction_request(struct housekeeping *self, struct varve_slice first,
                                      struct buf *last)
 {
-    /* A compaction sees only tables. So flush the active memtable first if it has deletions; the
-     * compaction then waits for the flush of that segment (0: none). */
+    /* A compaction sees only tables. So flush the active memtable first if it has deletions or keys
+     * that may have expired; the compaction then waits for the flush of that segment (0: none). */
     uint64_t sequence = 0, segment_id = 0;
     struct read_state *read_state = read_state_slot_acquire(&self->versions->read_state, &sequence);
-    if (memtable_deletes(read_state->active) > 0)
+    if (memtable_deletes(read_state->active) > 0 || memtable_expiring(read_state->active) > 0)
         segment_id = memtable_segment_id(read_state->active);
     read_state_unref(read_state);
     if (segment_id != 0)

@@ -26,6 +26,7 @@ void version_set_init(struct version_set *versions, struct core *core, struct ta
     versions->tiers_target = UINT64_MAX; /* the last level may have shrunk just before the close */
     live_list_writer_init(&versions->live);
     snapshots_init(&versions->snapshots);
+    dead_spans_init(&versions->dead_spans);
     read_state_slot_init(&versions->read_state);
     mutex_init(&versions->metadata.mu.lock);
     manifest_init(&versions->manifest, core->env, core->dir, owner, &core->format);
@@ -38,6 +39,7 @@ void version_set_deinit(struct version_set *versions) LOCKS_UNCHECKED
     mutex_deinit(&versions->metadata.mu.lock);
     manifest_deinit(&versions->manifest);
     buf_deinit(&versions->undecided_tables);
+    dead_spans_deinit(&versions->dead_spans);
     snapshots_deinit(&versions->snapshots);
     live_list_writer_deinit(&versions->live);
 }

@@ -6,6 +6,7 @@
 #define ENGINE_MANIFEST_VERSION_SET_H
 
 #include "engine/core/core.h"
+#include "engine/core/dead_spans.h"
 #include "engine/core/snapshot.h"
 #include "engine/manifest/live_list_writer.h"
 #include "engine/manifest/manifest.h"
@@ -28,6 +29,7 @@ void metadata_slot_set_locked(struct metadata_slot *slot, struct manifest_metada
 
 struct version_set {
     struct snapshots snapshots;
+    struct dead_spans dead_spans;
     struct read_state_slot read_state;
     struct metadata_slot metadata;
     struct manifest manifest;

@@ -23,6 +23,10 @@
  * with each key that is shown. So it becomes large in a range that is mostly garbage, and the store
  * is told to compact that range.
  *
+ * After every DEAD_STEPS dead keys in a row, a move reaches a checkpoint. There it seeks past the
+ * span that earlier scans found dead, if there is one. At its end, it reports the span between its
+ * first and last checkpoints. See "Dead spans" in README.md.
+ *
  * The merged iterator may be replaced between two moves, or freed during a pause. The new one has
  * each entry that the iterator shows. All others may differ: hidden ones may be gone, newer ones
  * may have come, and point tombstones may have replaced a range tombstone. So the position is saved
@@ -40,6 +44,9 @@
 
 #define HIDDEN_STEPS_MAX THRESHOLD(8u, 2)
 
+/* Stepping over this many deleted or expired keys costs about as much as a seek. */
+#define DEAD_STEPS THRESHOLD(32u, 1)
+
 /* The most that a backward move with `keys_only` copies of a put. That includes its attributes. */
 #define KEYS_ONLY_COPY_BYTES THRESHOLD(16u << 10, 64)
 
@@ -55,6 +62,7 @@ struct varve_iterator {
     struct entry_source *entries;
     struct entry_iterator *merged; /* entries->merged; invalid while the source is paused */
     struct iterator_view view;
+    struct dead_spans *dead_spans;
     uint64_t horizon;    /* HORIZON_UNKNOWN until garbage is met */
     uint64_t max_hidden; /* 0: no limit */
     struct buf start, end;
@@ -81,6 +89,10 @@ struct varve_iterator {
     size_t candidate_bytes; /* its whole size; `candidate` may have only its beginning */
     struct buf large_value; /* backward: the value, if `candidate` does not have all of it */
     struct buf target;      /* an internal key to seek */
+
+    uint64_t dead_keys;               /* dead keys that this move has stepped over */
+    struct buf dead_first, dead_last; /* keys at this move's first and latest checkpoints */
+    struct buf dead_bound;            /* the far end of the dead span to seek past */
 };
 
 enum varve_status db_iterator_new(const struct db_iterator_source *source,
@@ -94,6 +106,7 @@ enum varve_status db_iterator_new(const struct db_iterator_source *source,
     it->entries = source->entries;
     it->merged = source->entries->merged;
     it->view = source->view;
+    it->dead_spans = source->dead_spans;
     it->horizon = HORIZON_UNKNOWN;
     it->max_hidden = source->max_hidden;
     it->skips_damage = source->skips_damage;
@@ -130,6 +143,9 @@ void varve_iterator_free(struct varve_iterator *it)
     heap_release_buf(&it->candidate);
     heap_release_buf(&it->large_value);
     buf_deinit(&it->target);
+    buf_deinit(&it->dead_first);
+    buf_deinit(&it->dead_last);
+    buf_deinit(&it->dead_bound);
     free(it);
 }
 
@@ -193,6 +209,23 @@ static inline void garbage_report(struct varve_iterator *it)
     it->garbage = 0;
 }
 
+static inline struct scan_moment view_moment(const struct varve_iterator *it)
+{
+    return (struct scan_moment){it->view.sequence, it->view.now_ms};
+}
+
+/* At the end of a successful move, reports the span between its checkpoints if it had several. */
+static inline void dead_span_report(struct varve_iterator *it)
+{
+    if (it->dead_keys >= (uint64_t)2 * DEAD_STEPS) {
+        const struct varve_slice first = buf_slice(&it->dead_first);
+        const struct varve_slice last = buf_slice(&it->dead_last);
+        dead_spans_report(it->dead_spans, view_moment(it), it->backward ? last : first,
+                          it->backward ? first : last, it->dead_keys);
+    }
+    it->dead_keys = 0;
+}
+
 /* Positions the iterator on a key whose newest visible entry has this tag. The caller has set
  * it->stored and it->value. */
 static inline enum varve_status stop_on_key(struct varve_iterator *it, struct varve_slice key,
@@ -222,6 +255,7 @@ static enum varve_status stop_at_end(struct varve_iterator *it)
         return fail_move(it, it->merged->status);
     it->on_key = false;
     garbage_report(it);
+    dead_span_report(it);
     return VARVE_END;
 }
 
@@ -324,6 +358,28 @@ static enum varve_status merged_seek_before(struct varve_iterator *it, struct va
     RETURN_UNLESS_OK(merged_seek(it, user_key, tag));
     merged_step_before(it);
     return VARVE_OK;
+}
+
+/* Counts `current`, which the merged iterator has just passed, as a dead key. At a checkpoint,
+ * seeks past the known dead span that contains it. */
+static enum varve_status dead_key_pass(struct varve_iterator *it)
+{
+    if (it->dead_spans == NULL)
+        return VARVE_OK;
+    it->dead_keys++;
+    if (it->dead_keys % DEAD_STEPS != 0)
+        return VARVE_OK;
+
+    const struct varve_slice key = buf_slice(&it->current);
+    RETURN_UNLESS_OK(
+        buf_assign(it->dead_keys == DEAD_STEPS ? &it->dead_first : &it->dead_last, key));
+    /* A seek would clear a failure of the merged iterator. */
+    if (!it->merged->valid ||
+        !dead_spans_find(it->dead_spans, view_moment(it), key, it->backward, &it->dead_bound))
+        return VARVE_OK;
+    if (it->backward)
+        return merged_seek_before(it, buf_slice(&it->dead_bound), TAG_BEFORE_ALL);
+    return merged_seek(it, buf_slice(&it->dead_bound), TAG_BEFORE_ALL);
 }
 
 /* Resumes the source. Sets *ret_renewed if the merged iterator is new and needs a seek. */
@@ -509,8 +565,10 @@ static enum varve_status find_forward(struct varve_iterator *it)
             status = entry_resolve(it, user_key, tag, merged->value, &put);
         if (status == VARVE_OK && needs_value_block(it, &put))
             status = value_read(it, &put);
-        if (status == VARVE_OK)
+        if (status == VARVE_OK) {
+            dead_span_report(it);
             return stop_on_key(it, user_key, tag);
+        }
 
         /* VARVE_NOT_FOUND: the key is deleted, has expired or is unreadable. Skip its older entries
          * too, and count them all as garbage. */
@@ -520,6 +578,8 @@ static enum varve_status find_forward(struct varve_iterator *it)
             status = buf_assign(&it->current, user_key);
         if (status == VARVE_OK)
             status = skip_key_forward(it);
+        if (status == VARVE_OK)
+            status = dead_key_pass(it);
         if (status != VARVE_OK)
             return fail_move(it, status);
         garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden_before);
@@ -538,12 +598,13 @@ static enum varve_status seek_newest_visible(struct varve_iterator *it)
     if (merged_is_at_current(it))
         return VARVE_OK;
 
-    /* The key was there a moment ago, so a read has failed or the table is corrupt. */
+    /* The key was there a moment ago, so a read has failed or the table is corrupt. A scan
+     * that skips damage has counted that, so any failure that remains has another cause. */
+    RETURN_UNLESS_OK(it->merged->status);
     if (it->skips_damage) {
         RETURN_UNLESS_OK(merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL));
         return VARVE_NOT_FOUND;
     }
-    RETURN_UNLESS_OK(it->merged->status);
     return status_raise(VARVE_CORRUPT);
 }
 
@@ -670,8 +731,13 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status == VARVE_NOT_FOUND && has_visible_entry)
             it->hidden_bytes += it->candidate_bytes;
         garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden_before);
-        if (status == VARVE_OK)
+        if (status == VARVE_OK) {
+            dead_span_report(it);
             return stop_on_key(it, buf_slice(&it->current), tag);
+        }
+        status = dead_key_pass(it);
+        if (status != VARVE_OK)
+            return fail_move(it, status);
     }
     return stop_at_end(it);
 }
@@ -681,7 +747,7 @@ static enum varve_status prepare_seek(struct varve_iterator *it)
 {
     bool renewed = false;
     it->on_key = it->paused = it->paused_on_copy = false;
-    it->garbage = 0;
+    it->garbage = it->dead_keys = 0;
     if (is_in_forked_child(it))
         it->status = status_raise(VARVE_CLOSED);
     else

@@ -12,6 +12,7 @@
 
 #include <varve/iterator.h>
 
+#include "engine/core/dead_spans.h"
 #include "engine/range_del/tombstone_list.h"
 #include "engine/table/block_cache.h"
 #include "format/entry.h"
@@ -63,6 +64,7 @@ struct entry_source_ops {
 struct db_iterator_source {
     struct entry_source *entries; /* ownership passes to the iterator */
     struct iterator_view view;
+    struct dead_spans *dead_spans; /* borrowed; NULL if the iterator doesn't use them */
     struct varve_slice start, end; /* copied; empty: no bound */
     uint64_t max_hidden;           /* see struct varve_iterator_options */
     bool skips_damage;             /* `merged` skips damaged data */

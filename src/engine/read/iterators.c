@@ -505,6 +505,8 @@ enum varve_status iterators_open(struct iterators *iterators,
     const struct db_iterator_source iterator = {
         .entries = &source->base,
         .view = snapshot_view(core, snapshot),
+        /* A key that is skipped as damaged isn't known to be dead. */
+        .dead_spans = options->skip_damaged ? NULL : &iterators->versions->dead_spans,
         .start = options->start,
         .end = options->end,
         .max_hidden = options->max_hidden,

@@ -196,12 +196,16 @@ static void batch_insert(struct commit_write *write, struct varve_slice bytes, u
     enum varve_status status = batch_reader_init(&reader, bytes);
     assert(status == VARVE_OK); /* a sealed batch is valid */
     reader.commit_wall_ms = write->time.wall_ms;
+    struct dead_spans *dead = &write->wal->versions->dead_spans;
+    const bool has_dead_spans = dead_spans_begin_batch(dead, sequence);
 
     for (;;) {
         status = batch_reader_next(&reader, &op);
         if (status != VARVE_OK)
             break;
         memtable_add(memtable, sequence, &op);
+        if (has_dead_spans && op.kind == ENTRY_PUT)
+            dead_spans_put(dead, op.key);
         if (op.kind == ENTRY_DELETE)
             deletes++;
         else if (op.kind != ENTRY_DELETE_RANGE)

@@ -420,7 +420,8 @@ TEST_EACH(few_large_values_are_freed_exactly_when_nobody_can_read_them, values, 
 static bool first_key_is_behind_garbage(struct fixture *f)
 {
     struct varve_iterator *it = NULL;
-    const struct varve_iterator_options options = {.max_hidden = 200};
+    /* A scan that skips damage doesn't seek past dead spans, so it meets all garbage. */
+    const struct varve_iterator_options options = {.max_hidden = 200, .skip_damaged = true};
     must_ok(varve_iterator_new(f->db, &options, &it));
     enum varve_status status = varve_iterator_seek_first(it);
     ck_assert(status == VARVE_OK || status == VARVE_BUSY);
@@ -501,6 +502,26 @@ TEST_EACH(scan_past_unflushed_deletes_has_them_flushed_and_compacted_at_once, st
     fixture_close_and_deinit(&f);
 }
 
+/* Every tenth key stays, so the expired ones form no long span that scans could seek past. */
+TEST(scan_past_unflushed_expired_keys_has_them_flushed_and_compacted)
+{
+    struct fixture f;
+    open_store(&f, VARVE_COMPACTION_TIERED);
+    reopen_with_large_memtables(&f);
+    for (unsigned i = 0; i < KEYS; i++)
+        rig_put_expiring_at(f.db, rig_key(i), "",
+                            i % 10 == 0 ? 0 : varve_expiry_after_ms(f.db, 500));
+    fixture_pass_seconds(&f, 1);
+    struct model listed = {0};
+
+    ck_ok(rig_try_read(f.db, NULL, &listed));
+    fixture_pass_seconds(&f, 2);
+
+    ck_assert_uint_eq(rig_table_entries(f.db), KEYS / 10);
+    model_deinit(&listed);
+    fixture_close_and_deinit(&f);
+}
+
 /* The active memtable is not flushed early while another one waits. If the scan's compaction waited
  * for that flush all the same, it would hold up each manual request that is queued after it. */
 TEST(compaction_for_a_scan_waits_for_no_flush_that_has_not_begun)
@@ -529,6 +550,7 @@ TEST(compaction_for_a_scan_waits_for_no_flush_that_has_not_begun)
 static void scan_past_tiny_tombstones_again_and_again(struct fixture *f)
 {
     const unsigned tombstones = 1100; /* just enough for the scan to report them */
+    const struct varve_iterator_options walks_dead_spans = {.skip_damaged = true};
     char key[16];
     for (unsigned round = 0; round < 30; round++) {
         struct varve_iterator *it = NULL;
@@ -536,7 +558,7 @@ static void scan_past_tiny_tombstones_again_and_again(struct fixture *f)
             snprintf(key, sizeof key, "q%c%c", '0' + i / 40, '0' + i % 40);
             must_ok(varve_delete(f->db, varve_slice_str(key), VARVE_SYNC_OFF, NULL));
         }
-        must_ok(varve_iterator_new(f->db, NULL, &it));
+        must_ok(varve_iterator_new(f->db, &walks_dead_spans, &it));
         must_ok(varve_iterator_seek(it, varve_slice_str("q")));
         varve_iterator_free(it);
 

@@ -423,6 +423,70 @@ static const struct scenario {
     {"a repair of the manifest and a table", script_that_repairs_metadata, .gets_fewer_runs = true},
 };
 
+enum { SCANNED_KEYS = 4, SCANNED_VERSIONS = 12 }; /* so many versions that moves seek past them */
+
+static const struct salvaging_scan {
+    const char *name;
+    enum varve_status (*seek)(struct varve_iterator *it);
+    enum varve_status (*step)(struct varve_iterator *it);
+    size_t value_bytes;
+} salvaging_scans[] = {
+    {"backward", varve_iterator_seek_last, varve_iterator_prev, 1500},
+    {"forward", varve_iterator_seek_first, varve_iterator_next, 1500},
+    {"backward over value blocks", varve_iterator_seek_last, varve_iterator_prev, 70000},
+    {"forward over value blocks", varve_iterator_seek_first, varve_iterator_next, 70000},
+};
+
+/* Nothing is damaged here, so the scan must either show every key or fail. */
+TEST_EACH(failed_allocation_is_not_skipped_as_damage, scan, salvaging_scans)
+{
+    struct tmpdir dir = {0};
+    struct varve_options defaults;
+    struct varve_db *db = NULL;
+    tmpdir_make(&dir);
+    varve_options_init(&defaults);
+    ck_ok(
+        db_open(tmpdir_path(&dir, "store"), &defaults, env_posix(), /* stepped */ true, &db, NULL));
+    const struct varve_snapshot *snapshots[SCANNED_VERSIONS]; /* each keeps one version */
+    void *value = must_calloc(1, scan->value_bytes);
+    for (size_t version = 0; version < SCANNED_VERSIONS; version++) {
+        for (unsigned key = 0; key < SCANNED_KEYS; key++)
+            must_ok(varve_put(db, rig_key_slice(key), varve_slice_of(value, scan->value_bytes),
+                              VARVE_SYNC_OFF, NULL));
+        must_ok(varve_snapshot_acquire(db, &snapshots[version]));
+    }
+    rig_flush(db);
+
+    /* Fail each allocation in turn, until a scan needs fewer. */
+    allocations.fail_at = 0;
+    do {
+        struct varve_iterator *it = NULL;
+        const struct varve_iterator_options options = {.skip_damaged = true};
+        must_ok(varve_iterator_new(db, &options, &it));
+        unsigned shown = 0;
+        allocations.calls = allocations.failed = 0;
+        allocations.fail_at++;
+        allocations.armed = true;
+        enum varve_status status = scan->seek(it);
+        for (; status == VARVE_OK; status = scan->step(it))
+            shown++;
+        allocations.armed = false;
+
+        ck_assert_msg(status == VARVE_NO_MEMORY || (status == VARVE_END && shown == SCANNED_KEYS),
+                      "allocation %" PRIu64 ": %s after %u keys", allocations.fail_at,
+                      varve_status_name(status), shown);
+        ck_assert_uint_eq(varve_iterator_skipped(it), 0);
+        varve_iterator_free(it);
+    } while (allocations.failed > 0);
+
+    ck_assert_uint_gt(allocations.fail_at, 1);
+    for (size_t version = 0; version < SCANNED_VERSIONS; version++)
+        varve_snapshot_release(db, snapshots[version]);
+    free(value);
+    ck_ok(varve_close(db));
+    tmpdir_remove(&dir);
+}
+
 /* A script runs many times, and each time another of its allocations fails. It checks that the call
  * returns VARVE_NO_MEMORY and succeeds when it is repeated, and that no data is lost or invented.
  * Only the long budget tries every allocation. */
