@@ -18,6 +18,9 @@ static void set_if_auto(size_t *setting, uint64_t value)
 #define CORES_MAX 32u
 #define WORKERS_MIN 4u /* they also wait for the disk */
 #define CORES_PER_COMPACTION 4u
+#define CORES_PER_LOOP 2u
+#define LOOPS_ASSURED                                                                              \
+    4u /* with the cores for them, these are started however little else there is */
 
 struct machine_defaults machine_defaults_choose(const struct machine_limits *machine,
                                                 size_t store_budget)
@@ -27,11 +30,14 @@ struct machine_defaults machine_defaults_choose(const struct machine_limits *mac
     const uint64_t memory = store_budget != 0 ? min_u64(limit, 2 * (uint64_t)store_budget) : limit;
 
     /* Each thread has buffers and an arena, so a container with little memory uses few cores. */
-    const size_t usable = min_u64(min_u64(machine->cores, CORES_MAX), memory / MEMORY_PER_CORE);
+    const uint64_t affordable = memory / MEMORY_PER_CORE;
+    const size_t usable = min_u64(min_u64(machine->cores, CORES_MAX), affordable);
+    const size_t loops = min_u64((machine->cores + 1) / CORES_PER_LOOP, CONFIG_LOOPS_MAX);
     return (struct machine_defaults){
         .workers = max_u64(usable, WORKERS_MIN),
         .compaction_workers = max_u64(usable / CORES_PER_COMPACTION, 1),
         .keep_large_buffers = memory >= AMPLE_MEMORY,
+        .loops = min_u64(loops, max_u64(affordable / CORES_PER_LOOP, LOOPS_ASSURED)),
     };
 }
 
@@ -132,13 +138,24 @@ static void warn_if_above_memory(const struct service_config *config, uint64_t m
 #define AUTO_TABLES_MIN 4000u /* for these, "auto" competes with connections */
 #define AUTO_TABLES_MAX 100000u
 
+/* Returns the descriptors that each of http_threads takes, for its loops on all ports. */
+static size_t loop_files(const struct service_config *config)
+{
+    return config->resp_listen[0] != '\0' ? 2 * FILES_PER_LOOP : FILES_PER_LOOP;
+}
+
+/* Returns how many event loops leave three quarters of the descriptors to tables and connections. */
+static size_t loops_within_files(const struct service_config *config, size_t files)
+{
+    return max_u64(left_of(files / 4, RESERVED_FILES_MIN) / loop_files(config), LOOPS_ASSURED);
+}
+
 /* Returns how many of the `files` descriptors are for tables and connections. The others are
  * reserved for the WAL, the manifest, compactions, backups and the event loops. */
 static size_t shared_files(const struct service_config *config, size_t files)
 {
-    const size_t loops = config->http_threads * (config->resp_listen[0] != '\0' ? 2 : 1);
     return left_of(files, max_u64(min_u64(files / 4, RESERVED_FILES_MAX),
-                                  RESERVED_FILES_MIN + FILES_PER_LOOP * loops));
+                                  RESERVED_FILES_MIN + config->http_threads * loop_files(config)));
 }
 
 /* Returns how many descriptors the open tables leave to connections. */
@@ -214,9 +231,11 @@ void auto_settings_resolve(struct service_config *config, const struct machine_l
                            const struct log *log)
 {
     struct varve_options *store = &config->engine;
-    set_if_auto(&config->http_threads, min_u64((machine->cores + 1) / 2, CONFIG_LOOPS_MAX));
-    set_if_auto(&store->compaction_workers,
-                machine_defaults_choose(machine, store->memory_budget_bytes).compaction_workers);
+    const struct machine_defaults threads =
+        machine_defaults_choose(machine, store->memory_budget_bytes);
+    set_if_auto(&config->http_threads,
+                min_u64(threads.loops, loops_within_files(config, machine->files)));
+    set_if_auto(&store->compaction_workers, threads.compaction_workers);
     if (store->memory_budget_bytes != 0)
         divide_store_budget(store);
     else

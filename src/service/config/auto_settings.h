@@ -42,6 +42,7 @@ struct machine_defaults {
     size_t workers; /* also the number of malloc arenas */
     size_t compaction_workers;
     bool keep_large_buffers;
+    size_t loops; /* event loops for each port, if there are enough descriptors */
 };
 /* Chooses them. `store_budget` is the setting memory_budget in bytes, or 0 for "auto". */
 struct machine_defaults machine_defaults_choose(const struct machine_limits *machine,

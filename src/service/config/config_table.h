@@ -129,7 +129,7 @@ enum config_kind {
     X(BOOL, etcd_shares_disk, etcd_shares_disk, "false", 0, 0, NULL,                               \
       "with etcd_endpoints: leave room for etcd on the disk of data_dir")                          \
     X(AUTO_COUNT, http_threads, http_threads, "auto", 1, CONFIG_LOOPS_MAX, NULL,                   \
-      "number of event loops; auto: one per two cores")                                            \
+      "number of event loops; auto: one per two cores, within memory and file limits")             \
     X(AUTO_COUNT, max_connections, max_connections, "auto", 1, CONFIG_CONNECTIONS_MAX, NULL,       \
       "connections beyond this number get a 503; auto: 4096, or fewer with little memory")         \
     X(COUNT, max_streams, max_streams, "64", 1, 100000, NULL,                                      \

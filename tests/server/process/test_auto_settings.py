@@ -23,13 +23,14 @@ WARNING = "exceeds the limit of 256 MiB"
 
 
 class SmallMachine(unittest.TestCase):
-    def start(self, settings):
-        self.daemon = Daemon()
+    def start(self, settings, cores=4):
+        self.daemon = Daemon(["--http-threads=auto"])
         self.addCleanup(self.daemon.remove)
         self.file = Path(self.daemon.dir, "varved.conf")
         self.file.write_text(settings)
         switches = Switches(self.daemon.dir)
         switches.set("memory_mib", 256)
+        switches.set("cores", cores)
         self.daemon.env = switches.env() | {"VARVE_CONFIG": str(self.file)}
         self.daemon.start()
 
@@ -54,6 +55,12 @@ class SmallMachine(unittest.TestCase):
                 self.assertEqual(metric(self.daemon, series), usual_mib * MIB)
                 self.assertEqual(self.config_in_use()["memtable_bytes"], "16MiB")  # still auto
                 self.daemon.wait_for_log_lines(WARNING)
+
+    def test_many_cores_start_only_the_threads_that_the_memory_allows(self):
+        self.start("", cores=192)
+
+        self.assertEqual(self.config_in_use()["http_threads"], "4")
+        self.assertLess(len(list(Path("/proc/%d/task" % self.daemon.process.pid).iterdir())), 50)
 
     def test_a_reload_returns_a_setting_to_auto(self):
         self.start("bodies_in_flight_bytes = 256MiB\n")

@@ -62,6 +62,35 @@ TEST_EACH(open_tables_and_connections_share_the_descriptors, expected, divisions
     ck_assert_int_eq(warnings, expected->warnings);
 }
 
+/* A loop takes five descriptors for each port, and the store reserves 40 beside them. */
+static const struct loop_count {
+    const char *name;
+    struct machine_limits machine;
+    bool has_resp_port;
+    size_t set, used;
+} loop_counts[] = {
+    {"one for two cores", {192, CONFIG_GIB(512), 65536}, true, AUTO, 96},
+    {"one for 512 MiB", {192, CONFIG_GIB(8), 65536}, true, AUTO, 16},
+    {"a quarter of the descriptors", {384, CONFIG_GIB(512), 1024}, false, AUTO, (256 - 40) / 5},
+    {"half as many for two ports", {384, CONFIG_GIB(512), 1024}, true, AUTO, (256 - 40) / 10},
+    {"eight cores always get four", {8, CONFIG_MIB(128), 128}, true, AUTO, 4},
+    {"so do more cores", {192, CONFIG_MIB(128), 128}, true, AUTO, 4},
+    {"one core", {1, CONFIG_MIB(128), 128}, true, AUTO, 1},
+    {"an explicit setting wins", {192, CONFIG_MIB(256), 1024}, true, 64, 64},
+};
+
+TEST_EACH(event_loops_follow_cores_memory_and_descriptors, row, loop_counts)
+{
+    config_init(&config);
+    config.http_threads = row->set;
+    if (row->has_resp_port)
+        strcpy(config.resp_listen, "127.0.0.1:6379");
+
+    auto_settings_resolve(&config, &row->machine, &(struct log){0});
+
+    ck_assert_uint_eq(config.http_threads, row->used);
+}
+
 TEST(reload_warns_that_it_cannot_take_descriptors_from_the_open_store)
 {
     start_with(65536, (struct open_files){AUTO, AUTO}); /* the tables get three quarters */
