@@ -115,12 +115,12 @@ static void format_number(const struct config_field *field, const void *member, 
     const struct flag flag = flag_of(field);
     const uint64_t number = number_of(field, member);
     if (may_be_auto(field->kind) && number == 0)
-        snprintf(ret_text, CONFIG_TEXT_BYTES, "auto");
+        snprintf(ret_text, CONFIG_VALUE_BYTES, "auto");
     else
         flag_format(&flag, number, ret_text);
 }
 
-/* Checks `text` and copies it to `ret_value`; otherwise returns false and writes the reason. It
+/* Checks `text` and copies it to `ret_value`, where it must fit; otherwise returns false and writes the reason. It
  * accepts only text that a configuration file can contain, so that the output of --print-config can
  * be read back. */
 static bool set_text(char *ret_value, const char *text, char *ret_reason)
@@ -128,8 +128,6 @@ static bool set_text(char *ret_value, const char *text, char *ret_reason)
     size_t size = strlen(text);
     if (size == 0)
         return refuse(ret_reason, "it is empty; remove the setting to get the default");
-    if (size >= CONFIG_TEXT_BYTES)
-        return refuse(ret_reason, "it is longer than %u bytes", CONFIG_TEXT_BYTES - 1);
     for (size_t i = 0; i < size; i++) {
         if ((uint8_t)text[i] < ' ' || text[i] == 0x7f || text[i] == ';')
             return refuse(ret_reason, "it contains a control character or a ';'");
@@ -227,6 +225,11 @@ bool config_field_set(const struct config_field *field, struct service_config *c
                       const char *text, char *ret_reason)
 {
     void *member = (char *)config + field->offset;
+    const bool is_list = field->kind == CONFIG_HOSTS || field->kind == CONFIG_ORIGINS;
+    const unsigned room = is_list ? CONFIG_VALUE_BYTES : CONFIG_TEXT_BYTES;
+    if (strlen(text) >= room)
+        return refuse(ret_reason, "it is longer than %u bytes", room - 1);
+
     switch (field->kind) {
     case CONFIG_ADDRESS: /* only `listen` has this kind */
         return set_address(member, config->listen_host, &config->listen_port, text, ret_reason);
@@ -256,14 +259,14 @@ void config_field_format(const struct config_field *field, const struct service_
     switch (field->kind) {
     case CONFIG_ADDRESS:
     case CONFIG_TEXT:
-        snprintf(ret_text, CONFIG_TEXT_BYTES, "%s", (const char *)member);
+        snprintf(ret_text, CONFIG_VALUE_BYTES, "%s", (const char *)member);
         return;
     case CONFIG_OPTIONAL_ADDRESS:
     case CONFIG_OPTIONAL_TEXT:
     case CONFIG_HOSTS:
     case CONFIG_ORIGINS:
     case CONFIG_CACHES:
-        snprintf(ret_text, CONFIG_TEXT_BYTES, "%s",
+        snprintf(ret_text, CONFIG_VALUE_BYTES, "%s",
                  *(const char *)member != '\0' ? (const char *)member : NO_TEXT);
         return;
     default:
@@ -313,7 +316,7 @@ void config_apply_reloadable(struct service_config *running, const struct servic
 enum varve_status config_print(const struct service_config *config, struct buf *out)
 {
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {
-        char text[CONFIG_TEXT_BYTES], written[CONFIG_WRITTEN_BYTES];
+        char text[CONFIG_VALUE_BYTES], written[CONFIG_WRITTEN_BYTES];
         config_field_format(&config_fields[i], config, text);
         config_value_write(text, written);
         RETURN_UNLESS_OK(buf_append_format(out, "%s = %s\n", config_fields[i].name, written));

@@ -20,9 +20,9 @@ static bool refuse(char *ret_reason, const char *reason)
 
 static bool copy_value(const char *text, size_t size, char *ret_value, char *ret_reason)
 {
-    if (size >= CONFIG_TEXT_BYTES) {
+    if (size >= CONFIG_VALUE_BYTES) {
         snprintf(ret_reason, CONFIG_REASON_BYTES, "it is longer than %u bytes",
-                 CONFIG_TEXT_BYTES - 1);
+                 CONFIG_VALUE_BYTES - 1);
         return false;
     }
     memcpy(ret_value, text, size);
@@ -164,7 +164,7 @@ bool config_value_read(const char *text, enum config_source source, char *ret_va
 void config_value_write(const char *value, char *ret_text)
 {
     static const char *const quotes[] = {"", "'", "\""};
-    char back[CONFIG_TEXT_BYTES], reason[CONFIG_REASON_BYTES];
+    char back[CONFIG_VALUE_BYTES], reason[CONFIG_REASON_BYTES];
     for (size_t i = 0; i < ARRAY_COUNT(quotes); i++) {
         snprintf(ret_text, CONFIG_WRITTEN_BYTES, "%s%s%s", quotes[i], value, quotes[i]);
         if (config_value_read(ret_text, CONFIG_FROM_FILE, back, reason) && strcmp(back, value) == 0)

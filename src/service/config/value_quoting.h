@@ -16,18 +16,19 @@
 #include <stdbool.h>
 
 #define CONFIG_TEXT_BYTES 512u   /* maximum length of a setting's text with its NUL */
+#define CONFIG_VALUE_BYTES 8192u /* the same for lists of hosts or origins, the longest values */
 #define CONFIG_REASON_BYTES 256u /* buffer size for the reason why a value is refused */
 
 enum config_source { CONFIG_FROM_FILE, CONFIG_FROM_ENVIRONMENT, CONFIG_FROM_FLAG };
 
 /*
- * Parses `text` into `ret_value` (CONFIG_TEXT_BYTES). If `text` is malformed, ambiguous or too
+ * Parses `text` into `ret_value` (CONFIG_VALUE_BYTES). If `text` is malformed, ambiguous or too
  * long, returns false and writes the reason to `ret_reason` (CONFIG_REASON_BYTES).
  */
 bool config_value_read(const char *text, enum config_source source, char *ret_value,
                        char *ret_reason);
 
-#define CONFIG_WRITTEN_BYTES (CONFIG_TEXT_BYTES + 2u)
+#define CONFIG_WRITTEN_BYTES (CONFIG_VALUE_BYTES + 2u)
 
 /* Formats a value for a configuration file into `ret_text` (CONFIG_WRITTEN_BYTES), with quotes if
  * it needs them. */

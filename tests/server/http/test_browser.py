@@ -262,6 +262,20 @@ class Insecure(BrowserCase):
         self.assert_all_routes_refuse(403, "foreign_origin", ("Origin", EVIL), host="db.example")
 
 
+class LongLists(BrowserCase):
+    NAMES = ["shop-%d.customers.example" % number for number in range(100)]
+    ORIGINS = ["https://" + name for name in NAMES]
+    env = {"VARVE_SERVER_NAMES": ",".join(NAMES), "VARVE_CORS_ORIGINS": ",".join(ORIGINS)}
+
+    def test_last_of_a_hundred_origins_and_names_is_accepted(self):
+        headers = [("Host", self.NAMES[-1]), ("Origin", self.ORIGINS[-1])]
+
+        answer = self.daemon.request("GET", "/stats", None, headers)
+
+        self.assertEqual(answer.header("Access-Control-Allow-Origin"), self.ORIGINS[-1])
+        self.assertEqual(answer.json()["config"]["cors_origins"], ",".join(self.ORIGINS))
+
+
 class ListedOrigins(BrowserCase):
     env = {"VARVE_CORS_ORIGINS": LISTED + ", http://localhost:3000"}
 

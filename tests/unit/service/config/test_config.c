@@ -499,12 +499,12 @@ TEST(invalid_config_file_is_refused_with_the_line_of_its_first_error)
 TEST(overlong_line_is_refused_unless_it_is_a_comment)
 {
     struct buf text = {0};
-    ck_ok(buf_append_format(&text, "log_level = info\ndata_dir = %0*d\n", /* digits */ 5000, 0));
+    ck_ok(buf_append_format(&text, "log_level = info\ndata_dir = %0*d\n", /* digits */ 20000, 0));
     ck_file_refused(buf_slice(&text), "line 2: it is longer");
     buf_deinit(&text);
 
     /* A comment may be longer than any value; the following line is still read. */
-    ck_ok(buf_append_format(&text, "  # %0*d\n", /* digits */ 1000, 0));
+    ck_ok(buf_append_format(&text, "  # %0*d\n", /* digits */ 10000, 0));
     ck_ok(buf_append_format(&text, "log_level = loud\n"));
     ck_file_refused(buf_slice(&text), "line 2: log_level: \"loud\"");
     buf_deinit(&text);

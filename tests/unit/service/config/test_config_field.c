@@ -62,7 +62,7 @@ static void set_number_and_fit_other_options(const struct config_field *field,
 static void ck_printed_number_is_read_back(const struct config_field *field,
                                            const struct service_config *config)
 {
-    char shown[CONFIG_TEXT_BYTES], reason[CONFIG_REASON_BYTES];
+    char shown[CONFIG_VALUE_BYTES], reason[CONFIG_REASON_BYTES];
     struct service_config back;
     config_field_format(field, config, shown);
     config_init(&back);

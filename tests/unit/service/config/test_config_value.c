@@ -11,7 +11,7 @@
 /* Checks that the text is read as `wanted`, or else that it is REFUSED with a reason. */
 static void ck_reads_as(const char *text, enum config_source source, const char *wanted)
 {
-    char value[CONFIG_TEXT_BYTES] = "", reason[CONFIG_REASON_BYTES] = "";
+    char value[CONFIG_VALUE_BYTES] = "", reason[CONFIG_REASON_BYTES] = "";
     bool taken = config_value_read(text, source, value, reason);
     if (wanted == REFUSED) {
         ck_assert_msg(!taken, "%s is parsed as %s", text, value);
@@ -22,7 +22,7 @@ static void ck_reads_as(const char *text, enum config_source source, const char 
     ck_assert_str_eq(value, wanted);
 
     /* Every accepted value can be written in the file syntax and read back unchanged. */
-    char written[CONFIG_WRITTEN_BYTES], back[CONFIG_TEXT_BYTES] = "";
+    char written[CONFIG_WRITTEN_BYTES], back[CONFIG_VALUE_BYTES] = "";
     config_value_write(value, written);
     ck_assert_msg(config_value_read(written, CONFIG_FROM_FILE, back, reason), "%s: %s", written,
                   reason);
@@ -131,9 +131,9 @@ TEST(hash_begins_a_comment_in_a_file_is_refused_in_a_variable_and_kept_in_a_flag
 TEST(quotes_do_not_count_towards_the_length_of_a_value)
 {
     /* The longest value. Its apostrophe makes it need quotes when it is written back too. */
-    char longest[CONFIG_TEXT_BYTES] = "", text[CONFIG_TEXT_BYTES + sizeof "\"\""];
-    memset(longest, 'x', CONFIG_TEXT_BYTES - 1);
-    longest[CONFIG_TEXT_BYTES - 2] = '\'';
+    char longest[CONFIG_VALUE_BYTES] = "", text[CONFIG_VALUE_BYTES + sizeof "\"\""];
+    memset(longest, 'x', CONFIG_VALUE_BYTES - 1);
+    longest[CONFIG_VALUE_BYTES - 2] = '\'';
 
     snprintf(text, sizeof text, "\"%s\"", longest);
     ck_reads_as(text, CONFIG_FROM_FILE, longest);
