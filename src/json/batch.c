@@ -242,7 +242,7 @@ static enum varve_status find_lines(struct validator *validator, struct op_list 
 }
 
 /* Takes the text of the next operation, which is known to be there. A line is checked against the
- * limits on nesting and values now; for an array, the whole body has been. */
+ * limits on nesting and fields now; for an array, the whole body has been. */
 static enum varve_status take_op_text(struct validator *validator, struct op_list *list,
                                       struct varve_slice *ret_text)
 {

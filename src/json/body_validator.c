@@ -1,5 +1,5 @@
-/* jansson is recursive and allocates memory for every value, so the nesting depth and the number of
- * values are checked before it is called. */
+/* The parsers are recursive, and the scanner takes memory for each field's name. So the nesting
+ * depth and the number of fields are checked first. */
 #include "json/body_validator.h"
 
 #include <inttypes.h>
@@ -58,12 +58,12 @@ enum varve_status validator_out_of_memory(struct validator *validator)
 
 enum varve_status validator_check_shape(struct validator *validator, struct varve_slice text)
 {
-    if (!scanner_count_values(text, 0, &validator->value_count))
+    if (!scanner_count_fields(text, 0, &validator->field_count))
         return validator_stop(validator, BODY_FAULT_SYNTAX,
                               "the body has more than %u levels of nesting", LIMIT_JSON_DEPTH);
-    if (validator->value_count > LIMIT_JSON_VALUES)
-        return validator_too_many(validator, "a body", LIMIT_JSON_VALUES, validator->value_count,
-                                  "JSON values");
+    if (validator->field_count > LIMIT_JSON_FIELDS)
+        return validator_too_many(validator, "a body", LIMIT_JSON_FIELDS, validator->field_count,
+                                  "JSON fields");
     return VARVE_OK;
 }
 

@@ -30,7 +30,7 @@ struct validation_error {
 enum body_fault {
     BODY_FAULT_SYNTAX,          /* VARVE_INVALID: the body is not JSON of the expected shape */
     BODY_FAULT_CONTENT,         /* VARVE_INVALID: members are wrong, and `errors` lists them */
-    BODY_FAULT_TOO_MANY,        /* VARVE_TOO_LARGE: too many JSON values or operations */
+    BODY_FAULT_TOO_MANY,        /* VARVE_TOO_LARGE: too many JSON fields or operations */
     BODY_FAULT_VALUE_TOO_LARGE, /* VARVE_TOO_LARGE */
     BODY_FAULT_NO_MEMORY,       /* VARVE_NO_MEMORY */
 };
@@ -49,7 +49,7 @@ void body_refusal_deinit(struct body_refusal *refusal);
 struct validator {
     struct varve_slice body; /* borrowed */
     size_t value_bytes_max;
-    size_t value_count;          /* opening brackets and commas counted so far */
+    size_t field_count;          /* fields of objects counted so far */
     const char *pointer;         /* borrowed: JSON pointer of the parsed text; NULL: none */
     enum varve_status status;    /* VARVE_OK, or the status that goes with `refusal` */
     bool full;                   /* no more errors can be added; until then, checks continue */
@@ -60,8 +60,8 @@ struct validator {
  * UTF-16, or quotes that were removed. The body must not be empty. */
 MUST_CHECK enum varve_status validator_check_beginning(struct validator *validator);
 
-/* Checks the nesting depth and the number of values against their limits, by counting brackets and
- * commas outside strings. */
+/* Checks the nesting depth and the number of fields against their limits, by counting brackets and
+ * colons outside strings. */
 MUST_CHECK enum varve_status validator_check_shape(struct validator *validator,
                                                    struct varve_slice text);
 

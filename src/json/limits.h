@@ -6,11 +6,11 @@
 
 #include <stdint.h>
 
-#define LIMIT_JSON_DEPTH 64u      /* nesting depth of arrays and objects */
-#define LIMIT_JSON_VALUES 200000u /* brackets and commas in a body; 413 if exceeded */
-#define LIMIT_TREE_VALUES 2048u   /* given to jansson at once; up to 400 bytes each, under 1 MiB */
-#define LIMIT_BATCH_OPS 10000u    /* operations in a batch; 413 if exceeded */
-#define LIMIT_TTL_S 3155760000u   /* of a key: 36,525 days, which are a hundred years */
+#define LIMIT_JSON_DEPTH 64u       /* nesting depth of arrays and objects */
+#define LIMIT_JSON_FIELDS 4000000u /* in all objects of a body; 413 if exceeded */
+#define LIMIT_TREE_VALUES 2048u    /* given to jansson at once; up to 400 bytes each, under 1 MiB */
+#define LIMIT_BATCH_OPS 10000u     /* operations in a batch; 413 if exceeded */
+#define LIMIT_TTL_S 3155760000u    /* of a key: 36,525 days, which are a hundred years */
 #define LIMIT_TTL_MS (UINT64_C(1000) * LIMIT_TTL_S)
 /* The latest "expires_at": the end of the year 9999. Every JSON parser reads its milliseconds
  * exactly, and every date library can show it. */

@@ -149,7 +149,7 @@ size_t scanner_compact(struct varve_slice text, uint8_t *out)
     return size;
 }
 
-bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count)
+bool scanner_count_fields(struct varve_slice text, size_t depth, size_t *count)
 {
     const uint8_t *end = text.data + text.size;
     for (const uint8_t *at = text.data; at < end; at++) {
@@ -158,12 +158,11 @@ bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count)
             if (at == end)
                 break;
         } else if (*at == '{' || *at == '[') {
-            ++*count;
             if (++depth > LIMIT_JSON_DEPTH)
                 return false;
         } else if ((*at == '}' || *at == ']') && depth > 0) {
             depth--;
-        } else if (*at == ',') {
+        } else if (*at == ':') {
             ++*count;
         }
     }

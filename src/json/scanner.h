@@ -97,10 +97,9 @@ static inline struct varve_slice scanner_string_content(struct varve_slice value
                                                   : varve_slice_str("");
 }
 
-/* Adds the number of opening brackets and commas outside strings to `count`, as an upper bound of
- * the number of values. `depth` is the number of levels that enclose the text. Returns false if the
- * total depth exceeds LIMIT_JSON_DEPTH. */
-bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count);
+/* Adds the number of fields in all objects of the text to `count`. `depth` is the number of levels
+ * that enclose the text. Returns false if the total depth exceeds LIMIT_JSON_DEPTH. */
+bool scanner_count_fields(struct varve_slice text, size_t depth, size_t *count);
 
 /* Truncates the text to about `*budget` values, and subtracts those that it keeps from `*budget`.
  * Each opening bracket or comma outside strings counts as one value. */

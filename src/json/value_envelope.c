@@ -5,10 +5,10 @@
 #include "json/limits.h"
 #include "json/scanner.h"
 
-/* The item around a document adds one nesting level and up to seven values. The whole item must
+/* The item around a document adds one nesting level and up to seven fields. The whole item must
  * stay within the request limits, so that it can be imported again. */
 #define LEVELS_AROUND 1u
-#define VALUES_AROUND 7u
+#define FIELDS_AROUND 7u
 
 void envelope_deinit(struct envelope *envelope)
 {
@@ -62,15 +62,15 @@ enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice t
 
 static bool is_within_limits(struct varve_slice text)
 {
-    size_t count = VALUES_AROUND;
-    return scanner_count_values(text, LEVELS_AROUND, &count) && count <= LIMIT_JSON_VALUES;
+    size_t count = FIELDS_AROUND;
+    return scanner_count_fields(text, LEVELS_AROUND, &count) && count <= LIMIT_JSON_FIELDS;
 }
 
 bool text_is_document(struct varve_slice text)
 {
-    /* A text cannot have more values than bytes, so only a long one has to be counted. That comes
+    /* A text cannot have more fields than bytes, so only a long one has to be counted. That comes
      * first, because the check of the syntax takes memory for each name. */
-    const bool is_long = text.size + VALUES_AROUND > LIMIT_JSON_VALUES;
+    const bool is_long = text.size + FIELDS_AROUND > LIMIT_JSON_FIELDS;
     if (text.size == 0 || (is_long && !is_within_limits(text)))
         return false;
     return scanner_find_error(text, LEVELS_AROUND) == NULL;

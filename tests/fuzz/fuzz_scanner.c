@@ -54,9 +54,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const struct varve_slice text = varve_slice_of(data, size);
     size_t count = 0;
-    if (size == 0 || size > LIMIT_JSON_VALUES / 2) /* jansson does not share our limit of values */
+    if (size == 0 || size > LIMIT_JSON_FIELDS / 2) /* jansson does not share our limit of fields */
         return 0;
-    if (!scanner_count_values(text, /* depth */ 1, &count)) { /* it is nested too deeply */
+    if (!scanner_count_fields(text, /* depth */ 1, &count)) { /* it is nested too deeply */
         must(!text_is_document(text));
         return 0;
     }

@@ -31,7 +31,7 @@ static enum varve_status put_result(struct validator *validator, struct problem 
     return status;
 }
 
-/* Refuses a body that is blank or spoiled, is nested too deeply or has too many values. */
+/* Refuses a body that is blank or spoiled, is nested too deeply or has too many fields. */
 static enum varve_status check_body(struct validator *validator)
 {
     if (text_is_blank(validator->body))

@@ -67,6 +67,22 @@ class Trees(ProcessCase):
 
                 self.assertIn(b'"encoding":"%s"' % encoding, read.body[-200:])  # after the value
 
+    def test_document_with_half_a_million_values_is_stored_and_read_as_json(self):
+        line = json.dumps({"type": "LineString", "coordinates": [[13.4, 52.5]] * 170_000}).encode()
+        body = b'{"encoding":"json","value":%s}' % line
+
+        self.assert_served_in_little_memory("PUT", "/kv/a", body, JSON, status=200)
+
+        read = self.assert_served_in_little_memory("GET", "/kv/a?encoding=json", status=200)
+        self.assertIn(b'"value":%s,"encoding":"json"' % line, read.body)
+
+    def test_export_of_many_wide_documents_is_accepted_as_a_batch(self):
+        document = {"field%d" % number: number for number in range(25)}
+        line = json.dumps({"key": "a", "value": document, "encoding": "json"}) + "\n"
+        headers = [("Content-Type", "application/x-ndjson")]
+
+        self.assert_served_in_little_memory("POST", "/kv/batch", line * 9000, headers, status=200)
+
     def test_an_error_late_in_a_large_body_is_reported_with_its_line_and_column(self):
         good_lines = 5000
         ops = b",\n".join([b'{"op":"get","key":"a"}'] * good_lines)

@@ -372,21 +372,21 @@ TEST(unclosed_string_does_not_continue_on_the_next_line)
     buf_deinit(&body);
 }
 
-TEST(limit_of_json_values_applies_to_all_lines_together)
+TEST(limit_of_json_fields_applies_to_all_lines_together)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
     struct buf body = {0};
     for (size_t line = 0; line < 2; line++) {
         ck_ok(buf_append_format(&body, "{\"op\":\"?\",\"value\":[0"));
-        repeat(&body, ",0", LIMIT_JSON_VALUES * 2 / 3); /* one such line would be allowed */
+        repeat(&body, ",{\"\":0}", LIMIT_JSON_FIELDS * 2 / 3); /* one such line would be allowed */
         ck_ok(buf_append_format(&body, "]}\n"));
     }
 
     ck_status(request_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
               VARVE_TOO_LARGE);
 
-    ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, "JSON values");
+    ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, "JSON fields");
     buf_deinit(&body);
 }
 

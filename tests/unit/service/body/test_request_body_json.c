@@ -302,20 +302,20 @@ TEST(closed_brackets_do_not_count_as_nesting)
     buf_deinit(&body);
 }
 
-TEST(body_with_too_many_json_values_is_refused_as_too_large)
+TEST(body_with_too_many_json_fields_is_refused_as_too_large)
 {
     struct problem problem = {0};
     struct buf body = {0}, out = {0};
-    ck_ok(buf_append_format(&body, "{\"value\":[0"));
-    repeat(&body, ",0", LIMIT_JSON_VALUES);
-    ck_ok(buf_append_format(&body, "]}"));
+    ck_ok(buf_append_format(&body, "{\"value\":{\"\":0"));
+    repeat(&body, ",\"\":0", LIMIT_JSON_FIELDS);
+    ck_ok(buf_append_format(&body, "}}"));
 
     ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
               VARVE_TOO_LARGE);
 
-    ck_assert_uint_eq(problem.limit, LIMIT_JSON_VALUES);
-    ck_assert_uint_eq(problem.actual, LIMIT_JSON_VALUES + 2); /* counts the commas, '{' and '[' */
-    ck_problem(&problem, PROBLEM_BODY_TOO_LARGE, "JSON values");
+    ck_assert_uint_eq(problem.limit, LIMIT_JSON_FIELDS);
+    ck_assert_uint_eq(problem.actual, LIMIT_JSON_FIELDS + 2); /* with "value" and the first field */
+    ck_problem(&problem, PROBLEM_BODY_TOO_LARGE, "JSON fields");
     buf_deinit(&body);
 }
 
