@@ -43,7 +43,7 @@ enum exchange_outcome range_respond(struct exchange *exchange, enum varve_status
         status = response_body_count(&exchange->response.body, scan->count, scan->counted_bytes,
                                      scan->revision);
     if (status != VARVE_OK && status != VARVE_END) {
-        (void)scan_explain(scan, status, &exchange->problem);
+        (void)exchange_set_status(exchange, status);
         return exchange_refuse(exchange);
     }
 

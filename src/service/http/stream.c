@@ -71,12 +71,8 @@ static enum exchange_outcome respond_after_first_chunk(struct exchange *exchange
     note_filled_chunk(exchange, status);
     if (cancel_get(&exchange->work.cancel) == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
-    if (status_failed(status) && exchange->scan == NULL)
+    if (status_failed(status))
         return exchange_fail(exchange, status);
-    if (status_failed(status)) {
-        (void)scan_explain(exchange->scan, status, &exchange->problem);
-        return exchange_refuse(exchange);
-    }
 
     /* Without a scan, the stream is one of raw bytes (stream_begin_bytes). */
     const bool has_scan = exchange->scan != NULL;

@@ -130,7 +130,7 @@ enum problem_code problem_code_of(enum varve_status status)
     case VARVE_READS_TOO_LARGE:
         return PROBLEM_READS_TOO_LARGE;
     case VARVE_CLOSED:
-    case VARVE_CANCELLED: /* by a shutdown; routes handle other causes, like a disconnect */
+    case VARVE_CANCELLED: /* by a shutdown; exchange_set_status handles other causes */
         return PROBLEM_DRAINING;
     case VARVE_HISTORY_GONE:
         return PROBLEM_HISTORY_GONE;

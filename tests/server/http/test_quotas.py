@@ -576,6 +576,29 @@ class EndOfAWait(QuotaCase):
         )
         self.assertEqual(refusals, len([http, resp]))
 
+    def test_request_that_waits_until_stream_timeout_is_told_busy(self):
+        self.start_with_room_for_one_response()
+        self.daemon.stop()  # so short a timeout could have ended the upload of the value
+        self.daemon.env["VARVE_STREAM_TIMEOUT"] = "1s"
+        self.daemon.start()
+        self.stall_a_download()
+
+        problem = self.begin_request("greedy", "GET", "/raw/g/big").response().json()
+
+        self.assertEqual(problem["code"], "busy")
+        self.assertIn("(stream_timeout)", problem["detail"])
+
+    def test_half_closed_client_is_not_told_of_a_shutdown(self):
+        """Its wait is canceled. libmicrohttpd may also close the connection without a response."""
+        self.start_with_room_for_one_response()
+        self.stall_a_download()
+        conn = self.http()
+
+        conn.send(make_request("GET", "/raw/g/big", None, bearer_token("greedy")))
+        conn.shutdown_write()
+
+        self.assertRegex(conn.read_to_end(), rb'^$|"code":"busy"')
+
     def test_a_slow_reader_is_cut_off_for_a_request_that_waits_for_its_memory(self):
         self.start_with_room_for_one_response(response_min_rate="1GiB")  # any client is too slow
         slow = self.stall_a_download()
