@@ -522,6 +522,24 @@ class LittleMemory(Store):
         "response_min_rate": 0,
     }
 
+    def test_forwarded_batch_is_charged_for_its_parsed_operations(self):
+        count, op_bytes = 1000, 120  # the size of a struct varve_client_op
+        ops = [{"op": "delete", "key": key_in_group("b")}] * count
+        self.assertLess(len(json.dumps(ops)), UNCHARGED_BYTES)
+        conn = self.enterContext(self.a.connect())
+
+        pause(self.b.process)
+        try:
+            conn.send(make_request("POST", "/kv/batch", {"ops": ops}))
+            until(lambda: quota_used(self.a, "forwards") > 0)
+            charged = quota_used(self.a, "forwarded_bytes")
+        finally:
+            self.b.signal(signal.SIGCONT)
+
+        self.assertGreater(charged, count * op_bytes)
+        self.assertEqual(conn.response().status, 200)
+        until(lambda: quota_used(self.a, "forwarded_bytes") == 0)
+
     def test_merged_exports_do_not_wait_for_each_other(self):
         """An export needs the first key of both groups before it reads on from either. So two
         exports can each hold the memory that the other needs in the other group."""

@@ -37,6 +37,13 @@ void auto_settings_resolve_reloadable(struct service_config *config,
 size_t auto_settings_extra_connections(const struct service_config *config,
                                        const struct machine_limits *machine);
 
+/* Returns the most memory that the transaction of one request may take. A quota lets a single
+ * request exceed its limit, and a Redis transaction can take ten times the size of its commands. */
+static inline size_t auto_settings_transaction_bytes(const struct machine_limits *machine)
+{
+    return machine->memory_bytes / 4;
+}
+
 /* The numbers of threads that follow the machine, and how their memory is managed. */
 struct machine_defaults {
     size_t workers; /* also the number of malloc arenas */

@@ -15,6 +15,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "os/thread_pool.h"
+#include "service/body/body_memory.h"
 #include "service/body/response_body_json.h"
 #include "service/http/exchange_lifecycle.h"
 #include "service/http/mhd.h"
@@ -164,9 +165,11 @@ struct exchange {
     size_t body_limit;  /* maximum size in bytes */
     uint64_t body_seen; /* bytes received so far */
     bool drops_body;
-    uint8_t braces_seen;         /* how much of {} has arrived, for a route that takes no body */
-    enum resource body_resource; /* what a large one is charged to */
-    struct body_digest *digest;  /* owned; NULL: the client sent none */
+    uint8_t braces_seen;            /* how much of {} has arrived, for a route that takes no body */
+    enum resource body_resource;    /* what a large one is charged to */
+    struct body_digest *digest;     /* owned; NULL: the client sent none */
+    struct body_counts body_counts; /* all zero unless the body is JSON */
+    size_t parsed_bytes;            /* what `state` keeps of the parsed body; charged like that */
 
     /* set by handlers; what only one route needs belongs in its `state` */
     enum representation representation; /* format of a write's body or a read's response */
@@ -268,6 +271,17 @@ MUST_CHECK enum varve_status exchange_admit(struct exchange *exchange, struct va
 /* Replaces `exchange->state` by `size` zeroed bytes, and returns them. `free_state` is called for
  * them when the request ends. NULL: there is no memory, and the problem is set. */
 void *exchange_new_state(struct exchange *exchange, size_t size, void (*free_state)(void *state));
+
+/* Frees `exchange->state`, if there is one. */
+void exchange_end_state(struct exchange *exchange);
+
+/* Returns the memory that the body and its parsed form take now. */
+static inline size_t exchange_body_bytes(const struct exchange *exchange)
+{
+    return exchange->body.size + exchange->parsed_bytes;
+}
+/* Gives back the memory for bodies that the request holds beyond exchange_body_bytes. */
+void exchange_reduce_body(struct exchange *exchange);
 
 /* Creates the exchange's scan. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_new_scan(struct exchange *exchange);

@@ -5,8 +5,9 @@
  *
  * If a response is queued in the header call, libmicrohttpd closes the connection afterwards.
  * A refused request with a body gets its response in that call, before the body is sent. If the
- * client sends the body nevertheless, the event loop discards it. A refused request
- * without a body normally gets its response in the next call, which keeps the connection open.
+ * client sends the body nevertheless, the event loop discards it. The same goes for the rest of a
+ * chunked body that is refused midway. A refused request without a body normally gets its response
+ * in the next call, which keeps the connection open.
  *
  * A request ends when its connection no longer needs it and no other thread works for it
  * (service/http/exchange_lifecycle.h).
@@ -80,6 +81,16 @@ static uint64_t precise_now_us(struct event_loop *loop)
     return max_u64(loop->now_us, http_loop_of(loop)->responded_us);
 }
 
+/* Empties the query in libmicrohttpd's copy of the target, which the library is about to parse in
+ * place. varve parses its own copy. The library would take 64 bytes of the connection's memory for
+ * each parameter, and close the connection without a response if that runs out. */
+static void skip_query(const char *target)
+{
+    char *mark = strchr((char *)(uintptr_t)target, '?');
+    if (mark != NULL)
+        mark[1] = '\0';
+}
+
 /* Begins a request, when libmicrohttpd has received its request line. Returns the new exchange,
  * which the library passes to the later callbacks. After NULL, on_request closes the connection. */
 static void *on_target(void *context, const char *target, struct MHD_Connection *connection)
@@ -101,6 +112,7 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
         exchange_put_back(exchange);
         return NULL;
     }
+    skip_query(target);
     lifecycle_begin(&exchange->wait.life);
     connection_enter(&client->peer, CONNECTION_HEADER, loop->now_ms);
     client->request_read = false;
@@ -228,10 +240,17 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         if (*size > 0) {
             request_body_take(exchange, data, *size);
             *size = 0;
+
+            /* A chunked body may never end, so its refusal can't wait for that. */
+            if (exchange->has_problem && exchange->framing.chunked &&
+                !exchange->wait.life.offloaded)
+                return response_refuse_amid_body(exchange);
             return MHD_YES;
         }
 
-        /* A call without data ends the body. */
+        /* A call without data ends the body. It is repeated after a wait for memory. */
+        if (!request_body_reserve_all(exchange))
+            return MHD_YES;
         connection_enter(exchange->peer, CONNECTION_WORK, exchange->loop->now_ms);
         http_connection_of(exchange->peer)->request_read = true;
         if (!exchange->has_problem && request_body_end(exchange) != VARVE_OK)

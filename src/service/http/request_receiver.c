@@ -4,8 +4,8 @@
  *
  * A large body is charged in full, but only when its first 64 KiB have arrived, so a client that
  * announces one and sends nothing holds nothing. While it waits in a queue, its socket is not read.
- * If a body is refused while it is being received, the rest is received and discarded, so that the
- * client can read the response.
+ * The charge includes what parsing will take. That is known only at the end of the body, so even a
+ * small batch may have to wait there.
  */
 #include "service/http/request_receiver.h"
 
@@ -69,8 +69,8 @@ static enum varve_status check_size(struct exchange *exchange)
 static enum resource choose_body_resource(struct exchange *exchange)
 {
     struct routing *routing = &exchange->work.routing;
-    const bool is_small =
-        !exchange->framing.chunked && exchange->framing.length <= LIMIT_UNCHARGED_BYTES;
+    const bool is_small = !exchange->framing.chunked && !exchange->body_counts.is_batch &&
+                          exchange->framing.length <= LIMIT_UNCHARGED_BYTES;
     if (is_small || !routing->may_forward)
         return RESOURCE_BODIES;
     if (service_route(exchange->loop->service, &exchange->work) != VARVE_OK)
@@ -90,6 +90,7 @@ static enum resource choose_body_resource(struct exchange *exchange)
 /* Prepares to receive the body. Refuses one that is known to be too large. */
 static enum varve_status request_body_begin(struct exchange *exchange)
 {
+    exchange->body_counts.is_batch = exchange->route->meter == METER_BATCH;
     exchange->body_resource = choose_body_resource(exchange);
     RETURN_UNLESS_OK(check_size(exchange));
     if (exchange->framing.chunked || exchange->framing.length > 0)
@@ -99,9 +100,8 @@ static enum varve_status request_body_begin(struct exchange *exchange)
     return body_digest_new(&exchange->fields, &exchange->digest, &exchange->problem);
 }
 
-/* Refuses the request and frees the buffered body. The rest of the body will be received and
- * discarded, because a response cannot be sent in the middle of it. request_timeout limits how
- * long that takes. The caller must have set the problem. */
+/* Refuses the request and frees the buffered body. The rest of the body will be discarded, which
+ * request_timeout limits. The caller must have set the problem. */
 static void drop_rest(struct exchange *exchange)
 {
     exchange->has_problem = true;
@@ -144,6 +144,8 @@ static enum varve_status buffer_body_part(struct exchange *exchange, const char 
         return access_refuse_token(exchange->access.expires_at_ms, &exchange->problem);
     if (exchange->digest != NULL)
         body_digest_add(exchange->digest, varve_slice_of(data, size));
+    if (!is_raw_value(exchange))
+        body_counts_add(&exchange->body_counts, varve_slice_of(data, size));
 
     /* Allocate for a known length at once, because each growth may copy the body. But stay within
      * the reservation, which belongs to the wait queue while the request waits for it. */
@@ -160,24 +162,21 @@ static enum varve_status buffer_body_part(struct exchange *exchange, const char 
     return VARVE_OK;
 }
 
-/* Reserves the memory for the whole body, or suspends the connection until that is granted. A
- * chunked body has no known length, so its reservation doubles. */
-static void reserve_body(struct exchange *exchange)
+/* Reserves the memory for a body of `size` bytes, unless the request holds enough for what has
+ * arrived. Returns false if it has suspended the connection until that memory is granted. */
+static bool reserve_body(struct exchange *exchange, uint64_t size)
 {
     struct work *work = &exchange->work;
     const enum resource resource = exchange->body_resource;
+    const struct body_counts *counts = &exchange->body_counts;
     if (exchange->drops_body) {
         work_release(work, resource);
-        return;
+        return true;
     }
-    if (exchange->body_seen <= max_u64(LIMIT_UNCHARGED_BYTES, work->held[resource].amount))
-        return;
-
-    const size_t size = exchange->framing.chunked
-                            ? min_u64(2 * exchange->body_seen, exchange->body_limit)
-                            : exchange->framing.length;
-    if (work_reserve(work, resource, size) == VARVE_OK)
-        return;
+    const uint64_t needed = body_memory_estimate(counts, exchange->body_seen);
+    if (needed <= max_u64(LIMIT_UNCHARGED_BYTES, work->held[resource].amount) ||
+        work_reserve(work, resource, body_memory_estimate(counts, size)) == VARVE_OK)
+        return true;
 
     /* The wait is not the client's fault, so the time limits of a body do not apply to it. */
     connection_enter(exchange->peer, CONNECTION_WORK, exchange->loop->now_ms);
@@ -185,6 +184,7 @@ static void reserve_body(struct exchange *exchange)
     request_wait_suspend(&exchange->wait);
     scheduler_plan_enqueue(&exchange->scheduler, /* until_ms */ 0);
     scheduler_hand_over(&exchange->scheduler);
+    return false;
 }
 
 void request_body_take(struct exchange *exchange, const char *data, size_t size)
@@ -196,8 +196,17 @@ void request_body_take(struct exchange *exchange, const char *data, size_t size)
 
     /* The request may be waiting for memory already: libmicrohttpd passes on the chunks that it has
      * read even after the connection is suspended. */
-    if (!exchange->wait.life.offloaded)
-        reserve_body(exchange);
+    if (exchange->wait.life.offloaded || exchange->body_seen <= LIMIT_UNCHARGED_BYTES)
+        return;
+
+    /* A chunked body has no known length, so its reservation doubles. */
+    const uint64_t doubled = min_u64(2 * exchange->body_seen, exchange->body_limit);
+    (void)reserve_body(exchange, exchange->framing.chunked ? doubled : exchange->framing.length);
+}
+
+bool request_body_reserve_all(struct exchange *exchange)
+{
+    return reserve_body(exchange, exchange->body_seen);
 }
 
 void request_body_continue(struct exchange *exchange)

@@ -19,6 +19,9 @@ MUST_CHECK enum varve_status request_admit(struct exchange *exchange);
 /* Buffers the next part of the body. Discards it if the request has already been refused or the
  * route takes no body. May suspend the connection, to wait in a queue for the body's memory. */
 void request_body_take(struct exchange *exchange, const char *data, size_t size);
+/* Reserves the memory for parsing a body that is complete. Returns false if it has suspended the
+ * connection, to wait in a queue for that; call it again afterward. */
+MUST_CHECK bool request_body_reserve_all(struct exchange *exchange);
 /* Checks the digest when the body is complete, and that the token is still valid. On failure the
  * problem is set. */
 MUST_CHECK enum varve_status request_body_end(struct exchange *exchange);

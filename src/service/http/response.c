@@ -227,6 +227,10 @@ static bool closes_connection(const struct exchange *exchange)
     if (service_state(service) == SERVICE_DRAINING || connection_is_out_of_tries(exchange->peer))
         return true;
 
+    /* The rest of the request couldn't be told from the next one. */
+    if (!http_connection_of(exchange->peer)->request_read)
+        return true;
+
     /* A node ends its feeds when it is cut off, and it is too late to announce the close then. */
     if (!exchange->has_problem)
         return exchange->response.is_live && exchange->response.streams && service_is_node(service);
@@ -607,8 +611,15 @@ static enum MHD_Result queue_response(struct exchange *exchange)
 
     /* The batch and the values that it has copied are no longer charged, so a slow client must not
      * keep them. They had to stay until now, because the log names the keys that were written. */
-    if (result == MHD_YES && !response->streams)
-        exchange_clear_transaction(exchange);
+    if (result != MHD_YES || response->streams)
+        return result;
+    exchange_clear_transaction(exchange);
+
+    /* Nor should other requests wait for the memory of its parsed operations. */
+    if (exchange->parsed_bytes > 0) {
+        exchange_end_state(exchange);
+        exchange_reduce_body(exchange);
+    }
     return result;
 }
 
@@ -649,6 +660,53 @@ enum MHD_Result response_refuse_directly(struct exchange *exchange)
     else
         send_directly(exchange, MHD_HTTP_REQUEST_HEADER_FIELDS_TOO_LARGE,
                       BARE_RESPONSE("431 Request Header Fields Too Large"));
+    return MHD_NO;
+}
+
+/* A response that is being written as text. */
+struct response_text {
+    struct buf bytes;
+    enum varve_status status;
+};
+
+static enum MHD_Result append_field(void *context, enum MHD_ValueKind kind, const char *name,
+                                    const char *value)
+{
+    struct response_text *text = context;
+    text->status = buf_append_format(&text->bytes, "%s: %s\r\n", name, value);
+    return text->status == VARVE_OK ? MHD_YES : MHD_NO;
+}
+
+/* Writes the response for the exchange's problem as libmicrohttpd would, with a NUL after it. */
+static enum varve_status format_problem(struct exchange *exchange, struct response_text *text)
+{
+    struct response *response = &exchange->response;
+    RETURN_UNLESS_OK(encode_problem(exchange));
+    RETURN_UNLESS_OK(end_json_with_line_feed(response));
+    RETURN_UNLESS_OK(buf_append_format(&text->bytes, "HTTP/1.1 %u %s\r\n", response->status,
+                                       MHD_get_reason_phrase_for(response->status)));
+
+    struct MHD_Response *out = response_make(exchange);
+    if (out == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    (void)MHD_get_response_headers(out, append_field, text);
+    MHD_destroy_response(out);
+    RETURN_UNLESS_OK(text->status);
+
+    return buf_append_format(&text->bytes, "Content-Length: %zu\r\n\r\n%.*s", response->body.size,
+                             sends_body(exchange) ? (int)response->body.size : 0,
+                             (const char *)response->body.data);
+}
+
+enum MHD_Result response_refuse_amid_body(struct exchange *exchange)
+{
+    struct response_text text = {.status = VARVE_OK};
+    if (format_problem(exchange, &text) == VARVE_OK) {
+        exchange->peer->response_bytes = exchange->response.body.size;
+        send_directly(exchange, exchange->response.status, (const char *)text.bytes.data);
+    }
+    audit_response(exchange);
+    buf_deinit(&text.bytes);
     return MHD_NO;
 }
 

@@ -18,8 +18,10 @@ enum MHD_Result response_refuse_directly(struct exchange *exchange);
 /* Sends a 400 in the middle of a body, where libmicrohttpd accepts no response. The caller must
  * close the connection. */
 void response_refuse_unreadable_body(struct exchange *exchange);
-/* Counts the request in the metrics, and logs it if the settings ask for that. The three functions
- * above call it, except for the stream of a scan, which is recorded at its end. */
+/* Sends the problem in the middle of a body. Returns MHD_NO. */
+enum MHD_Result response_refuse_amid_body(struct exchange *exchange);
+/* Counts the request in the metrics, and logs it if the settings ask for that. The functions above
+ * call it, except for the stream of a scan, which is recorded at its end. */
 void response_record(struct exchange *exchange);
 
 #endif

@@ -227,7 +227,7 @@ bool forward_take_response(struct exchange *exchange, struct forward_part *part)
      * request whose response is relayed is never restarted. */
     if (call->state == PEER_CALL_DONE) {
         buf_deinit(&exchange->body);
-        work_release(&exchange->work, RESOURCE_FORWARDED);
+        exchange_reduce_body(exchange);
     }
     return is_complete;
 }
@@ -527,7 +527,7 @@ enum varve_status forward_begin_attempt(struct exchange *exchange)
     /* Release the resources of the local attempt. Requests from other nodes may wait for them, and
      * two nodes could then deadlock. So a large body is charged to RESOURCE_FORWARDED instead; it
      * usually is already, unless the slot has moved while it was received. */
-    const size_t size = exchange->body.size;
+    const size_t size = exchange_body_bytes(exchange);
     exchange_forget_attempt(exchange);
     quota_set(work->quotas, RESOURCE_FORWARDED, exchange->access.name,
               &work->held[RESOURCE_FORWARDED], size > LIMIT_UNCHARGED_BYTES ? size : 0);

@@ -113,6 +113,8 @@ void command_log_flush(struct session *session, uint64_t revision)
 
     buf_clear(&session->served_commands);
     buf_clear(&session->served_keys);
-    if (session->served_keys.capacity > LIMIT_UNCHARGED_BYTES)
+    if (session->served_commands.capacity + session->served_keys.capacity > SESSION_LIST_BYTES) {
+        buf_deinit(&session->served_commands);
         buf_deinit(&session->served_keys);
+    }
 }

@@ -85,6 +85,10 @@ struct session_progress {
 
 struct command;
 
+/* The lists of a command's arguments are charged above this size, and freed after their use. Those
+ * of the served commands are freed too. */
+#define SESSION_LIST_BYTES (LIMIT_UNCHARGED_BYTES / 4)
+
 /* A served command that command_log_flush has not counted and logged yet. */
 struct served_command {
     const struct command *command; /* NULL: it is unknown or malformed */

@@ -171,6 +171,9 @@ static enum varve_status parse_batch(struct exchange *exchange, struct batch_req
         buf_deinit(&exchange->body);
         routing->may_forward = false;
     }
+    exchange->parsed_bytes = batch->ops.decoded.capacity + batch->ops.count * BODY_OPERATION_BYTES;
+    exchange_reduce_body(exchange);
+
     batch->traits = batch_traits_of(batch->ops.ops, batch->ops.count);
     if (status != VARVE_OK)
         return status;

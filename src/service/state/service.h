@@ -53,6 +53,7 @@ struct service {
     struct thread_pool *scanners;         /* runs scans, one step per job */
     struct thread_pool *writers;          /* for short jobs that wait for a write of their own */
     size_t extra_connections;             /* accepted beyond max_connections, to get a 503 */
+    size_t transaction_bytes_max;         /* for each Redis command or EXEC; 0: no limit */
     uint64_t random;                      /* identifies this process */
     bool on_local_socket;                 /* the server listens on a Unix socket */
     time_t started_at;                    /* wall clock */

@@ -25,6 +25,9 @@
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
  * command such as APPEND copies a whole value. */
 #define COPIED_BYTES_MAX (32u << 20) /* in addition to max_value_bytes */
+/* What a batch takes for each write or condition besides its key and value: the encoding, and an
+ * entry in the table that finds repeated keys. */
+#define BATCH_ENTRY_BYTES 64u
 
 struct transaction_condition {
     struct varve_check check; /* `revisions` is NULL if `revision` is the only one */
@@ -70,6 +73,20 @@ static const struct varve_snapshot *snapshot_of(const struct transaction *transa
 }
 
 /* Memory and savepoints */
+
+/* Returns the memory that the transaction's batch will take besides the keys and values. */
+static size_t batch_entry_bytes(const struct transaction *transaction)
+{
+    return (transaction_write_count(transaction) + condition_count(transaction)) *
+           BATCH_ENTRY_BYTES;
+}
+
+static bool is_out_of_memory(const struct transaction *transaction)
+{
+    return transaction->memory_bytes_max != 0 &&
+           transaction_memory_bytes(transaction) + batch_entry_bytes(transaction) >
+               transaction->memory_bytes_max;
+}
 
 enum varve_status transaction_allocate(struct transaction *transaction, size_t size,
                                        uint8_t **ret_memory)
@@ -181,12 +198,14 @@ enum varve_status transaction_admit(struct work *work, struct varve_slice start,
 
 /* Checks that the request may use the key `start`, or the range up to `*end`: like
  * transaction_admit, and on a cluster node also that the slot map gives the keys to this group
- * (VARVE_MOVED otherwise). */
+ * (VARVE_MOVED otherwise). Returns VARVE_NO_MEMORY if the transaction has no room for more keys. */
 static enum varve_status admit(struct transaction *transaction, struct varve_slice start,
                                const struct varve_slice *end, bool writes)
 {
     struct routing *routing = &transaction->work->routing;
     RETURN_UNLESS_OK(transaction_admit(transaction->work, start, end));
+    if (is_out_of_memory(transaction))
+        return status_raise(VARVE_NO_MEMORY);
     if (routing->placements == NULL)
         return VARVE_OK;
 
@@ -890,7 +909,8 @@ enum varve_status transaction_reserve(struct transaction *transaction)
 {
     struct work *work = transaction->work;
     const size_t lookups = condition_count(transaction) + transaction->increments;
-    const size_t bytes = transaction->bytes + charge_for_results(work) +
+    const size_t bytes = transaction->bytes + batch_entry_bytes(transaction) +
+                         charge_for_results(work) +
                          replica_rules_lookup_bytes(transaction->db, lookups);
     RETURN_UNLESS_OK(work_reserve_bytes(work, RESOURCE_COMMITS, bytes));
 

@@ -46,6 +46,10 @@ struct transaction {
     size_t max_value_bytes;
     bool will_write; /* reads become conditions */
 
+    /* Beyond this much memory, including its commit's, further keys fail with VARVE_NO_MEMORY. It
+     * is 0 if there is no limit. */
+    size_t memory_bytes_max;
+
     const struct varve_snapshot *snapshot; /* owned; NULL: reads see the latest state */
     uint64_t revision;                     /* of the last snapshot */
     uint64_t map_revision; /* of the slot map that admitted its first key; 0: none */
@@ -97,6 +101,12 @@ static inline size_t transaction_write_count(const struct transaction *transacti
 static inline size_t transaction_range_count(const struct transaction *transaction)
 {
     return transaction->ranges.size / sizeof(size_t);
+}
+
+/* Returns the memory that the transaction takes for its writes, conditions, and copies. */
+static inline size_t transaction_memory_bytes(const struct transaction *transaction)
+{
+    return transaction->writes.size + transaction->conditions.size + transaction->copied_bytes;
 }
 
 /* Undoes everything, and releases the snapshot. The memory is kept for reuse if it is at most about

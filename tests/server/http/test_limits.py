@@ -74,9 +74,16 @@ class OversizedHeads(ProcessCase):
             conn.send(make_request("GET", target, None, headers))
             self.assertNotIn(b" 200 ", conn.read_to_end())
 
-    def test_request_with_too_many_parameters_is_freed(self):
-        self.assert_not_served("/kv?" + "a&" * 2000)
+    @pytest.mark.quick
+    def test_request_with_too_many_parameters_gets_a_problem_and_is_freed(self):
+        """Parsed by libmicrohttpd, so many would fill the memory of the connection."""
+        query = "&".join("p%d=1" % number for number in range(1000))
+        with self.daemon.connect() as conn:
+            answer = conn.request("GET", "/kv/a?" + query)
 
+            self.assertEqual((answer.status, answer.json()["code"]), (400, "invalid_parameter"))
+            self.assertEqual(answer.json()["limit"], 16)
+            self.assertEqual(conn.request("GET", "/health").status, 200)
         self.daemon.stop()  # varved asserts at its exit that no request is left
 
     def test_too_long_targets_and_headers_are_counted_and_logged_whoever_refuses_them(self):
@@ -130,6 +137,33 @@ class RequestDeadline(ProcessCase):
                 time.sleep(0.001)
 
         self.assertIsNone(self.get("a"))
+
+
+@pytest.mark.quick
+class EndlessBodies(ProcessCase):
+    ORIGIN = "https://app.example"
+    env = {"VARVE_MAX_VALUE_BYTES": "1KiB", "VARVE_CORS_ORIGINS": ORIGIN}
+
+    def test_rejected_chunked_body_gets_its_problem_before_it_ends(self):
+        for method, status, code in ("PUT", 413, "value_too_large"), ("GET", 400, "invalid_body"):
+            with self.subTest(code), self.daemon.connect() as conn:
+                conn.send(make_request(method, "/raw/a", b"", [*CHUNKED, ("Origin", self.ORIGIN)]))
+
+                conn.send(b"%x\r\n%s\r\n" % (2 * KIB, bytes(2 * KIB)))
+                answer = conn.response()
+
+                self.assertEqual((answer.status, answer.json()["code"]), (status, code))
+                self.assertEqual(answer.header("Content-Type"), "application/problem+json")
+                self.assertEqual(answer.header("Access-Control-Allow-Origin"), self.ORIGIN)
+                self.assertTrue(answer.says_close() and conn.wait_closed())
+                self.assertIsNone(self.get("a"))
+
+    def test_client_that_reads_only_after_its_upload_gets_the_problem(self):
+        body = chunked(bytes(20 * MIB), [MIB])  # more than the sockets buffer
+
+        answer = self.daemon.request("PUT", "/raw/a", body, CHUNKED)
+
+        self.assertEqual((answer.status, answer.json()["limit"]), (413, KIB))
 
 
 class BodyBudget(ProcessCase):
