@@ -112,7 +112,8 @@ info:
 
     The request target may have 15 KiB, and the headers 16 KiB. Together they may have 18 KiB,
     counting 64 extra bytes for each header. The server may close the connection of a larger request
-    without a response.
+    without a response. A query may have 16 parameters. A JSON body may be nested 64 levels deep,
+    and its objects may have 4,000,000 fields in total.
 
     If a client sends too slowly, the server closes the connection without a response. If a client
     reads a response over 64 KiB too slowly, the server cuts it off. It does so sooner while other
