@@ -213,6 +213,25 @@ class Tasks(Case):
 
         self.run_and_assert_no_key_is_left(scenario)
 
+    def test_cancelled_waiters_pass_their_connection_on(self):
+        """One is cancelled before the connection becomes free, and one just after it got it."""
+
+        async def main():
+            async with aio.connect(self.daemon.url, max_connections=1) as db:
+                async with db._network.connection_slot():
+                    early, late, last = [asyncio.create_task(db.get(self.prefix)) for _ in range(3)]
+                    await asyncio.sleep(0)
+                    early.cancel()
+                late.cancel()
+
+                self.assertIsNone(await last)
+                self.assertIsNone(await db.get(self.prefix))
+                self.assertTrue(early.cancelled() and late.cancelled())
+
+        require_module("aiohttp")
+        aio = require_module("varve.aio")
+        asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT_S))
+
     def test_a_get_continues_if_another_of_the_same_key_is_cancelled(self):
         """A transaction fetches each key once, so its second get waits for the first."""
         proxy = self.enterContext(LossyProxy(self.daemon.port))

@@ -5,6 +5,7 @@ sizes, with a limit far below what visiting everything would cost.
 """
 
 import asyncio
+import math
 import time
 import unittest.mock
 from collections.abc import Callable
@@ -70,27 +71,28 @@ class Growth(Scenario):
 
         self.assert_mirror_cost_is_flat(delete_ranges)
 
-    def count_gets_sent(self, keys: list[str]) -> int:
-        """Calls get_many, and returns how many operations its batches had."""
+    def send_get_many(self, key_count: int) -> bytes:
+        """Returns what the client has sent."""
         proxy = self.connect_through_proxy()
-        self.assertEqual(self.call("get_many", keys), [None] * len(keys))
-        return b"".join(proxy.sent).count(b'"get"')
+        keys = ["absent/%d" % i for i in range(key_count)]
+        self.assertEqual(self.call("get_many", keys), [None] * key_count)
+        return b"".join(proxy.sent)
 
     def test_get_many_sends_each_key_once(self) -> None:
-        keys = ["absent/%d" % i for i in range(4 * BATCH_OPS_MAX)]
+        sent = self.send_get_many(4 * BATCH_OPS_MAX)
 
-        self.assertEqual(self.count_gets_sent(keys), len(keys))
+        self.assertEqual(sent.count(b'"get"'), 4 * BATCH_OPS_MAX)
 
     def test_get_many_remembers_how_many_keys_fit(self) -> None:
         self.owner = Daemon(["--max-body-bytes=%d" % (4 * KIB)])  # about 100 gets
         self.addCleanup(self.owner.remove)
         self.owner.start()
-        keys = ["absent/%d" % i for i in range(1000)]
 
-        sent = self.count_gets_sent(keys)
+        sent = self.send_get_many(4000)
 
-        # Halving sends the keys less than twice, and then at most a third of the parts fail.
-        self.assertLess(sent, (2 + 1.5) * len(keys))
+        # Parts of 50 to 100 keys make about 55 requests, and about 15 more are too large. Halving
+        # each part again would take 127.
+        self.assertLess(sent.count(b"POST /kv/batch"), 90)
 
 
 @pytest.mark.gate
@@ -147,12 +149,12 @@ class LongQueues(unittest.TestCase):
         require_module("aiohttp")
         aio = require_module("varve.aio")
 
-        async def cost_of_cancelling_last(size: int) -> float:
+        async def cost_of_cancelling_last(queue: str, size: int) -> float:
             async with aio.connect("http://127.0.0.1:%d" % free_port()) as db:
-                turns = db._network.turns()
+                turns, slot = db._network.turns(), db._network.connection_slot()
 
                 async def wait() -> None:
-                    async with turns.take(["k"], time.monotonic() + ENDLESS_S):
+                    async with slot if queue == "slot" else turns.take(["k"], math.inf):
                         await asyncio.Event().wait()
 
                 tasks = [asyncio.create_task(wait()) for _ in range(size)]
@@ -170,9 +172,11 @@ class LongQueues(unittest.TestCase):
                 await asyncio.wait(tasks)
                 return min(costs)
 
-        few, many = (asyncio.run(cost_of_cancelling_last(size)) for size in (FEW, MANY))
+        for queue in "turn", "slot":
+            with self.subTest(queue):
+                few, many = (asyncio.run(cost_of_cancelling_last(queue, n)) for n in (FEW, MANY))
 
-        self.assertLess(many, SLOWDOWN_MAX * few)
+                self.assertLess(many, SLOWDOWN_MAX * few)
 
     def test_passing_a_turn_on_in_node_does_not_visit_other_callers(self) -> None:
         """Compares the median time for 250 callers, in the queue of a key or for a connection."""

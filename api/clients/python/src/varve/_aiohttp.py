@@ -17,6 +17,7 @@ except ModuleNotFoundError as missing:
     raise ModuleNotFoundError("varve.aio needs aiohttp: install varve-client[async]") from missing
 
 from ._body import Body
+from ._semaphore import Semaphore
 from ._settings import Settings
 from ._transport import IDLE_SECONDS, Attempt, NoResponse, NotSent, Reply, T, Untrusted
 from ._turns import Turns
@@ -112,7 +113,7 @@ class _LoopState:
     """All that belongs to one event loop."""
 
     def __init__(self, settings: Settings) -> None:
-        self.slots = asyncio.Semaphore(settings.max_connections)
+        self.slots = Semaphore(settings.max_connections)
         self.pooled = _make_session(settings, keepalive_timeout=IDLE_SECONDS)
         self.unpooled = _make_session(settings, force_close=True)
         self.failed_at = -math.inf
@@ -185,7 +186,7 @@ class AsyncNetwork:
                 raise Untrusted(error.certificate_error) from error
             raise NotSent(reason) from error
 
-    def connection_slot(self) -> asyncio.Semaphore:
+    def connection_slot(self) -> Semaphore:
         return self._own_state().slots
 
     def turns(self) -> Turns:
