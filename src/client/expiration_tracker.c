@@ -210,23 +210,27 @@ static enum varve_status apply_write(struct expirations *tracker,
     return track_item(tracker, &change->item);
 }
 
+/* For tfind: whether a range deletion lies before a key (-1), covers it (0), or lies after it (1).
+ */
+static int compare_range_with_key(const void *range, const void *member)
+{
+    const struct varve_client_change *change = range;
+    const struct expiring_key *entry = member;
+    if (varve_slice_compare(entry->key, change->item.key) < 0)
+        return 1;
+    return change->end.size == 0 || varve_slice_compare(entry->key, change->end) < 0 ? 0 : -1;
+}
+
 /* Stops tracking the keys that a range deletion covers, and reports those that had expired. */
 static enum varve_status apply_range_deletion(struct expirations *tracker,
                                               const struct varve_client_change *change)
 {
-    /* Walk the heap's array backwards. Removing a key may move its parent, which is not checked
-     * yet, down into its place. So that place is checked again. */
-    for (size_t left = tracker->count; left > 0;) {
-        struct expiring_key *entry = tracker->heap[left - 1];
-        if (varve_slice_compare(entry->key, change->item.key) >= 0 &&
-            (change->end.size == 0 || varve_slice_compare(entry->key, change->end) < 0)) {
-            RETURN_UNLESS_OK(untrack_changed_key(tracker, entry, change));
-            left = min_u64(left, tracker->count);
-        } else {
-            left--;
-        }
+    for (;;) {
+        struct expiring_key **node = tfind(change, &tracker->by_key, compare_range_with_key);
+        if (node == NULL)
+            return VARVE_OK;
+        RETURN_UNLESS_OK(untrack_changed_key(tracker, *node, change));
     }
-    return VARVE_OK;
 }
 
 enum varve_status expirations_take(struct expirations *tracker,
