@@ -10,6 +10,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "engine/core/revision_bump.h"
+#include "os/env.h"
 
 #define PROBES_MAX 8u
 
@@ -315,6 +316,8 @@ enum varve_status catalog_get_changes(const struct catalog *catalog, const struc
         status =
             catalog_decode_changes(catalog, object, buf_slice(&packed), each, context, ret_error);
     buf_deinit(&packed);
+    if (status == VARVE_CORRUPT) /* `object` may be a copy, as in a selected timeline */
+        catalog_find(catalog, object->name)->is_damaged = true;
     return status;
 }
 
@@ -383,7 +386,23 @@ uint64_t history_end_ms(const struct history *history)
 
 uint64_t history_idle_until(const struct history *history, uint64_t revision)
 {
+    /* A time that is later than now, or than that of a later revision, came from a clock that was
+     * ahead. It proves nothing, and could hide a gap. */
+    const struct object *objects = history->bases; /* the changes follow the bases */
+    const size_t count = history->base_count + history->changes_count;
+    uint64_t latest_ms = env_wall_ms(env_posix());
+    for (size_t i = 0; i < count; i++)
+        if (objects[i].last > revision)
+            latest_ms = min_u64(latest_ms, objects[i].time_ms);
+
+    /* The object that begins a recovery window may have inherited its time from older changes. */
     uint64_t time_ms = 0;
+    for (size_t i = 0; i < count; i++) {
+        const struct object *object = &objects[i];
+        const bool begins_window = object->kind == OBJECT_CHANGES && object->since == object->last;
+        if (object->last == revision && object->time_ms <= latest_ms && !begins_window)
+            time_ms = max_u64(time_ms, object->time_ms);
+    }
     for (size_t i = 0; i < history->idle_count; i++)
         if (history->idles[i].last == revision)
             time_ms = max_u64(time_ms, history->idles[i].time_ms);
@@ -425,7 +444,7 @@ struct chain chain_end(const struct history *history, const struct object *base)
     for (;;) {
         const struct chain reached = chain;
         const struct object *changes = chain_next(&chain);
-        if (changes == NULL || changes->is_archived)
+        if (changes == NULL || changes->is_archived || changes->is_damaged)
             return reached;
     }
 }

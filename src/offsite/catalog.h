@@ -86,7 +86,9 @@ MUST_CHECK enum varve_status catalog_decode_changes(const struct catalog *catalo
                                                     struct varve_slice packed,
                                                     varve_client_change_fn each, void *context,
                                                     struct varve_error *ret_error);
-/* Downloads an object of changes, and runs catalog_decode_changes. Also fails like bucket_get. */
+/* Downloads an object of changes, and runs catalog_decode_changes. Also fails like bucket_get.
+ * With VARVE_CORRUPT it sets `is_damaged` in the catalog's entry, so that a caller that can do
+ * without the object doesn't hide the damage from later checks. */
 MUST_CHECK enum varve_status catalog_get_changes(const struct catalog *catalog,
                                                  const struct object *object,
                                                  varve_client_change_fn each, void *context,
@@ -109,7 +111,9 @@ MUST_CHECK enum varve_status catalog_get_complete_base(const struct catalog *cat
 
 /* Returns the time of the changes that reach furthest, or 0 if there are none. */
 uint64_t history_end_ms(const struct history *history);
-/* Returns the time until which the store is known to have stayed at `revision`, or 0. */
+/* Returns the latest time at which the store is known to have been at `revision`, or 0. If the
+ * changes end there, this is the last time that is listed as restorable, and that a restore takes
+ * as complete. */
 uint64_t history_idle_until(const struct history *history, uint64_t revision);
 
 /* Walks over the changes that continue a base without a gap. */
@@ -123,7 +127,8 @@ struct chain chain_begin(const struct history *history, const struct object *bas
  * Returns the object that leads furthest from chain->revision, and moves the chain to its end. It
  * may begin before that revision. NULL: no object continues the chain. */
 const struct object *chain_next(struct chain *chain);
-/* Returns the chain of `base` at its end, or before the first archived changes. */
+/* Returns the chain of `base` at its end, or before the first changes that are archived or known
+ * to be damaged. */
 struct chain chain_end(const struct history *history, const struct object *base);
 /* Moves a chain (a walk over consecutive changes) that has ended to the revision at which the
  * history continues after a gap. Returns false if there is no gap, because the history ends here

@@ -27,8 +27,8 @@ struct job_options {
 struct window_id {
     uint64_t history;  /* of the server; 0: nothing is being followed */
     uint64_t timeline; /* the id of its folder in the bucket */
-    /* Where it began after a gap; only a base at or above this revision leads into it. 0: it
-     * continues what the bucket had. */
+    /* Where it began after a gap or after damaged changes; only a base at or above this revision
+     * leads into it. 0: it continues what the bucket had. */
     uint64_t begin;
     uint64_t disk; /* that of struct bucket */
 };

@@ -81,7 +81,8 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
     if (chain.revision < max_u64(history->highest, sent_revision) ||
         base->last < maintainer->window.begin)
         return bucket_fail(maintainer->bucket, NULL, VARVE_CORRUPT, ret_error,
-                           "the changes after its newest base have a gap, or are archived");
+                           "the changes after its newest base have a gap, or are archived or "
+                           "damaged");
 
     /* After a start, schedule the next base by the age of this one. If it lies in the future, its
      * age is not known, and the next one is due at once. */

@@ -7,29 +7,49 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "offsite/resume_overlap.h"
 #include "os/utc.h"
+
+/* Begins a recovery window at the base `object`. It reads the last commit, because a crash may have
+ * truncated the last changes, and if so ends before those. `windows` must have room. */
+static enum varve_status window_add(const struct catalog *catalog, const struct history *history,
+                                    const struct object *object, const struct log *log,
+                                    struct recovery_windows *windows, struct varve_error *ret_error)
+{
+    struct chain end = chain_end(history, object);
+    for (uint64_t checked = 0; end.revision > object->last && end.revision != checked;) {
+        struct overlap last_commit;
+        checked = end.revision;
+        RETURN_UNLESS_OK(overlap_read(catalog, history, checked, &last_commit, ret_error));
+        if (last_commit.damaged_revision > object->last)
+            log_write(log, VARVE_LOG_WARNING, "%s: %s", ret_error->path, ret_error->text);
+        end = chain_end(history, object);
+    }
+
+    assert(windows->at != NULL);
+    windows->at[windows->count++] = (struct recovery_window){
+        .history = history->id,
+        .group = history->group,
+        .first_revision = object->last,
+        .first_ms = object->time_ms,
+        .last_revision = end.revision,
+        .last_ms = max_u64(end.time_ms, history_idle_until(history, end.revision))};
+    return VARVE_OK;
+}
 
 /* Records a complete base in `windows`, the periods that can be restored. It belongs to the last
  * recovery window if the changes of that reach it, and otherwise begins a new one. Bases must come
- * in the order of their revisions, and `windows` must have room. */
-static void base_add(struct recovery_windows *windows, const struct history *history,
-                     const struct object *object, const struct base *base)
+ * in the order of their revisions. */
+static enum varve_status base_add(const struct catalog *catalog, const struct history *history,
+                                  const struct object *object, const struct base *base,
+                                  const struct log *log, struct recovery_windows *windows,
+                                  struct varve_error *ret_error)
 {
-    assert(windows->at != NULL);
     struct recovery_window *window = windows->count > 0 ? &windows->at[windows->count - 1] : NULL;
     if (window == NULL || window->history != history->id || window->last_revision < object->last) {
-        const struct chain end = chain_end(history, object);
-        window = &windows->at[windows->count++];
-        *window = (struct recovery_window){
-            .history = history->id,
-            .group = history->group,
-            .first_revision = object->last,
-            .first_ms = object->time_ms,
-            .last_revision = end.revision,
-            .last_ms = max_u64(end.time_ms, history_idle_until(history, end.revision))};
+        RETURN_UNLESS_OK(window_add(catalog, history, object, log, windows, ret_error));
+        window = &windows->at[windows->count - 1];
     }
-    if (object->last == window->last_revision) /* nobody has written since */
-        window->last_ms = max_u64(window->last_ms, object->time_ms);
 
     /* Count the changes after the base too: a store that was empty at its base has all its data
      * there. */
@@ -39,6 +59,7 @@ static void base_add(struct recovery_windows *windows, const struct history *his
         if (changes->last > object->last && changes->last <= window->last_revision)
             window->bytes += changes->bytes;
     }
+    return VARVE_OK;
 }
 
 /* Adds the periods of `history` that can be restored to `windows`. A base that is damaged or lacks
@@ -50,9 +71,12 @@ static enum varve_status history_add(const struct catalog *catalog, const struct
     struct base base = {0};
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < history->base_count; i++) {
-        status = catalog_get_complete_base(catalog, &history->bases[i], &base, ret_error);
+        const struct object *object = &history->bases[i];
+        status = catalog_get_complete_base(catalog, object, &base, ret_error);
         if (status == VARVE_OK) {
-            base_add(windows, history, &history->bases[i], &base);
+            status = base_add(catalog, history, object, &base, log, windows, ret_error);
+        } else if (status == VARVE_CORRUPT && bucket_is_missing(catalog->bucket, object->name)) {
+            status = VARVE_OK; /* it was pruned since the listing */
         } else if (status == VARVE_CORRUPT) {
             log_write(log, VARVE_LOG_WARNING, "a base cannot be used: %s: %s", ret_error->path,
                       ret_error->text);

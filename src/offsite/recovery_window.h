@@ -24,8 +24,8 @@ struct recovery_windows {
 };
 
 /* Fills `windows` with the periods that the bucket can restore. It downloads every base's list of
- * files, but of files and changes it sees only names and sizes. Logs each damaged base, and
- * continues. Fails like catalog_get_base. */
+ * files and the last changes of each period, but of other objects it sees only names and sizes.
+ * Logs each damaged object, and continues. Fails like catalog_get_base. */
 MUST_CHECK enum varve_status recovery_windows_find(const struct catalog *catalog,
                                                    const struct log *log,
                                                    struct recovery_windows *windows,

@@ -150,10 +150,14 @@ static enum varve_status append_restorable_end(uint64_t revision, uint64_t time_
                           cause.text, revision, utc_format(time_ms, time));
 }
 
-/* Whether the store is known to have had no commit from the end of `chain` until the limit. */
-static bool was_idle_at_limit(const struct restore_request *request, const struct chain *chain)
+/* Returns whether the restore is complete although no usable changes continue `chain`, because the
+ * store is known to have had no further commit until the limit. */
+static bool was_idle_at_limit(const struct restore_request *request, struct chain chain)
 {
-    return request->until_ms <= history_idle_until(request->history, chain->revision);
+    const uint64_t revision = chain.revision;
+    const struct object *next = chain_next(&chain);
+    return (next == NULL || next->is_damaged) &&
+           request->until_ms <= history_idle_until(request->history, revision);
 }
 
 /* Decides whether the restore is complete when `chain`, the unbroken run of changes after its base,
@@ -188,13 +192,11 @@ static enum varve_status chain_precheck(struct restore *restore, struct varve_er
     const struct restore_request *request = restore->request;
     struct chain chain = chain_begin(request->history, restore->base_object);
     while (chain.revision < request->until_revision &&
-           !is_past_limit(restore, chain.revision, chain.time_ms)) {
+           !is_past_limit(restore, chain.revision, chain.time_ms) &&
+           !was_idle_at_limit(request, chain)) {
         const struct object *changes = chain_next(&chain);
         if (changes == NULL) {
-            /* Nothing is missing if the store was idle up to the limit. A salvage skips gaps. */
-            if (was_idle_at_limit(request, &chain))
-                return VARVE_OK;
-            if (!restore->salvage)
+            if (!restore->salvage) /* a salvage skips gaps */
                 return chain_end_check(request, &chain, ret_error);
             if (!chain_skip_gap(&chain))
                 return VARVE_OK;
@@ -565,7 +567,7 @@ static enum varve_status chain_apply(struct restore *restore, struct varve_error
 {
     const struct restore_request *request = restore->request;
     struct chain chain = chain_begin(request->history, restore->base_object);
-    while (chain.revision < request->until_revision) {
+    while (chain.revision < request->until_revision && !was_idle_at_limit(request, chain)) {
         const struct object *changes = chain_next(&chain);
         if (changes != NULL) {
             const enum varve_status status = changes_apply(restore, changes, ret_error);
@@ -573,10 +575,6 @@ static enum varve_status chain_apply(struct restore *restore, struct varve_error
                 return status == VARVE_END ? VARVE_OK : status; /* VARVE_END: the limit */
             continue;
         }
-
-        /* No object continues from here. That is fine if the store was idle up to the limit. */
-        if (was_idle_at_limit(request, &chain))
-            return VARVE_OK;
 
         /* A salvage jumps over a gap. Otherwise the restore ends here, complete or not. */
         const uint64_t reached = chain.revision;

@@ -68,6 +68,7 @@ enum varve_status overlap_read(const struct catalog *catalog, const struct histo
 
     if (status == VARVE_CORRUPT) { /* a damaged object leaves nothing to compare */
         ret_overlap->state = OVERLAP_NONE;
+        ret_overlap->damaged_revision = changes->last;
         return VARVE_OK;
     }
     return status;

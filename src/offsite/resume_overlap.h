@@ -19,12 +19,15 @@ struct overlap {
     enum overlap_state state;
     uint64_t since, end;     /* the feed repeats the commits after `since`, up to `end` */
     uint64_t expected, seen; /* hashes of those commits, in the bucket and in the feed */
+    /* Where the damaged changes end that overlap_read has met, or 0 if it has met none. */
+    uint64_t damaged_revision;
 };
 
 /* Prepares the check that the server has not been rolled back since the bucket's last commit. Finds
  * the last commit of the changes that end at the revision `end`, and hashes it, so that it can be
  * compared with the server's commit of that revision. The state is then OVERLAP_COMPARING, or
- * OVERLAP_NONE if there is no such commit, or it is damaged. Fails like bucket_get. */
+ * OVERLAP_NONE if there is no such commit, or it is damaged. Damage is no failure: it sets
+ * `damaged_revision`, and `ret_error` describes it. Fails like bucket_get. */
 MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
                                           const struct history *history, uint64_t end,
                                           struct overlap *ret_overlap,

@@ -66,8 +66,8 @@ static enum varve_status range_hash_add(void *context, const struct varve_client
 }
 
 /* Checks that two objects of changes have the same commits where their revisions overlap.
- * VARVE_CONFLICT: they differ. A damaged object proves nothing, so it passes here, and is reported
- * by the restore that needs it. */
+ * VARVE_CONFLICT: they differ. A damaged object proves nothing, so it passes here, but the catalog
+ * remembers it. */
 static enum varve_status changes_compare(const struct catalog *catalog, const struct object *a,
                                          const struct object *b, struct varve_error *ret_error)
 {

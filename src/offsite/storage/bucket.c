@@ -4,6 +4,7 @@
  */
 #include "offsite/storage/bucket.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <limits.h>
 #include <stdarg.h>
@@ -356,16 +357,28 @@ static enum varve_status decrypt(const struct bucket *bucket, const char *name, 
                                                : "this system does not allow AES-256-GCM");
 }
 
+static enum varve_status raw_get(struct bucket *bucket, const char *name, size_t max_bytes,
+                                 struct buf *out)
+{
+    if (bucket->s3 != NULL)
+        return s3_get(bucket->s3, name, max_bytes, out);
+    return folder_get(bucket, name, max_bytes, out);
+}
+
+bool bucket_is_missing(struct bucket *bucket, const char *name)
+{
+    struct buf content = {0};
+    const enum varve_status status = raw_get(bucket, name, /* max_bytes */ 0, &content);
+    buf_deinit(&content);
+    return status == VARVE_NOT_FOUND;
+}
+
 enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
                              struct buf *out, struct varve_error *ret_error)
 {
     if (bucket->is_encrypted)
         max_bytes += CIPHER_OVERHEAD_BYTES;
-    enum varve_status status = VARVE_OK;
-    if (bucket->s3 != NULL)
-        status = s3_get(bucket->s3, name, max_bytes, out);
-    else
-        status = folder_get(bucket, name, max_bytes, out);
+    const enum varve_status status = raw_get(bucket, name, max_bytes, out);
     if (status == VARVE_OK && bucket->is_encrypted)
         return decrypt(bucket, name, out, ret_error);
     if (status == VARVE_OK)
@@ -405,13 +418,15 @@ struct walk {
     unsigned depth;
     s3_entry_fn each;
     void *context;
+    char last_changes[OBJECT_NAME_BYTES]; /* the greatest such leaf when the listing began */
 };
 
-/* The callback of env_list for a folder's listing: passes a file on as an object, and descends into
- * a directory, as deep as a bucket's objects lie. */
-static enum varve_status walk_entry(void *context, const char *leaf)
+static enum varve_status walk_dir(struct walk walk, const char *path);
+
+/* Passes a file on as an object, or descends into a directory, as deep as a bucket's objects lie.
+ */
+static enum varve_status walk_entry(const struct walk *walk, const char *leaf)
 {
-    const struct walk *walk = context;
     char name[OBJECT_NAME_BYTES], path[PATH_BYTES];
     struct stat info;
 
@@ -437,7 +452,50 @@ static enum varve_status walk_entry(void *context, const char *leaf)
     struct walk below = *walk;
     below.prefix = name;
     below.depth++;
-    return env_list(env_posix(), path, walk_entry, &below);
+    return walk_dir(below, path);
+}
+
+/* Returns whether `leaf` names changes that sort after walk->last_changes. */
+static bool is_later_changes(const struct walk *walk, const char *leaf)
+{
+    char name[OBJECT_NAME_BYTES];
+    struct object object;
+    return strcmp(leaf, walk->last_changes) > 0 &&
+           (size_t)snprintf(name, sizeof name, "%s%s", walk->prefix, leaf) < sizeof name &&
+           object_name_parse(name, &object) && object.kind == OBJECT_CHANGES;
+}
+
+static enum varve_status last_changes_update(void *context, const char *leaf)
+{
+    struct walk *walk = context;
+    if (is_later_changes(walk, leaf))
+        snprintf(walk->last_changes, sizeof walk->last_changes, "%s", leaf);
+    return VARVE_OK;
+}
+
+static int entry_compare(const struct dirent **a, const struct dirent **b)
+{
+    return strcmp((*a)->d_name, (*b)->d_name);
+}
+
+/* Lists a directory in the order of its names, like S3. "Listing a directory" in ../README.md
+ * explains why the order matters, and why it is read twice. */
+static enum varve_status walk_dir(struct walk walk, const char *path)
+{
+    RETURN_UNLESS_OK(env_list(env_posix(), path, last_changes_update, &walk));
+    struct dirent **entries = NULL;
+    const int count = scandir(path, &entries, NULL, entry_compare);
+    if (count < 0)
+        return status_of_errno(errno);
+
+    enum varve_status status = VARVE_OK;
+    for (int i = 0; i < count; i++) {
+        if (status == VARVE_OK && !is_later_changes(&walk, entries[i]->d_name))
+            status = walk_entry(&walk, entries[i]->d_name);
+        free(entries[i]);
+    }
+    free(entries);
+    return status;
 }
 
 enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, s3_skip_fn skip,
@@ -449,6 +507,6 @@ enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, s3_skip_f
     if (bucket->s3 != NULL)
         status = s3_list(bucket->s3, each, skip, context);
     else
-        status = env_list(env_posix(), bucket->address, walk_entry, &walk);
+        status = walk_dir(walk, bucket->address);
     return describe_failure(bucket, NULL, "listed", env_needed(status), ret_error);
 }

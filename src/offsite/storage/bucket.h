@@ -69,13 +69,16 @@ MUST_CHECK enum varve_status bucket_put(struct bucket *bucket, const char *name,
  * `out` is empty. */
 MUST_CHECK enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
                                         struct buf *out, struct varve_error *ret_error);
+/* Returns true if the bucket confirms that it has no object `name`, and false after any failure. */
+bool bucket_is_missing(struct bucket *bucket, const char *name);
 /* Removes the object `name`. Succeeds also if there is none. */
 MUST_CHECK enum varve_status bucket_remove(struct bucket *bucket, const char *name,
                                            struct varve_error *ret_error);
-/* Calls `each` for every object, in any order. An object that is put or removed meanwhile, or that
- * `skip` does not need, may be left out. A missing bucket or folder is VARVE_IO, since
- * VARVE_NOT_FOUND stands for a missing object. In a folder, lost+found and names that begin with a
- * dot are left out, and a directory that lies deeper than objects do counts as an object. */
+/* Calls `each` for every object. An object that is put or removed in the meantime, or that `skip`
+ * does not need, may be left out, but a new base or new changes are listed only together with the
+ * objects that they need. A missing bucket or folder is VARVE_IO, since VARVE_NOT_FOUND stands for
+ * a missing object. In a folder, lost+found and names that begin with a dot are left out, and a
+ * directory that lies deeper than objects do counts as an object. */
 MUST_CHECK enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, s3_skip_fn skip,
                                          void *context, struct varve_error *ret_error);
 
