@@ -16,7 +16,7 @@
 #define HEARTBEAT_DEFAULT_S 15u
 #define PAUSE_MS_MIN 50u
 #define PAUSE_MS_MAX 2000u
-#define HELD_BYTES_MAX (6 * REQUEST_BODY_BYTES_MAX) /* of one commit, as lines and decoded */
+#define HELD_BYTES_MAX ((size_t)1536 << 20) /* of one commit, as lines and decoded */
 
 struct subscription {
     struct varve_client *client;

@@ -14,6 +14,8 @@
 #include <string.h>
 #include <strings.h>
 
+#include <varve/options.h>
+
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/text/decimal.h"
@@ -282,10 +284,15 @@ static size_t on_body(char *data, size_t one, size_t size, void *context)
     (void)one;
     curl_easy_getinfo(attempt->client->curl, CURLINFO_RESPONSE_CODE, &http_status);
     request->has_part = request->part != NULL && http_status == 200;
+
+    /* This counts as a broken connection, so that the outcome of a write is unknown. */
+    if (!request->has_part && response->size + size > REQUEST_BODY_BYTES_MAX) {
+        snprintf(attempt->own_error, sizeof attempt->own_error,
+                 "the response is larger than %zu MiB", REQUEST_BODY_BYTES_MAX >> 20);
+        return 0;
+    }
     if (request->has_part)
         request->part_status = request->part(request->context, varve_slice_of(data, size));
-    else if (response->size + size > REQUEST_BODY_BYTES_MAX)
-        request->part_status = status_raise(VARVE_TOO_LARGE);
     else
         request->part_status = buf_append(response, data, size);
     return request->part_status == VARVE_OK ? size : 0;
@@ -723,10 +730,14 @@ enum varve_status request_split_lines(void *context, struct varve_slice part)
         const uint8_t *feed = memchr(part.data, '\n', part.size);
         size_t size = feed != NULL ? (size_t)(feed - part.data) : part.size;
         struct varve_slice line = varve_slice_of(part.data, size);
-        if (lines->rest.size + size > REQUEST_BODY_BYTES_MAX)
-            return status_raise(VARVE_CORRUPT);
-        if (feed == NULL) /* the line continues in the next part */
+        if (feed == NULL) { /* the line continues in the next part */
+            if (lines->rest.size == 0)
+                lines->gauge = (struct size_gauge){0};
+            size_gauge_add(&lines->gauge, line);
+            if (size_gauge_bytes(&lines->gauge) > VARVE_VALUE_BYTES_MAX)
+                return status_raise(VARVE_CORRUPT);
             return buf_append_slice(&lines->rest, line);
+        }
         if (lines->rest.size > 0) { /* the line began in an earlier part */
             RETURN_UNLESS_OK(buf_append_slice(&lines->rest, line));
             line = buf_slice(&lines->rest);

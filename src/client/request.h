@@ -17,10 +17,12 @@
 
 #include "base/buf.h"
 #include "base/status.h"
+#include "client/size_gauge.h"
 #include "os/secret_file.h"
 
 #define REQUEST_HEADERS_MAX 7u
-#define REQUEST_BODY_BYTES_MAX ((size_t)256 << 20) /* maximum size of a response in memory */
+/* Maximum size of a response in memory. A page that ends with the largest value has 90 MiB. */
+#define REQUEST_BODY_BYTES_MAX ((size_t)128 << 20)
 
 /* Servers with the same data. A zeroed struct is an empty list. */
 struct nodes {
@@ -153,7 +155,8 @@ static inline bool request_failed_with(const struct varve_client *client, const 
 struct request_lines {
     request_part_fn each;
     void *context;
-    struct buf rest; /* the beginning of a line that is not complete yet */
+    struct buf rest;         /* the beginning of a line that is not complete yet */
+    struct size_gauge gauge; /* of `rest`, unless that is empty */
 };
 /* Splits a response body that arrives in parts into lines. `context` is a struct request_lines.
  * VARVE_CORRUPT: a line is longer than any that varved sends. */
