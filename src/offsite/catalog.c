@@ -123,30 +123,23 @@ static enum varve_status mark_check(const struct bucket *bucket, const char *nam
                        "only " OBJECT_MARK_NAME " and " OBJECT_MARK_GROUPS);
 }
 
-enum varve_status catalog_unpack(const struct catalog *catalog, const struct object *object,
-                                 struct varve_slice packed, struct buf *memory,
-                                 struct varve_slice *ret_content, struct varve_error *ret_error)
+enum varve_status catalog_check_object(const struct catalog *catalog, const struct object *object,
+                                       struct varve_slice packed, struct varve_error *ret_error)
 {
-    const enum varve_status status = object_unpack(object->name, packed, memory, ret_content);
+    const enum varve_status status = object_check(object->name, packed);
     if (status == VARVE_CORRUPT)
         return bucket_fail(catalog->bucket, object->name, status, ret_error,
                            "is damaged: it was truncated, altered or renamed");
     return status == VARVE_OK ? VARVE_OK : error_no_memory(ret_error);
 }
 
-/* Downloads `object`, and runs catalog_unpack. */
+/* Downloads `object` into `packed`, and runs catalog_check_object. */
 static enum varve_status object_get(const struct catalog *catalog, const struct object *object,
-                                    struct buf *memory, struct varve_slice *ret_content,
-                                    struct varve_error *ret_error)
+                                    struct buf *packed, struct varve_error *ret_error)
 {
-    struct buf packed = {0};
-    enum varve_status status =
-        bucket_get(catalog->bucket, object->name, OBJECT_BYTES_MAX, &packed, ret_error);
-    if (status == VARVE_OK)
-        status =
-            catalog_unpack(catalog, object, buf_slice(&packed), memory, ret_content, ret_error);
-    buf_deinit(&packed);
-    return status;
+    RETURN_UNLESS_OK(
+        bucket_get(catalog->bucket, object->name, OBJECT_BYTES_MAX, packed, ret_error));
+    return catalog_check_object(catalog, object, buf_slice(packed), ret_error);
 }
 
 /* Checks the encryption key of a bucket that has lost its mark (the object that names the key), by
@@ -157,15 +150,14 @@ static enum varve_status key_probe(const struct catalog *catalog, struct varve_e
     assert(catalog->history_count > 0);
     const struct history *history = &catalog->histories[0];
     const size_t count = history->base_count + history->changes_count;
-    struct buf memory = {0};
-    struct varve_slice content = {0};
+    struct buf packed = {0};
 
     /* VARVE_CORRUPT means a wrong key or a damaged object, so try several. The changes follow the
      * bases in the same array. */
     enum varve_status status = VARVE_CORRUPT;
     for (size_t i = 1; status == VARVE_CORRUPT && i <= min_u64(count, PROBES_MAX); i++)
-        status = object_get(catalog, &history->bases[count - i], &memory, &content, ret_error);
-    buf_deinit(&memory);
+        status = object_get(catalog, &history->bases[count - i], &packed, ret_error);
+    buf_deinit(&packed);
 
     if (status == VARVE_CORRUPT)
         return bucket_fail(catalog->bucket, NULL, VARVE_INVALID, ret_error,
@@ -291,17 +283,11 @@ enum varve_status catalog_decode_changes(const struct catalog *catalog, const st
                                          struct varve_slice packed, varve_client_change_fn each,
                                          void *context, struct varve_error *ret_error)
 {
-    struct buf memory = {0};
-    struct varve_slice content = {0};
-    enum varve_status status =
-        catalog_unpack(catalog, object, packed, &memory, &content, ret_error);
-    if (status == VARVE_OK) {
-        status = changes_decode(object, content, each, context);
-        if (status_failed(status))
-            (void)bucket_fail(catalog->bucket, object->name, status, ret_error,
-                              "its changes cannot be used: %s", varve_status_text(status));
-    }
-    buf_deinit(&memory);
+    RETURN_UNLESS_OK(catalog_check_object(catalog, object, packed, ret_error));
+    const enum varve_status status = changes_decode(object, packed, each, context);
+    if (status_failed(status))
+        (void)bucket_fail(catalog->bucket, object->name, status, ret_error,
+                          "its changes cannot be used: %s", varve_status_text(status));
     return status;
 }
 
@@ -324,12 +310,11 @@ enum varve_status catalog_get_changes(const struct catalog *catalog, const struc
 enum varve_status catalog_get_base(const struct catalog *catalog, const struct object *object,
                                    struct base *base, struct varve_error *ret_error)
 {
-    struct buf memory = {0};
-    struct varve_slice content = {0};
+    struct buf packed = {0};
     base_deinit(base);
-    enum varve_status status = object_get(catalog, object, &memory, &content, ret_error);
+    enum varve_status status = object_get(catalog, object, &packed, ret_error);
     if (status == VARVE_OK) {
-        status = base_decode(content, base);
+        status = base_decode(object->name, buf_slice(&packed), base);
         if (status == VARVE_OK && base->list.revision != object->last) /* it contradicts its name */
             status = VARVE_CORRUPT;
         if (status != VARVE_OK) {
@@ -338,7 +323,7 @@ enum varve_status catalog_get_base(const struct catalog *catalog, const struct o
                               "its list of files cannot be used: %s", varve_status_text(status));
         }
     }
-    buf_deinit(&memory);
+    buf_deinit(&packed);
     return status;
 }
 

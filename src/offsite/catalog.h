@@ -73,14 +73,14 @@ MUST_CHECK enum varve_status catalog_check_label(const struct catalog *catalog,
 MUST_CHECK enum varve_status catalog_put(struct bucket *bucket, const struct object *object,
                                          struct varve_slice content, struct varve_error *ret_error);
 
-/* Decompresses `packed`, the downloaded bytes of `object`, which is a base or has changes.
- * `ret_content` borrows from `memory`. VARVE_CORRUPT: it is damaged. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status catalog_unpack(const struct catalog *catalog,
-                                            const struct object *object, struct varve_slice packed,
-                                            struct buf *memory, struct varve_slice *ret_content,
-                                            struct varve_error *ret_error);
+/* Runs object_check on `packed`, the downloaded bytes of `object`, which is a base or has changes.
+ * VARVE_CORRUPT: it is damaged. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status catalog_check_object(const struct catalog *catalog,
+                                                  const struct object *object,
+                                                  struct varve_slice packed,
+                                                  struct varve_error *ret_error);
 /* Calls `each` for every change in `packed`, the downloaded bytes of `object`. Any status of `each`
- * but VARVE_OK ends that, and is returned. Fails like catalog_unpack and changes_decode. */
+ * but VARVE_OK ends that, and is returned. Fails like catalog_check_object and changes_decode. */
 MUST_CHECK enum varve_status catalog_decode_changes(const struct catalog *catalog,
                                                     const struct object *object,
                                                     struct varve_slice packed,
@@ -94,7 +94,7 @@ MUST_CHECK enum varve_status catalog_get_changes(const struct catalog *catalog,
                                                  varve_client_change_fn each, void *context,
                                                  struct varve_error *ret_error);
 /* Downloads the list of files of the base `object`, and replaces `base` by it. After a failure
- * `base` is empty. Fails like bucket_get, catalog_unpack and base_decode. */
+ * `base` is empty. Fails like bucket_get, catalog_check_object and base_decode. */
 MUST_CHECK enum varve_status catalog_get_base(const struct catalog *catalog,
                                               const struct object *object, struct base *base,
                                               struct varve_error *ret_error);

@@ -41,9 +41,9 @@ struct restore {
     const char *path; /* of the directory in which the store is built */
 
     struct prefetch *prefetch;
-    struct buf changes; /* those that the restore expects to apply: pointers to struct object */
-    struct buf download, memory; /* the object that is being used, as it came and decompressed */
-    const char *phase;           /* such as "reading the base" */
+    struct buf changes;  /* those that the restore expects to apply: pointers to struct object */
+    struct buf download; /* the object that is being used */
+    const char *phase;   /* such as "reading the base" */
     uint64_t done_bytes, total_bytes;
 
     struct varve_db *db;
@@ -504,7 +504,6 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
 {
     const struct catalog *catalog = restore->request->catalog;
     const struct restore_result *result = &restore->result;
-    struct varve_slice content = {0};
 
     /* An object that overlaps the applied commits must prove that it continues them, by having the
      * last of them too. The reason: a power outage can undo commits that one backup command has
@@ -515,15 +514,16 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
 
     enum varve_status status = prefetch_get(restore->prefetch, object->name, OBJECT_BYTES_MAX,
                                             &restore->download, ret_error);
+    const struct varve_slice packed = buf_slice(&restore->download);
     if (status == VARVE_OK)
-        status = catalog_unpack(catalog, object, buf_slice(&restore->download), &restore->memory,
-                                &content, ret_error);
+        status = catalog_check_object(catalog, object, packed, ret_error);
 
     /* How much room the changes take in the store shows only now, so check before each object. */
     if (status == VARVE_OK)
-        status = restore_check_room(restore->env, restore->path, content.size, ret_error);
+        status = restore_check_room(restore->env, restore->path, object_unpacked_bytes(packed),
+                                    ret_error);
     if (status == VARVE_OK) {
-        status = changes_decode(object, content, change_apply, restore);
+        status = changes_decode(object, packed, change_apply, restore);
         if (status == VARVE_OK && !restore->is_continuous) /* it has ended without that proof */
             status = VARVE_HISTORY_CHANGED;
         if (status == VARVE_NO_MEMORY)
@@ -781,7 +781,6 @@ static enum varve_status bases_try(const struct restore_request *request,
         base_deinit(&restore.base);
         buf_deinit(&restore.changes);
         buf_deinit(&restore.download);
-        buf_deinit(&restore.memory);
 
         *ret_result = restore.result;
         ret_result->damaged_bases = damaged;

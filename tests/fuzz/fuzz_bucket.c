@@ -1,6 +1,6 @@
 /*
  * Fuzz target: all that is read from a bucket. The first byte chooses the parser. Contents are also
- * given to their parsers directly, because mutations would rarely pass the checksum around them.
+ * packed here, because mutations would rarely pass the checksum around them.
  */
 #include <string.h>
 
@@ -95,12 +95,12 @@ static enum varve_status change_check(void *context, const struct varve_client_c
     return VARVE_OK;
 }
 
-static enum varve_status changes_parse(struct varve_slice content)
+static enum varve_status changes_parse(struct varve_slice packed)
 {
     struct object object;
     uint64_t revision = FIRST_REVISION;
     must(object_name_parse(CHANGES_NAME, &object));
-    return changes_decode(&object, content, change_check, &revision);
+    return changes_decode(&object, packed, change_check, &revision);
 }
 
 static enum varve_status listing_parse(struct varve_slice xml)
@@ -111,10 +111,10 @@ static enum varve_status listing_parse(struct varve_slice xml)
     return status;
 }
 
-static enum varve_status base_parse(struct varve_slice content)
+static enum varve_status base_parse(struct varve_slice packed)
 {
     struct base base = {0};
-    const enum varve_status status = base_decode(content, &base);
+    const enum varve_status status = base_decode(CHANGES_NAME, packed, &base);
     for (size_t i = 0; status == VARVE_OK && i < base.list.count; i++) {
         char name[OBJECT_NAME_BYTES];
         struct object object;
@@ -127,19 +127,16 @@ static enum varve_status base_parse(struct varve_slice content)
 
 static enum varve_status parse(enum parser parser, struct varve_slice input)
 {
-    struct varve_slice part = {0};
     if (parser == LISTING)
         return listing_parse(input);
-    if (parser == BASE)
-        return base_parse(input);
-    if (parser == CHANGES)
-        return changes_parse(input);
 
-    struct buf memory = {0};
-    enum varve_status status = object_unpack(CHANGES_NAME, input, &memory, &part);
+    struct buf packed = {0};
+    must_ok(parser == PACKED ? buf_assign(&packed, input)
+                             : object_pack(CHANGES_NAME, input, &packed));
+    enum varve_status status = object_check(CHANGES_NAME, buf_slice(&packed));
     if (status == VARVE_OK)
-        status = changes_parse(part);
-    buf_deinit(&memory);
+        status = (parser == BASE ? base_parse : changes_parse)(buf_slice(&packed));
+    buf_deinit(&packed);
     return status;
 }
 

@@ -7,18 +7,27 @@
 #include <assert.h>
 #include <gnutls/crypto.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <zstd.h>
+#include <zstd_errors.h>
+
+#include <varve/options.h>
 
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/text/hex.h"
+#include "client/request.h"
 #include "engine/core/revision_bump.h"
 #include "json/jansson_tree.h"
 #include "json/scanner.h"
 
 #define DIGEST_LINE_BYTES (DIGEST_DIGITS + 1)
 #define LABEL_FOLDER "/group/"
+#define PART_BYTES ((size_t)128 << 10) /* decompressed at a time */
+#define LINE_BYTES_MIN 8u              /* the checksum of a base, the shortest line, has 15 */
+/* A writer takes at most 8 MiB of file names from the server, which make less than half of this. */
+#define BASE_BYTES_MAX ((size_t)64 << 20)
 
 void object_name_write(struct object *object)
 {
@@ -172,28 +181,79 @@ enum varve_status object_pack(const char *name, struct varve_slice content, stru
     return status;
 }
 
-enum varve_status object_unpack(const char *name, struct varve_slice packed, struct buf *memory,
-                                struct varve_slice *ret_content)
+/* Decompresses one frame into `out`, part after part, and passes all but `first_line` to `each`. */
+static enum varve_status frame_read(ZSTD_DCtx *zstd, ZSTD_inBuffer in, ZSTD_outBuffer out,
+                                    struct varve_slice first_line, request_part_fn each,
+                                    void *context)
 {
-    /* `memory` gets the first line that is expected, and after it the decompressed object. */
-    buf_clear(memory);
-    RETURN_UNLESS_OK(append_name_line(name, memory));
-    const size_t line_size = memory->size;
+    for (size_t left = 1; left != 0; out.pos = 0) {
+        left = ZSTD_decompressStream(zstd, &out, &in);
+        if (ZSTD_getErrorCode(left) == ZSTD_error_memory_allocation)
+            return status_raise(VARVE_NO_MEMORY);
 
+        const struct varve_slice part = varve_slice_of(out.dst, out.pos);
+        const bool is_truncated = left != 0 && out.pos < out.size;
+        if (ZSTD_isError(left) || is_truncated || !slice_begins(part, first_line))
+            return status_raise(VARVE_CORRUPT);
+        RETURN_UNLESS_OK(each(context, slice_skip(part, first_line.size)));
+        first_line.size = 0;
+    }
+    return in.pos == in.size ? VARVE_OK : status_raise(VARVE_CORRUPT);
+}
+
+/* Passes the content of the object `name` to `each` in parts, and returns the first status that is
+ * not VARVE_OK. The checksum comes last, so `each` may get altered bytes. */
+static enum varve_status unpack(const char *name, struct varve_slice packed, request_part_fn each,
+                                void *context)
+{
     /* zstd reports an invalid frame, and one without a size, as sizes near the maximum. */
-    const unsigned long long size = ZSTD_getFrameContentSize(packed.data, packed.size);
-    if (size > OBJECT_BYTES_MAX || size < line_size)
+    if (object_unpacked_bytes(packed) > OBJECT_BYTES_MAX)
         return status_raise(VARVE_CORRUPT);
-    RETURN_UNLESS_OK(buf_reserve(memory, size));
 
-    /* The first line has the name under which the object was packed. */
-    uint8_t *plain = memory->data + line_size;
-    if (ZSTD_decompress(plain, size, packed.data, packed.size) != size ||
-        memcmp(plain, memory->data, line_size) != 0)
-        return status_raise(VARVE_CORRUPT);
-    memory->size += size;
-    *ret_content = varve_slice_of(plain + line_size, size - line_size);
-    return VARVE_OK;
+    /* Our frames have a window of 2 MiB, but the format allows one as large as the content. */
+    const int window_log_max = ZSTD_dParam_getBounds(ZSTD_d_windowLogMax).upperBound;
+    struct buf first_line = {0};
+    ZSTD_DCtx *zstd = ZSTD_createDCtx();
+    const ZSTD_outBuffer out = {.dst = malloc(PART_BYTES), .size = PART_BYTES};
+    enum varve_status status = append_name_line(name, &first_line);
+    if (zstd == NULL || out.dst == NULL ||
+        ZSTD_isError(ZSTD_DCtx_setParameter(zstd, ZSTD_d_windowLogMax, window_log_max)))
+        status = status_raise(VARVE_NO_MEMORY);
+    if (status == VARVE_OK)
+        status = frame_read(zstd, (ZSTD_inBuffer){.src = packed.data, .size = packed.size}, out,
+                            buf_slice(&first_line), each, context);
+    free(out.dst);
+    ZSTD_freeDCtx(zstd);
+    buf_deinit(&first_line);
+    return status;
+}
+
+uint64_t object_unpacked_bytes(struct varve_slice packed)
+{
+    return ZSTD_getFrameContentSize(packed.data, packed.size);
+}
+
+/* The callback of object_check. `context` is the size_gauge of the current line. */
+static enum varve_status line_sizes_check(void *context, struct varve_slice part)
+{
+    struct size_gauge *line = context;
+    for (;;) {
+        const uint8_t *feed = memchr(part.data, '\n', part.size);
+        const size_t size = feed != NULL ? (size_t)(feed - part.data) : part.size;
+        size_gauge_add(line, varve_slice_of(part.data, size));
+        if (size_gauge_bytes(line) > VARVE_VALUE_BYTES_MAX ||
+            (feed != NULL && line->text_bytes < LINE_BYTES_MIN))
+            return status_raise(VARVE_CORRUPT);
+        if (feed == NULL)
+            return VARVE_OK;
+        *line = (struct size_gauge){0};
+        part = slice_skip(part, size + 1);
+    }
+}
+
+enum varve_status object_check(const char *name, struct varve_slice packed)
+{
+    return unpack(name, packed, line_sizes_check, &(struct size_gauge){0});
 }
 
 void base_deinit(struct base *base)
@@ -208,7 +268,8 @@ enum varve_status base_encode(const struct base *base, struct buf *out)
     return backup_list_encode(&base->list, out);
 }
 
-enum varve_status base_decode(struct varve_slice content, struct base *base)
+/* Parses the content of a base. */
+static enum varve_status base_parse(struct varve_slice content, struct base *base)
 {
     /* The content is one line with a digest for each file, and then the list of the files. */
     size_t size = 0;
@@ -222,6 +283,23 @@ enum varve_status base_decode(struct varve_slice content, struct base *base)
     if (size != base->list.count * DIGEST_LINE_BYTES)
         return status_raise(VARVE_CORRUPT);
     return buf_append(&base->digests, content.data, size);
+}
+
+static enum varve_status part_append(void *context, struct varve_slice part)
+{
+    return buf_append_slice(context, part);
+}
+
+enum varve_status base_decode(const char *name, struct varve_slice packed, struct base *base)
+{
+    if (object_unpacked_bytes(packed) > BASE_BYTES_MAX)
+        return status_raise(VARVE_CORRUPT);
+    struct buf content = {0};
+    enum varve_status status = unpack(name, packed, part_append, &content);
+    if (status == VARVE_OK)
+        status = base_parse(buf_slice(&content), base);
+    buf_deinit(&content);
+    return status;
 }
 
 const char *base_file_name(const struct base *base, size_t index, char ret_name[OBJECT_NAME_BYTES])
@@ -261,8 +339,9 @@ static bool is_valid_next_change(const struct changes_reader *reader,
 }
 
 /* Parses and validates one line of an object of changes, and passes it to the reader's callback. */
-static enum varve_status line_decode(struct changes_reader *reader, struct varve_slice line)
+static enum varve_status line_decode(void *context, struct varve_slice line)
 {
+    struct changes_reader *reader = context;
     struct varve_client_change change = {0};
     const enum varve_status status = item_read_change(line, &reader->memory, &change);
     if (status == VARVE_INVALID || (status == VARVE_OK && !is_valid_next_change(reader, &change)))
@@ -275,7 +354,7 @@ static enum varve_status line_decode(struct changes_reader *reader, struct varve
     return reader->each(reader->context, &change);
 }
 
-enum varve_status changes_decode(const struct object *object, struct varve_slice content,
+enum varve_status changes_decode(const struct object *object, struct varve_slice packed,
                                  varve_client_change_fn each, void *context)
 {
     struct changes_reader reader = {
@@ -284,19 +363,14 @@ enum varve_status changes_decode(const struct object *object, struct varve_slice
         object->last) /* it begins a recovery window, and may have that revision's commit */
         reader.revision = left_of(object->since, 1);
 
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && content.size > 0) {
-        const uint8_t *newline = memchr(content.data, '\n', content.size);
-        if (newline == NULL)
-            break;
-        const size_t size = (size_t)(newline - content.data);
-        status = line_decode(&reader, varve_slice_of(content.data, size));
-        content = slice_skip(content, size + 1);
-    }
+    struct request_lines lines = {.each = line_decode, .context = &reader};
+    const enum varve_status status = unpack(object->name, packed, request_split_lines, &lines);
+    const bool ends_inside_line = lines.rest.size > 0;
+    buf_deinit(&lines.rest);
     change_memory_deinit(&reader.memory);
 
     /* The object must not end within a line, or within a commit. */
-    if (status == VARVE_OK && (content.size > 0 || reader.in_commit))
+    if (status == VARVE_OK && (ends_inside_line || reader.in_commit))
         return status_raise(VARVE_CORRUPT);
     return status;
 }

@@ -78,10 +78,12 @@ MUST_CHECK enum varve_status object_digest(struct varve_slice bytes,
  * VARVE_TOO_LARGE, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status object_pack(const char *name, struct varve_slice content,
                                          struct buf *out);
-/* Decompresses what object_pack has made. `ret_content` borrows from `memory`. VARVE_CORRUPT: the
- * bytes are truncated or altered, or were packed under another name. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status object_unpack(const char *name, struct varve_slice packed,
-                                           struct buf *memory, struct varve_slice *ret_content);
+/* Checks what object_pack has made, without keeping its content in memory. VARVE_CORRUPT: the bytes
+ * are truncated or altered, were packed under another name, or have a line of an impossible size.
+ * VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status object_check(const char *name, struct varve_slice packed);
+/* Returns the decompressed size of an object that has passed object_check. */
+uint64_t object_unpacked_bytes(struct varve_slice packed);
 
 /* The content of a base. A zeroed struct is empty. */
 struct base {
@@ -92,17 +94,19 @@ void base_deinit(struct base *base);
 
 /* Appends the content to `out`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status base_encode(const struct base *base, struct buf *out);
-/* Parses the content of a base into `base`, which must be empty. The caller frees it, also after a
- * failure. Fails like backup_list_decode. */
-MUST_CHECK enum varve_status base_decode(struct varve_slice content, struct base *base);
+/* Decompresses and parses the base `name` into `base`, which must be empty. The caller frees it,
+ * also after a failure. Fails like object_check and backup_list_decode. */
+MUST_CHECK enum varve_status base_decode(const char *name, struct varve_slice packed,
+                                         struct base *base);
 /* Writes the name of the object that has the file with this index. Returns `ret_name`. */
 const char *base_file_name(const struct base *base, size_t index, char ret_name[OBJECT_NAME_BYTES]);
 
-/* Calls `each` for every put, delete, range deletion and handover in the content of `object`, and
- * returns the first status that is not VARVE_OK. VARVE_CORRUPT: a line is malformed, a revision is
- * out of order or outside the object's range, a time is later than the object's, or the last commit
- * is not whole. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status changes_decode(const struct object *object, struct varve_slice content,
+/* Calls `each` for every put, delete, range deletion and handover in `object`, and returns the
+ * first status that is not VARVE_OK. It holds one line in memory at a time, so `packed` must have
+ * passed object_check, or `each` may get altered changes. VARVE_CORRUPT: a line is malformed, a
+ * revision is out of order or outside the object's range, a time is later than the object's, or the
+ * last commit is not whole. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status changes_decode(const struct object *object, struct varve_slice packed,
                                             varve_client_change_fn each, void *context);
 
 /* Parses the map in a line of the kind CHANGE_HANDOVER. Fails like slot_map_parse. */
