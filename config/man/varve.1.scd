@@ -223,6 +223,10 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*. The other operations are *add*,
 	*touch*, *delete*, *get*, *check* and *delete_range*.
 
+	A batch has at most 10,000 operations, and must fit the server's *max_body_bytes* and
+	*max_value_bytes*. The command stops reading once the input exceeds these limits. If the token may
+	not read */stats*, it assumes the highest settings, 1 GiB and 64 MiB.
+
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*--encoding* *base64*|*utf8*|*json*] [*--skip-damaged*] [*--stale*]
 	Print keys from one consistent snapshot, as one line of JSON each, with value, revision,
 	modification time and expiry. The last line holds the number of keys. To write a file, redirect
@@ -268,6 +272,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	A bad record, a missing or empty key field, or a key that an earlier record has, stops the import
 	with exit status 2. *--last-wins* allows such duplicates. Only the first 7,000,000 keys are
 	remembered to find them; the import says so if there were more.
+
+	A record has at most 64 MiB, and so has each other member beside the array of *--records*. CSV has
+	at most 100,000 columns. A value above the server's limit is a bad record.
 
 	Every import checks a file or directory completely before it writes. From a pipe it writes as it
 	reads, within a second if the pipe pauses, and after an error it says how far it got.
@@ -441,9 +448,9 @@ The guide is _backup.md_.
 
 *backup ls* _BUCKET_
 	List the periods that can be restored: the store's history id, the first and last time, the size,
-	and the revisions. It needs no server. It finds missing objects, but only *varve-tool drill* finds
-	altered ones. The exit status is 1 if there is nothing, and 7 if a base is incomplete, or a
-	clone of the store has written to its folder.
+	and the revisions. It needs no server. It finds missing objects, and damage in the last changes of
+	each period, but only *varve-tool drill* finds other altered objects. The exit status is 1 if there
+	is nothing, and 7 if a base is incomplete, or a clone of the store has written to its folder.
 
 *backup undo* _BUCKET_ _PREFIX_|*--all* *--until* _WHEN_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
 	Restore the keys with _PREFIX_, or all keys, on the server to their state at _WHEN_. _WHEN_ is a
@@ -504,6 +511,10 @@ The guide is _backup.md_.
 	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in
 	*sh*(1). A JSON object or array needs no quotes, and is taken as it is typed, as in
 	*PUT user:1 {"name": "Alice"}*. Lines may end with CR LF. To leave, type *quit* or Ctrl-D.
+
+	A line has at most 1,000,000 words. From a pipe or file, it may be four times as long as the store's
+	largest value, plus 1 MiB, which is 65 MiB by default. In a line of more than 1 MiB, JSON needs
+	quotes if it has duplicate names or more than 64 levels.
 
 	A line that begins with # is a comment. Each other line is exactly one command, so *del* rejects
 	an unquoted word that looks like a comment or an operator, such as # or &&.

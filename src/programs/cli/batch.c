@@ -6,26 +6,82 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/slice.h"
 #include "base/text/decimal.h"
 #include "client/item_json.h"
+#include "client/size_gauge.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
+#include "programs/cli/store_limits.h"
 #include "json/batch.h"
+#include "json/limits.h"
 
 #define READ_BYTES ((size_t)1 << 16)
+#define LINES_MAX (LIMIT_BATCH_OPS + 1) /* the last line may be the trailer of an export */
 
-/* Reads the whole file, or standard input if `path` is NULL. `name` stands for it in messages. */
-static enum cli_exit read_input(const char *path, const char *name, struct buf *text)
+/* The size of a batch, as far as it has been read. */
+struct batch_size {
+    const struct store *store;
+    struct store_limits limits; /* zeroed while the batch is small */
+    struct size_gauge all, line;
+    size_t lines; /* that are complete */
+};
+
+/* Adds the next part of the input `name` to `size`. Fails once the store cannot accept the batch.
+ */
+static enum cli_exit check_size(struct batch_size *size, const char *name, struct varve_slice part)
+{
+    size_gauge_add(&size->all, part);
+    if (size->all.text_bytes > SMALL_INPUT_BYTES && size->limits.value_bytes == 0)
+        size->limits = store_limits_read(size->store);
+
+    while (part.size > 0) {
+        const uint8_t *feed = memchr(part.data, '\n', part.size);
+        const size_t bytes = feed != NULL ? (size_t)(feed - part.data) + 1 : part.size;
+        size_gauge_add(&size->line, varve_slice_of(part.data, bytes));
+        part = slice_skip(part, bytes);
+        if (size_gauge_bytes(&size->line) > size->limits.value_bytes)
+            return cli_fail(CLI_REFUSED,
+                            "%s: line %zu: the value is too large: the store takes at most %zu "
+                            "bytes",
+                            name, size->lines + 1, size->limits.value_bytes);
+        if (feed != NULL) {
+            size->line = (struct size_gauge){0};
+            size->lines++;
+        }
+    }
+    if (size->lines > LINES_MAX)
+        return cli_fail(CLI_USAGE, "%s: a batch has at most %u operations; for more, use import",
+                        name, LIMIT_BATCH_OPS);
+    if (size_gauge_bytes(&size->all) > size->limits.batch_bytes)
+        return cli_fail(CLI_REFUSED,
+                        "%s: the batch is too large: the store takes at most %zu bytes of keys and "
+                        "values; for more, use import",
+                        name, size->limits.batch_bytes);
+    return CLI_OK;
+}
+
+/* Reads the whole file, or standard input if `path` is NULL, unless that is too large for the
+ * store. `name` stands for it in messages. */
+static enum cli_exit read_input(const struct store *store, const char *path, const char *name,
+                                struct buf *text)
 {
     FILE *file = path != NULL ? fopen(path, "re") : stdin;
     if (file == NULL)
         return cli_fail(CLI_USAGE, "%s: %s", name, strerror(errno));
 
-    while (feof(file) == 0 && ferror(file) == 0 && buf_reserve(text, READ_BYTES) == VARVE_OK)
-        text->size += fread(text->data + text->size, 1, READ_BYTES, file);
+    struct batch_size size = {.store = store};
     enum cli_exit result = CLI_OK;
-    if (feof(file) == 0)
-        result = cli_fail(CLI_OTHER, "%s: %s", name, strerror(errno));
+    while (result == CLI_OK && feof(file) == 0) {
+        const size_t from = text->size;
+        const enum varve_status status = buf_reserve(text, READ_BYTES);
+        if (status == VARVE_OK)
+            text->size += fread(text->data + from, 1, READ_BYTES, file);
+        if (status != VARVE_OK || ferror(file) != 0)
+            result = cli_fail(CLI_OTHER, "%s: %s", name, strerror(errno));
+        else
+            result = check_size(&size, name, slice_skip(buf_slice(text), from));
+    }
 
     if (path != NULL)
         (void)fclose(file); /* the file was only read */
@@ -153,7 +209,7 @@ static enum cli_exit run_batch(struct cli *cli, int count, char **operands)
     struct batch_ops batch = {0};
     struct body_refusal refusal = {0};
 
-    enum cli_exit result = read_input(path, name, &text);
+    enum cli_exit result = read_input(cli->store, path, name, &text);
     /* The parser accepts values of any legal size. The store applies its own limit later. */
     if (result == CLI_OK && text.size > 0 &&
         batch_parse(buf_slice(&text), BATCH_LINES, VARVE_VALUE_BYTES_MAX, &batch, &refusal) !=

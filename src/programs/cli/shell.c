@@ -15,17 +15,23 @@
 #include <unistd.h>
 
 #include "base/buf.h"
+#include "base/slice.h"
 #include "base/text/log_escape.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
+#include "programs/cli/store_limits.h"
 #include "programs/common/print_line.h"
+#include "json/scanner.h"
 
 #define HISTORY_LINES 1000
 #define COMPLETE_KEYS 40u
+#define WORDS_MAX 1000000u       /* of a line */
+#define QUOTED_BYTES_PER_BYTE 4u /* the most that quoting takes, in '\'' */
 
 struct shell {
     struct cli *cli;
     Tokenizer *tokens;
+    size_t line_bytes_max; /* 0 until a line is large enough to ask the store */
     /* At the prompt, that of the last command; otherwise that of the last failure. */
     enum cli_exit result;
     bool has_read_absent_key; /* true if the last line was a get or ttl of an absent key */
@@ -114,6 +120,25 @@ static enum cli_exit run_words(struct shell *shell, int count, char **words)
     return run_command(shell, command, count, words, /* is_upper_case */ false);
 }
 
+/* Returns whether a line of `size` bytes is too long for the largest value that the store takes. */
+static bool is_too_long(struct shell *shell, size_t size)
+{
+    if (size <= SMALL_INPUT_BYTES)
+        return false;
+    if (shell->line_bytes_max == 0)
+        shell->line_bytes_max =
+            QUOTED_BYTES_PER_BYTE * store_limits_read(shell->cli->store).value_bytes +
+            SMALL_INPUT_BYTES;
+    return size > shell->line_bytes_max;
+}
+
+static enum cli_exit fail_too_long(const struct shell *shell)
+{
+    return cli_fail(CLI_REFUSED,
+                    "the line is too long: the limit is %u words, and for this store %zu bytes",
+                    WORDS_MAX, shell->line_bytes_max);
+}
+
 /* Sets `ret_size` to the size of the JSON object or array that `text` begins with, if a word ends
  * with it, and otherwise to 0, as for the key {user1}/name. VARVE_INVALID: the line ends inside the
  * JSON, as when several lines of it are pasted. */
@@ -132,11 +157,31 @@ static enum varve_status measure_json_word(const char *text, size_t *ret_size)
     return VARVE_OK;
 }
 
+/* Like measure_json_word, for a line that is too large for a tree, which takes up to 75 times the
+ * size of its text. It also rejects duplicate names and deep nesting, like the server. */
+static enum varve_status measure_large_json_word(struct varve_slice text, size_t *ret_size)
+{
+    struct scanner scanner = scanner_of(text);
+    struct varve_slice value;
+    if (!scanner_take_value(&scanner, &value))
+        return status_raise(VARVE_INVALID);
+
+    /* Brackets that span words must be JSON, or each of those words would be scanned again. */
+    const bool is_json = scanner_find_error(value, /* depth */ 0) == NULL;
+    if (!is_json && strcspn((const char *)value.data, " \t") < value.size)
+        return status_raise(VARVE_INVALID);
+    *ret_size = is_json && strchr(" \t\n", text.data[value.size]) != NULL ? value.size : 0;
+    return VARVE_OK;
+}
+
 /* Appends the text in single quotes, so that the tokenizer takes it as one word, and as it is. */
-static enum varve_status append_quoted(struct buf *out, const char *text, size_t size)
+static enum varve_status append_quoted(struct shell *shell, struct buf *out, const char *text,
+                                       size_t size)
 {
     RETURN_UNLESS_OK(buf_append_byte(out, '\''));
     for (size_t i = 0; i < size; i++) {
+        if (is_too_long(shell, out->size))
+            return status_raise(VARVE_TOO_LARGE);
         const struct varve_slice letter = varve_slice_of(text + i, 1);
         RETURN_UNLESS_OK(
             buf_append_slice(out, text[i] == '\'' ? varve_slice_str("'\\''") : letter));
@@ -145,28 +190,37 @@ static enum varve_status append_quoted(struct buf *out, const char *text, size_t
 }
 
 /* Copies the line to `out` with a NUL, and quotes each word that is JSON, such as {"on": true}.
- * Sets `ret_has_sh_syntax` if a word looks like a comment or an operator of sh. VARVE_INVALID: a
- * word like {'on':True} is no JSON, and would silently lose its quotes. */
-static enum varve_status quote_json_words(const char *line, struct buf *out,
-                                          bool *ret_has_sh_syntax)
+ * Sets shell->has_sh_syntax. VARVE_INVALID: a word like {'on':True} is no JSON, and would silently
+ * lose its quotes. VARVE_TOO_LARGE: the line has too many words, or the copy is too long. */
+static enum varve_status quote_json_words(struct shell *shell, const char *line, struct buf *out)
 {
-    *ret_has_sh_syntax = false;
+    const struct varve_slice whole = varve_slice_str(line);
+    shell->has_sh_syntax = false;
+    size_t words = 0;
     char quote = '\0';       /* the quote that is open, if any */
     bool in_word = false;    /* a word has begun */
     bool in_bracket = false; /* that word has had an unquoted { or [ */
     for (const char *at = line; *at != '\0';) {
+        words += !in_word && strchr(" \t\n", *at) == NULL;
+        if (words > WORDS_MAX)
+            return status_raise(VARVE_TOO_LARGE);
+
         size_t json_size = 0;
-        if (!in_word && strchr("{[", *at) != NULL)
+        const bool may_be_json = !in_word && strchr("{[", *at) != NULL;
+        if (may_be_json && whole.size <= SMALL_INPUT_BYTES)
             RETURN_UNLESS_OK(measure_json_word(at, &json_size));
+        else if (may_be_json)
+            RETURN_UNLESS_OK(
+                measure_large_json_word(slice_skip(whole, (size_t)(at - line)), &json_size));
         if (json_size > 0) {
-            RETURN_UNLESS_OK(append_quoted(out, at, json_size));
+            RETURN_UNLESS_OK(append_quoted(shell, out, at, json_size));
             at += json_size;
             continue;
         }
 
         const bool ends_command = *at == ';' && (at[1] == ' ' || at[1] == '\t');
         if (quote == '\0' && (ends_command || (!in_word && strchr("#;&|<>", *at) != NULL)))
-            *ret_has_sh_syntax = true;
+            shell->has_sh_syntax = true;
 
         const bool is_quote = *at == '"' || *at == '\'';
         const bool is_escape = *at == '\\' && quote != '\'' && at[1] != '\0';
@@ -196,11 +250,13 @@ static enum cli_exit split_line(struct shell *shell, const char *line, int *ret_
 {
     struct buf quoted = {0};
     enum cli_exit result = CLI_OK;
-    const enum varve_status status = quote_json_words(line, &quoted, &shell->has_sh_syntax);
+    const enum varve_status status = quote_json_words(shell, line, &quoted);
     tok_reset(shell->tokens);
     if (status == VARVE_INVALID)
         result =
             cli_fail(CLI_USAGE, "this is not valid JSON on one line; as text, it needs quotes");
+    else if (status == VARVE_TOO_LARGE)
+        result = fail_too_long(shell);
     else if (status != VARVE_OK)
         result = cli_fail(CLI_OTHER, "out of memory");
     else if (tok_str(shell->tokens, (const char *)quoted.data, ret_count, ret_words) != 0)
@@ -442,39 +498,63 @@ static void run_interactively(struct shell *shell)
     el_end(editor);
 }
 
+/* Replaces `line` by the next line of standard input, with a NUL after it. VARVE_END: there is
+ * none. VARVE_TOO_LARGE: it is too long, and only partly read. status_reason describes the rest. */
+static enum varve_status read_line(struct shell *shell, struct buf *line)
+{
+    buf_clear(line);
+    for (int byte = 0; byte != '\n' && (byte = getc_unlocked(stdin)) != EOF;) {
+        if (is_too_long(shell, line->size + 1))
+            return status_raise(VARVE_TOO_LARGE);
+        RETURN_UNLESS_OK(buf_reserve(line, sizeof "x"));
+        line->data[line->size++] = (uint8_t)byte;
+        line->data[line->size] = '\0';
+    }
+    if (ferror(stdin) != 0) /* half a line may name another key */
+        return status_of_errno(errno);
+    return line->size > 0 ? VARVE_OK : VARVE_END;
+}
+
+/* Runs a line from read_line. */
+static enum cli_exit run_script_line(struct shell *shell, struct buf *line)
+{
+    char *text = (char *)line->data;
+    if (strlen(text) != line->size)
+        return cli_fail(CLI_USAGE, "a line contains a NUL");
+    if (line->size >= 2 && strcmp(text + line->size - 2, "\r\n") == 0) /* a Windows line ending */
+        memcpy(text + line->size - 2, "\n", sizeof "\n");
+    return run_line(shell, text);
+}
+
 /* Runs each line of standard input as a command. A script stops at the first failure, because later
  * lines may depend on that one, as a del does on the cp before it. It continues after a read of an
  * absent key. Somebody who types the lines sees each failure, so then nothing stops the shell. */
 static void run_script(struct shell *shell)
 {
     const bool is_typed = isatty(STDIN_FILENO) == 1;
-    char *line = NULL;
-    size_t capacity = 0;
+    struct buf line = {0};
     for (size_t number = 1; !shell->has_ended; number++) {
-        ssize_t size = getline(&line, &capacity, stdin);
-        if (size <= 0 || ferror(stdin) != 0) /* half a line may name another key */
+        const enum varve_status status = read_line(shell, &line);
+        if (status == VARVE_END)
             break;
-        if (size >= 2 && memcmp(line + size - 2, "\r\n", 2) == 0) { /* a Windows line ending */
-            memcpy(line + size - 2, "\n", sizeof "\n");
-            size--;
-        }
 
         enum cli_exit result;
         shell->has_read_absent_key = false;
-        if (strlen(line) == (size_t)size)
-            result = run_line(shell, line);
+        if (status == VARVE_OK)
+            result = run_script_line(shell, &line);
+        else if (status == VARVE_TOO_LARGE)
+            result = fail_too_long(shell);
         else
-            result = cli_fail(CLI_USAGE, "a line contains a NUL");
+            result = cli_fail(CLI_OTHER, "standard input: %s", status_reason(status));
         if (result != CLI_OK && shell->result != CLI_UNKNOWN) /* nothing may hide that one */
             shell->result = result;
         if (result != CLI_OK && !shell->has_read_absent_key && !is_typed && !shell->has_ended) {
             cli_note("the script stopped at line %zu", number);
             shell->has_ended = true;
         }
+        shell->has_ended |= status != VARVE_OK; /* the rest of that line is no command */
     }
-    if (!shell->has_ended && !feof(stdin) && shell->result != CLI_UNKNOWN)
-        shell->result = cli_fail(CLI_OTHER, "standard input: %s", strerror(errno));
-    free(line);
+    buf_deinit(&line);
 }
 
 static enum cli_exit run_shell(struct cli *cli, int count, char **operands)

@@ -5,6 +5,7 @@
 #include "programs/cli/import/field_mapping.h"
 
 #include "base/minmax.h"
+#include "client/size_gauge.h"
 #include "json/jansson_tree.h"
 #include "json/scanner.h"
 
@@ -100,14 +101,19 @@ enum varve_status record_fail_with_fields(struct records *records, struct varve_
                           : "");
 }
 
+/* Returns the index of this column in the header of a CSV file, or else the number of columns. */
+static size_t find_column(const struct records *records, const char *name)
+{
+    size_t index = 0;
+    while (index < records->header.count && !slice_is(csv_cell(&records->header, index), name))
+        index++;
+    return index;
+}
+
 /* Returns whether the header of a CSV file names this column. False for JSON. */
 static bool has_column(const struct records *records, const char *name)
 {
-    for (size_t i = 0; i < records->header.count; i++) {
-        if (slice_is(csv_cell(&records->header, i), name))
-            return true;
-    }
-    return false;
+    return find_column(records, name) < records->header.count;
 }
 
 static enum varve_status fail_missing(struct records *records, struct varve_slice record,
@@ -134,22 +140,35 @@ enum varve_status records_check_header(struct records *records, const struct buf
     return VARVE_OK;
 }
 
-/* Sets `ret_json` to the JSON text of a field, which must exist. */
+/* Sets `ret_field` to the cell of a CSV row, or to the text of a JSON value. It must exist. */
 static enum varve_status find_field(struct records *records, struct varve_slice record,
-                                    const char *name, struct varve_slice *ret_json)
+                                    const char *name, struct varve_slice *ret_field)
 {
-    *ret_json = scanner_find_path(record, name);
-    return ret_json->size > 0 ? VARVE_OK : fail_missing(records, record, name);
+    if (records->format != RECORDS_CSV) {
+        *ret_field = scanner_find_path(record, name);
+        return ret_field->size > 0 ? VARVE_OK : fail_missing(records, record, name);
+    }
+    const size_t index = find_column(records, name);
+    if (index >= records->row.count)
+        return fail_missing(records, record, name);
+    *ret_field = csv_cell(&records->row, index);
+    return VARVE_OK;
 }
 
-/* Appends the content of a valid JSON string, or any other value as it is. */
-static enum varve_status append_unquoted(struct buf *out, struct varve_slice json)
+/* Appends a field from find_field: the content of a JSON string, or anything else as it is. */
+static enum varve_status append_unquoted(struct records *records, struct buf *out,
+                                         struct varve_slice field)
 {
-    if (json.data[0] != '"')
-        return buf_append_slice(out, json);
+    if (records->format == RECORDS_CSV || field.data[0] != '"') {
+        RETURN_UNLESS_OK(input_check_value_size(records->input, field.size));
+        return buf_append_slice(out, field);
+    }
+    struct size_gauge gauge = {0};
+    size_gauge_add(&gauge, field);
+    RETURN_UNLESS_OK(input_check_value_size(records->input, size_gauge_bytes(&gauge)));
 
     json_t *string =
-        json_loadb((const char *)json.data, json.size, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
+        json_loadb((const char *)field.data, field.size, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
     if (string == NULL)
         return status_raise(VARVE_NO_MEMORY);
     const enum varve_status status = buf_append_slice(out, tree_slice(string));
@@ -160,9 +179,9 @@ static enum varve_status append_unquoted(struct buf *out, struct varve_slice jso
 enum varve_status record_append_field(struct records *records, struct varve_slice record,
                                       const char *name, struct buf *out)
 {
-    struct varve_slice json;
-    RETURN_UNLESS_OK(find_field(records, record, name, &json));
-    return append_unquoted(out, json);
+    struct varve_slice field = {0};
+    RETURN_UNLESS_OK(find_field(records, record, name, &field));
+    return append_unquoted(records, out, field);
 }
 
 enum varve_status record_make_key(struct records *records, struct varve_slice record,
@@ -176,18 +195,19 @@ enum varve_status record_make_key(struct records *records, struct varve_slice re
         if (name == end)
             return VARVE_OK;
 
-        struct varve_slice json;
-        RETURN_UNLESS_OK(find_field(records, record, name, &json));
-        if (slice_is(json, "\"\"") || slice_is(json, "null"))
+        struct varve_slice field = {0};
+        RETURN_UNLESS_OK(find_field(records, record, name, &field));
+        const bool is_json = records->format != RECORDS_CSV;
+        if (field.size == 0 || (is_json && (slice_is(field, "\"\"") || slice_is(field, "null"))))
             return input_fail(records->input, "the key field \"%s\" is empty", name);
-        if (json.data[0] == '{' || json.data[0] == '[') {
+        if (is_json && (field.data[0] == '{' || field.data[0] == '[')) {
             char list[LIST_BYTES] = "";
-            (void)list_members(list, varve_slice_str(name), json);
+            (void)list_members(list, varve_slice_str(name), field);
             return input_fail(records->input,
                               "the key field \"%s\" must be a string or a number%s%s", name,
                               list[0] != '\0' ? "; it has the nested fields " : "", list);
         }
-        RETURN_UNLESS_OK(append_unquoted(ret_key, json));
+        RETURN_UNLESS_OK(append_unquoted(records, ret_key, field));
         literal = name + strlen(name) + 1;
     }
 }

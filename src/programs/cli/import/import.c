@@ -10,19 +10,20 @@
 #include "base/minmax.h"
 #include "base/text/shell_quote.h"
 #include "client/item_json.h"
+#include "client/size_gauge.h"
 #include "format/backup_list.h"
 #include "format/filename.h"
 #include "offsite/storage/object_format.h"
 #include "programs/cli/api_request.h"
 #include "programs/cli/import/field_mapping.h"
 #include "programs/cli/import/loader.h"
+#include "programs/cli/store_limits.h"
 #include "json/base64.h"
 #include "json/batch.h"
 #include "json/scanner.h"
 
 #define READ_BYTES ((size_t)1 << 16)
-/* A byte of a value may take six in an export, as \u0001. The rest is for the other members. */
-#define EXPORT_LINE_BYTES_MAX ((size_t)7 * VARVE_VALUE_BYTES_MAX)
+#define LINE_STEP_BYTES ((size_t)4 << 20) /* read between two checks of a long line */
 
 /* What the command line asks for. */
 struct import {
@@ -58,6 +59,7 @@ struct import_pass {
 static enum varve_status add_pair(struct import_pass *pass, struct varve_slice key,
                                   struct varve_slice value)
 {
+    RETURN_UNLESS_OK(input_check_value_size(&pass->input, value.size));
     return loader_add(
         pass->loader, &pass->input,
         (struct varve_client_op){.kind = VARVE_CLIENT_PUT, .key = key, .value = value});
@@ -236,6 +238,13 @@ static enum varve_status import_line(struct import_pass *pass, struct varve_slic
     return status;
 }
 
+/* Adds advice to the failure of input_check_value_size: the line may be a whole file of records. */
+static enum varve_status fail_long_line(struct import_pass *pass)
+{
+    return input_fail(&pass->input, VALUE_TOO_LARGE "; if this is not an export, use --key FIELD",
+                      loader_read_value_limit(pass->loader));
+}
+
 /* Imports the next line of an export. VARVE_END: there is none, and the export was complete. */
 static enum varve_status import_next_line(struct import_pass *pass)
 {
@@ -245,11 +254,21 @@ static enum varve_status import_next_line(struct import_pass *pass)
         return fail_cut_off(pass);
     RETURN_UNLESS_OK(status);
 
-    while (!input->has_ended && memchr(input->unread.data, '\n', input->unread.size) == NULL)
-        RETURN_UNLESS_OK(input_read_more(input, EXPORT_LINE_BYTES_MAX));
-    const uint8_t *from = input->unread.data, *feed = memchr(from, '\n', input->unread.size);
-    const size_t size = feed != NULL ? (size_t)(feed - from) + 1 : input->unread.size;
-    RETURN_UNLESS_OK(import_line(pass, varve_slice_of(from, size)));
+    struct size_gauge gauge = {0};
+    size_t size = 0;
+    for (;;) {
+        const struct varve_slice rest = slice_skip(input->unread, size);
+        const uint8_t *feed = memchr(rest.data, '\n', rest.size);
+        const size_t more = feed != NULL ? (size_t)(feed - rest.data) + 1 : rest.size;
+        size_gauge_add(&gauge, varve_slice_of(rest.data, more));
+        size += more;
+        if (input_check_value_size(input, size_gauge_bytes(&gauge)) != VARVE_OK)
+            return fail_long_line(pass);
+        if (feed != NULL || input->has_ended)
+            break;
+        RETURN_UNLESS_OK(input_read_more(input, size + LINE_STEP_BYTES));
+    }
+    RETURN_UNLESS_OK(import_line(pass, varve_slice_of(input->unread.data, size)));
     input_consume(input, size);
     return VARVE_OK;
 }
@@ -425,15 +444,15 @@ static enum cli_exit run_pass(const struct import *import)
         .records = {.input = &pass.input,
                     .dialect = import->dialect,
                     .array_field = TEXT_OF(import->cli, records),
-                    .allows_short_rows = GIVEN(import->cli, allow_short_rows)},
+                    .allows_short_rows = GIVEN(import->cli, allow_short_rows),
+                    .needs_only_fields = GIVEN(import->cli, value)},
         .loader = loader_create(&import->loading),
     };
     if (pass.loader == NULL)
         return cli_fail(CLI_OTHER, "out of memory");
-    if (import->may_pause) {
-        pass.input.on_pause = loader_flush;
-        pass.input.context = pass.loader;
-    }
+    pass.input.on_pause = import->may_pause ? loader_flush : NULL;
+    pass.input.read_value_limit = loader_read_value_limit;
+    pass.input.context = pass.loader;
     snprintf(pass.name, sizeof pass.name, "%s",
              import->path != NULL ? import->path : "standard input");
 
@@ -457,29 +476,6 @@ static enum cli_exit run_pass(const struct import *import)
     return result;
 }
 
-/* Returns the size of the largest value that the store takes, or 0 if a server does not tell. */
-static size_t ask_for_value_limit(const struct store *store)
-{
-    if (store == NULL || store->client == NULL) { /* a directory, which may not exist yet */
-        struct varve_options defaults;
-        varve_options_init(&defaults);
-        return defaults.max_value_bytes;
-    }
-
-    struct varve_slice text;
-    if (varve_client_read(store->client, VARVE_CLIENT_STATS, &text) != VARVE_OK)
-        return 0;
-    json_t *stats = api_parse(text), *config = json_object_get(stats, "config");
-    const struct flag size = {.kind = FLAG_SIZE};
-    char reason[FLAG_TEXT_BYTES];
-    uint64_t value_bytes = 0, body_bytes = 0;
-    const bool is_known =
-        flag_read(&size, member_text(config, "max_value_bytes"), &value_bytes, reason) &&
-        flag_read(&size, member_text(config, "max_body_bytes"), &body_bytes, reason);
-    json_decref(stats);
-    return is_known ? min_u64(value_bytes, body_bytes) : 0;
-}
-
 /* Appends the prefix of the client's token to `out`. Returns false if the server does not tell. */
 static bool ask_for_token_prefix(struct varve_client *client, struct buf *out)
 {
@@ -498,9 +494,9 @@ static bool ask_for_token_prefix(struct varve_client *client, struct buf *out)
 static enum cli_exit check_input(struct import *import)
 {
     const struct store *store = import->cli->store;
-    const size_t limit = ask_for_value_limit(store);
-    if (limit != 0) { /* then there is no prefix, because such a token may not read the limit */
-        import->loading.value_bytes_max = limit;
+    const struct store_limits limits = store_limits_read(store);
+    if (limits.is_known) { /* then there is no prefix, because such a token may not read them */
+        import->loading.value_bytes_max = limits.value_bytes;
         return run_pass(import);
     }
 

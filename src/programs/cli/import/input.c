@@ -8,6 +8,7 @@
 
 #include "base/minmax.h"
 #include "os/clock.h"
+#include "programs/cli/store_limits.h"
 
 #define SIGNATURE_BYTES_MAX 3u /* no more than the shortest record, which must not have to wait */
 /* A record from a pipe is parsed at the next pause, and written at the one after that. */
@@ -25,6 +26,14 @@ enum varve_status input_fail(struct input *input, const char *format, ...)
     vsnprintf(input->problem, sizeof input->problem, format, args);
     va_end(args);
     return status_raise(VARVE_INVALID);
+}
+
+enum varve_status input_check_value_size(struct input *input, uint64_t bytes)
+{
+    if (bytes <= SMALL_INPUT_BYTES || input->read_value_limit == NULL)
+        return VARVE_OK;
+    const size_t limit = input->read_value_limit(input->context);
+    return bytes > limit ? input_fail(input, VALUE_TOO_LARGE, limit) : VARVE_OK;
 }
 
 /* Appends `wanted` bytes of a pipe to the buffer, or fewer if the pipe ends or pauses. It does not

@@ -17,6 +17,7 @@
 #include "base/slice.h"
 
 #define INPUT_RECORD_BYTES_MAX VARVE_VALUE_BYTES_MAX
+#define VALUE_TOO_LARGE "the value is too large: the store takes at most %zu bytes"
 
 /* To initialize, zero it and set the first two members. */
 struct input {
@@ -26,6 +27,8 @@ struct input {
     /* For a pipe, and otherwise NULL. It is called several times a second while a read waits for
      * data, and its failure becomes that of the read. stdio must hold no bytes of `file`. */
     enum varve_status (*on_pause)(void *context);
+    /* Returns the store's limit for values; see input_check_value_size. May be NULL. */
+    size_t (*read_value_limit)(void *context);
     void *context;
     uint64_t pause_at_ms; /* from this time on, an empty pipe counts as a pause */
 
@@ -55,6 +58,10 @@ void input_consume(struct input *input, size_t size);
 /* Consumes any characters of `skipped`, and begins a record at the byte after them, which is then
  * the first of `unread`. VARVE_END: the file has no such byte. */
 MUST_CHECK enum varve_status input_find_record(struct input *input, const char *skipped);
+
+/* Fails if the store cannot take a value of `bytes`, before that value takes memory. Values of up
+ * to 1 MiB always pass, so that ordinary input needs no request for the limit. */
+MUST_CHECK enum varve_status input_check_value_size(struct input *input, uint64_t bytes);
 
 /* Sets `problem`, and returns VARVE_INVALID. */
 enum varve_status input_fail(struct input *input, const char *format, ...) PRINTF_LIKE(2, 3);

@@ -12,6 +12,7 @@
 #include "client/server_clock.h"
 #include "os/mutex.h"
 #include "os/thread.h"
+#include "programs/cli/store_limits.h"
 
 #define BATCH_KEYS 5000u /* with --if-absent each key takes two operations */
 #define BATCH_BYTES ((size_t)4 << 20)
@@ -49,6 +50,7 @@ struct loader {
     struct import_batch batches[2], *batch;
     struct batch_sender sender;
     struct server_clock clock; /* zeroed until a key with an expiry needs it */
+    size_t value_limit;        /* of the store, or 0 until a large record needs it */
     uint64_t expired;          /* keys that were left out */
     struct key_set seen;
 };
@@ -217,8 +219,7 @@ static enum varve_status check_put(const struct loader_options *options, struct 
     if (key_size > VARVE_KEY_BYTES_MAX)
         return input_fail(input, "the key is longer than %u bytes", VARVE_KEY_BYTES_MAX);
     if (put->value.size > options->value_bytes_max)
-        return input_fail(input, "the value is too large: the store takes at most %zu bytes",
-                          options->value_bytes_max);
+        return input_fail(input, VALUE_TOO_LARGE, options->value_bytes_max);
 
     const struct varve_slice stripped = slice_skip(put->key, options->strip.size);
     if (!joined_begins(options->add, stripped, options->token_prefix)) {
@@ -242,6 +243,16 @@ static enum varve_status read_clock_once(struct loader *loader)
         loader->sender.result =
             cli_report(cli, server_clock_read(cli->store->client, &loader->clock));
     return loader->sender.result == CLI_OK ? VARVE_OK : VARVE_CANCELLED;
+}
+
+size_t loader_read_value_limit(void *context)
+{
+    struct loader *loader = context;
+    if (loader->value_limit == 0) {
+        (void)sender_wait(&loader->sender); /* it uses the same connection, and keeps its failure */
+        loader->value_limit = store_limits_read(loader->options.cli->store).value_bytes;
+    }
+    return loader->value_limit;
 }
 
 enum varve_status loader_add(struct loader *loader, struct input *input, struct varve_client_op put)

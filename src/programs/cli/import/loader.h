@@ -37,6 +37,9 @@ MUST_CHECK enum varve_status loader_add(struct loader *loader, struct input *inp
  * loader. VARVE_CANCELLED: as for loader_add. */
 MUST_CHECK enum varve_status loader_flush(void *context);
 
+/* Returns the size of the largest value that the store may take. `context` is the loader. */
+size_t loader_read_value_limit(void *context);
+
 /* Waits for the batch that is being sent. If `is_complete`, also writes the remaining puts, and
  * otherwise drops them. Returns the exit status of the writes. */
 enum cli_exit loader_finish(struct loader *loader, bool is_complete);

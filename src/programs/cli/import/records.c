@@ -84,7 +84,14 @@ static enum varve_status read_row(struct records *records, struct varve_slice *r
     for (size_t i = 0; i < row->count; i++) {
         if (!utf8_is_valid(csv_cell(row, i)))
             return fail_not_utf8(records->input);
-        writer_escaped_name(&writer, csv_cell(&records->header, i));
+        if (records->needs_only_fields)
+            continue;
+
+        /* Check first, because escaping can make a cell six times as large. */
+        const struct varve_slice name = csv_cell(&records->header, i);
+        RETURN_UNLESS_OK(input_check_value_size(records->input, records->document.size + name.size +
+                                                                    csv_cell(row, i).size));
+        writer_escaped_name(&writer, name);
         writer_string(&writer, csv_cell(row, i));
     }
     writer_object_end(&writer);

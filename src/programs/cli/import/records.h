@@ -16,12 +16,13 @@ enum records_format {
     RECORDS_WRAPPED_ARRAY, /* {"name": [{...}, {...}]}; with `array_field`, among other members */
 };
 
-/* To initialize, zero it and set the first four members. */
+/* To initialize, zero it and set the first five members. */
 struct records {
     struct input *input;        /* borrowed; after input_begin */
     struct csv_dialect dialect; /* with a delimiter, the input is CSV; 0: recognize the format */
     const char *array_field;    /* borrowed; where the records are in a JSON object; may be NULL */
     bool allows_short_rows;
+    bool needs_only_fields; /* true if a CSV row need not be converted to JSON */
     enum records_format format;
     size_t array_depth; /* how many objects lie between the outermost one and the array */
     struct csv_row header, row;
@@ -35,8 +36,9 @@ void records_deinit(struct records *records);
 MUST_CHECK enum varve_status records_begin(struct records *records);
 
 /* Reads the next record, which is a valid JSON object, and is borrowed until the next call. One
- * from a JSON file loses the white space between its tokens, and keeps all other bytes. VARVE_END:
- * the whole input has been read, and was valid. */
+ * from a JSON file loses the white space between its tokens, and keeps all other bytes. With
+ * `needs_only_fields`, a CSV row is an empty object. VARVE_END: the whole input has been read, and
+ * was valid. */
 MUST_CHECK enum varve_status records_next(struct records *records, struct varve_slice *ret_record);
 
 #endif
