@@ -108,6 +108,15 @@ class OffsiteCase(ServerCase):
             self.put_and_wait_for_backup(sender, key)
         sender.stop()
 
+    def miss_a_write(self, key):
+        """Puts the key while no sender runs, lets the server drop that commit, and backs up a new
+        base. Returns the time of the put. The daemon needs --changes-keep-bytes=0."""
+        missed = self.put_and_flush(key)
+        last = self.put_and_flush("after-" + key)
+        wait_until_changes_are_dropped(self.daemon, since=missed - 1)
+        self.back_up_until(last).stop()
+        return modified_at_ms(self.daemon, key)
+
     def wait_until_restorable(self, sender, revision):
         sender.until(lambda: self.can_restore(revision))
 

@@ -1,6 +1,7 @@
 """varve backup to, varve backup ls BUCKET, and varve-tool restore and drill from a bucket: wrong
 deletes, damage, gaps, rollbacks and pruning. offsite_case.py explains the words."""
 
+import concurrent.futures
 import itertools
 import os
 import pathlib
@@ -12,7 +13,7 @@ import time
 import pytest
 
 import harness
-from buckets import FolderAsS3, age_files, export, format_utc, pack_object, url_of
+from buckets import FolderAsS3, age_files, export, forge_changes, format_utc, pack_object, url_of
 from cli_case import HOUR_S, UNREACHABLE_URL, start_daemon
 from cluster import LONG_TIMEOUTS, open_site
 from exit_status import ToolExit, VarveExit
@@ -22,9 +23,11 @@ from offsite_case import (
     REPORT_DELAY_S,
     OffsiteCase,
     SharedBackupCase,
+    cut_last_byte,
     modified_at_ms,
     revision_of_next_write,
     time_ms_of_base,
+    wait_for_more_bases,
     wait_until_changes_are_dropped,
     wait_until_later_than,
     with_flipped_bit,
@@ -297,6 +300,87 @@ class Gaps(OffsiteCase):
         self.assertEqual(self.restored_keys("--until", format_utc(put_ms - 1)), [b"a"])
         self.assertIn("gap", self.assert_restore_fails("--until", format_utc(put_ms)))
         self.assertEqual(self.spans()[0]["last_time_ms"], put_ms - 1)
+
+    def test_every_listed_time_before_a_gap_can_be_restored(self):
+        """Only the bases show that the store stayed idle after its last write."""
+        self.restart_daemon("--changes-keep-bytes=0")
+        sender = self.back_up_until(self.put("a"), "--every=1s")
+        wait_for_more_bases(sender, 3)
+        sender.stop()
+        self.miss_a_write("b")
+
+        before_gap, _ = self.spans()
+
+        first_ms, last_ms = before_gap["first_time_ms"], before_gap["last_time_ms"]
+        self.assertEqual(last_ms, time_ms_of_base(self.objects("base")[-2]))
+        for time_ms in (first_ms, (first_ms + last_ms) // 2, last_ms):
+            self.assertEqual(self.restored_keys("--until", format_utc(time_ms)), [b"a"])
+        self.assertIn("gap", self.assert_restore_fails("--until", format_utc(last_ms + 1)))
+
+    def test_truncated_last_changes_bring_a_base_before_a_fresh_report(self):
+        revision_of_a = self.put("a")
+        self.back_up_each_in_its_own_object(revision_of_a, "bc")
+        changes_of_c = self.objects("changes")[-1]
+        cut_last_byte(changes_of_c)
+
+        sender = self.start_backup([self.daemon])
+        self.wait_until_backup_is_fresh(sender)
+
+        self.assertEqual(self.restored_keys(), [b"a", b"b", b"c"])
+        self.assertIn(changes_of_c.name + ": is damaged", sender.log())
+        revision_of_b, revision_of_c = revision_of_a + 1, revision_of_a + 2
+        self.assertEqual(
+            self.revisions_of_spans(),
+            [(revision_of_a, revision_of_b), (revision_of_c, revision_of_c)],
+        )
+        end_of_first_span = format_utc(self.spans()[0]["last_time_ms"])
+        self.assertEqual(self.restored_keys("--until", end_of_first_span), [b"a", b"b"])
+
+    def test_damage_found_by_comparing_overlapping_changes_brings_a_base(self):
+        """A second sender's object has the commits of b and c, so a restore prefers it."""
+        self.back_up_each_in_its_own_object(self.put("a"), "bcd")
+        changes_of_b = self.objects("changes")[-3]
+        overlapping = changes_of_b.with_name("%016d-%016d-%d.zst" % (1, 3, IN_2033_MS))
+        overlapping.write_bytes(b"damaged, but long enough for an object")
+
+        self.wait_until_backup_is_fresh(self.start_backup([self.daemon]))
+
+        self.assertEqual(self.restored_keys(), [b"a", b"b", b"c", b"d"])
+
+
+class ConcurrentListings(OffsiteCase):
+    """The sender adds and removes objects while another command lists the bucket."""
+
+    def test_changes_that_arrive_during_a_listing_show_no_gap(self):
+        """It takes a large directory, on a file system that lists in no order, to miss one."""
+        self.back_up_until(revision=0).stop()
+        (directory,) = self.folder.glob("*/changes")
+        for number in range(10000):  # as a file server leaves them; they sort after all objects
+            os.link(self.objects("base")[0], directory / ("@thumbnail-%d" % number))
+        staging = shutil.copytree(
+            self.folder, self.dir / "staging", ignore=shutil.ignore_patterns("@*")
+        )
+        arriving = forge_changes(staging, range(1, 1001))
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            drill = pool.submit(self.run_tool, "drill")
+            for path in itertools.takewhile(lambda _: not drill.done(), arriving):
+                path.rename(directory / path.name)
+                time.sleep(0.001)
+
+        self.assertIn("can be restored", drill.result())
+
+    def test_base_pruned_after_the_listing_is_not_reported_as_damaged(self):
+        self.back_up_new_base()
+        self.back_up_new_base()
+        oldest = self.objects("base")[0]
+        s3 = self.serve_as_s3(FolderAsS3(self.dir))
+        s3.hook = lambda _, key: oldest.unlink(missing_ok=True) if oldest.name in key else None
+
+        done = run_varve(UNREACHABLE_URL, "backup", "ls", self.bucket, env=self.env)
+
+        self.assertFalse(oldest.exists())
+        self.assertEqual((done.returncode, done.stderr), (VarveExit.OK, b""))
 
 
 class SeveralHistories(OffsiteCase):

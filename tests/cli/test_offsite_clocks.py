@@ -118,6 +118,20 @@ class Clocks(OffsiteCase):
 
         sender.until(lambda: BASE_IS_COMPLETE in sender.log())
 
+    def test_base_from_a_clock_that_was_ahead_hides_no_gap(self):
+        self.restart_daemon("--changes-keep-bytes=0")
+        switches = self.restart_daemon_with_faults()
+        sender = self.back_up_until(self.put("a"), "--every=1s")
+        switches.set("clock_set", HOUR_S)
+        wait_for_more_bases(sender, 2)  # the first may have begun earlier
+        sender.stop()
+        switches.set("clock_set", 0)
+
+        missed_ms = self.miss_a_write("b")
+
+        self.assertLess(self.spans()[0]["last_time_ms"], missed_ms)
+        self.assertIn("gap", self.assert_restore_fails("--until", format_utc(missed_ms)))
+
     def test_a_sender_whose_clock_is_a_year_ahead_prunes_no_running_upload(self):
         """Pruning removes uploads that were abandoned long ago, by the bucket's own clock."""
         self.back_up_new_base()

@@ -1,5 +1,5 @@
-"""Restores to random moments equal a model, although the server, `varve backup to` and the bucket
-have failed at random while a client wrote.
+"""Restores to random moments equal a model, while and after the server, `varve backup to` and the
+bucket fail at random under a client's writes.
 
 OFFSITE_RESTORES sets the number of restores, and with it the number of faults. With
 OFFSITE_S3=minio or rclone, the bucket is encrypted, and on that real S3 server behind a bad link.
@@ -7,12 +7,15 @@ offsite_case.py explains the words.
 """
 
 import collections
+import functools
 import os
 import random
 import re
 import shutil
 import signal
+import subprocess
 import sys
+import tempfile
 import threading
 import time
 
@@ -23,9 +26,11 @@ from buckets import (
     BucketCase,
     FolderAsS3,
     Lifecycle,
+    S3Handler,
     age_files,
     export,
     format_utc,
+    s3_error,
 )
 from cli_case import DAY_S, HOUR_S
 from cluster import LONG_TIMEOUTS, open_site
@@ -36,10 +41,12 @@ from nemesis import fault_switches
 from offsite_case import (
     REPORT_DELAY_S,
     YEAR_S,
+    cut_last_byte,
     time_ms_of_base,
     wait_for_more_bases,
     wait_for_more_log_lines,
 )
+from probes import server_stats
 
 pytestmark = pytest.mark.concurrent
 
@@ -62,6 +69,52 @@ def live_value_of(row):
 def wait_until_brief_keys_have_expired():
     now = time.time()
     harness.until(lambda: time.time() > now + 2 * SOON_MS / 1000)
+
+
+def content_at(moments, time_ms):
+    return next((moment.content for moment in moments[::-1] if moment.time_ms <= time_ms), {})
+
+
+def without_brief_keys(content):
+    """Leaves out the keys that are about to expire, as the model does."""
+    return {
+        key: (value, changed_ms, expiry_ms)
+        for key, (value, changed_ms, expiry_ms) in content.items()
+        if not 0 < expiry_ms < changed_ms + LATER_MS // 2
+    }
+
+
+class LossyS3(FolderAsS3):
+    """Once the first base is there, some uploads fail and take effect seconds later, and some take
+    effect without a response. While `is_bad`, all do one or the other."""
+
+    def __init__(self, root):
+        super().__init__(root)
+        self.RequestHandlerClass, self.page_size = LossyHandler, 20
+        self.random, self.is_bad = random.Random(SEED), False
+        self.late_puts, self.lost_responses = [], 0
+
+    def server_close(self):
+        super().server_close()
+        for timer in self.late_puts:
+            timer.cancel()
+            timer.join()
+
+
+class LossyHandler(S3Handler):
+    def act(self, key, query, body):
+        s3, act = self.server, super().act
+        is_exposed = self.command == "PUT" and any(s3.root.glob("*/*/base/*"))
+        if not is_exposed or s3.random.random() > (1 if s3.is_bad else 0.2):
+            return act(key, query, body)
+        if s3.random.random() < 0.5:
+            timer = threading.Timer(s3.random.uniform(0, 3), act, (key, query, body))
+            timer.start()
+            s3.late_puts.append(timer)
+            return s3_error(503, "SlowDown")
+        act(key, query, body)
+        s3.lost_responses += 1
+        raise ConnectionResetError
 
 
 class Writer(threading.Thread):
@@ -234,9 +287,31 @@ class ModelCase(BucketCase):
         for sender in senders:
             sender.start()
 
+    def restore_while_running(self):
+        """Restores to a listed time while the senders go on. Returns that time and the content."""
+        while True:
+            bases = set(self.folder.glob("*/base/*"))
+            span = self.random.choice(harness.until(self.spans))
+            last_ms = span["last_time_ms"]
+            time_ms = self.random.choice(
+                [self.random.randint(span["first_time_ms"], last_ms), last_ms]
+            )
+            with tempfile.TemporaryDirectory(dir=self.dir) as store:
+                done = subprocess.run(
+                    self.tool_command("restore", store, "--until", format_utc(time_ms)),
+                    env=harness.clean_env(self.env),
+                    capture_output=True,
+                    check=False,
+                )
+                if done.returncode == ToolExit.OK:
+                    return time_ms, without_brief_keys(export(store))
+            # Only pruning may take a listed time away.
+            self.assertTrue(bases - set(self.folder.glob("*/base/*")), (span, time_ms, done))
+
     def write_during_faults(self, daemons, senders, fail_server, is_enough=lambda: True):
         """Writes while the server, the senders and the bucket fail in turn, and then until
-        `is_enough`. Returns the moments, once the bucket has the last of them."""
+        `is_enough`. Restores right after each fault, before the backup has recovered from it.
+        Returns the moments, once the bucket has the last of them."""
         senders[0].until(lambda: self.can_restore(0))
         writer = Writer(daemons)
         writer.start()
@@ -246,14 +321,18 @@ class ModelCase(BucketCase):
             lambda: self.kill_and_restart(senders),
             lambda: self.break_bucket(writer, senders),
         ]
+        restored = []
         for _ in range(max(RESTORES // 4, 1)):
             for fault in self.random.sample(faults, len(faults)):
                 self.wait_for_some_commits(writer, senders)
                 fault()
+                restored.append(self.restore_while_running())
         harness.until(
             lambda: self.wait_for_some_commits(writer, senders) or is_enough(), senders[0].log
         )
         writer.finish()
+        for time_ms, content in restored:
+            self.assertEqual(content, content_at(writer.moments, time_ms), time_ms)
 
         def has_all():
             for sender in senders:
@@ -267,18 +346,30 @@ class ModelCase(BucketCase):
             sender.kill()
         return writer.moments
 
+    def assert_listed_times_equal_model(self, moments):
+        """Restores to both ends of each span that `ls` lists, and to a time between them."""
+        for span in self.spans():
+            first_ms, last_ms = span["first_time_ms"], span["last_time_ms"]
+            for time_ms in {first_ms, self.random.randint(first_ms, last_ms), last_ms}:
+                self.assertEqual(
+                    self.restored_content("--until", format_utc(time_ms)),
+                    content_at(moments, time_ms),
+                    (span, time_ms),
+                )
+
     def assert_bucket_equals_model(self, moments, candidates=None):
         """Restores to the end, and to random ones of `candidates`, or else of all moments, by
         revision and by time in turn. Then does the like with undo and `versions`."""
         candidates = candidates or moments
         self.assertEqual(self.restored_content(), moments[-1].content)
+        self.assert_listed_times_equal_model(moments)
         for count in range(RESTORES):
             revision, time_ms, expected = self.random.choice(candidates)
             until = revision
             if count % 2:
                 time_ms += self.random.randrange(20)
                 until = format_utc(time_ms)
-                expected = [content for _, at, content in moments if at <= time_ms][-1]
+                expected = content_at(moments, time_ms)
             self.assertEqual(self.restored_content("--until", until), expected, until)
         print("%d restores of %d moments are equal" % (RESTORES + 1, len(moments)), file=sys.stderr)
         for _ in range(max(RESTORES // 2, 1)):
@@ -322,6 +413,14 @@ class ModelCase(BucketCase):
             row = [row for row in rows if row["revision"] <= revision][-1]
             self.assertEqual(live_value_of(row), content.get(key, [None])[0], (key, revision))
 
+    def write_some(self, daemon, moments):
+        """Returns `moments`, extended by some commits."""
+        writer = Writer([daemon])
+        writer.random, writer.moments = self.random, list(moments)
+        for _ in range(self.random.randrange(1, 15)):
+            writer.commit()
+        return writer.moments
+
     def start_single_server(self):
         """Returns the daemon, and a function that kills and restarts it."""
         daemon = self.add_backup_dir(
@@ -345,6 +444,65 @@ class OneNode(ModelCase):
         moments = self.write_during_faults([daemon], [sender], fail_server=crash)
 
         self.assert_bucket_equals_model(moments)
+
+
+class LateUploads(ModelCase):
+    def test_restores_equal_the_model_despite_late_puts_and_lost_responses(self):
+        self.bucket = self.folder = self.dir / "shop"
+        self.link = s3 = self.serve_as_s3(LossyS3(self.dir))
+        daemon, crash = self.start_single_server()
+        sender = self.start_backup([daemon], "--every=2s")
+
+        moments = self.write_during_faults(
+            [daemon],
+            [sender],
+            fail_server=crash,
+            is_enough=lambda: s3.late_puts and s3.lost_responses,
+        )
+
+        self.assert_bucket_equals_model(moments)
+
+
+class Gaps(ModelCase):
+    """Commits are lost between runs of the sender, some of them after an idle period."""
+
+    def drop_commits_on_the_server(self, daemon, moments):
+        sent = moments[-1].revision
+        while daemon.request("GET", "/changes?wait=0&since=%d" % sent).status != 410:  # Gone
+            moments = self.write_some(daemon, moments)
+            daemon.request("POST", "/admin/flush?wait=true")
+        return moments
+
+    def truncate_last_changes(self, _daemon, moments):
+        cut_last_byte(max(self.folder.glob("*/changes/*")))
+        return moments
+
+    def back_up_until_fresh(self, daemon):
+        now = time.time() + REPORT_DELAY_S
+        sender = self.start_backup([daemon], "--every=1s")
+        sender.until(lambda: server_stats(daemon)["offsite_backup_at"] > now)
+        return sender
+
+    def test_every_listed_time_equals_the_model(self):
+        self.bucket = self.folder = self.dir / "shop"
+        daemon = self.add_backup_dir(harness.Daemon(["--changes-keep-bytes=0"])).start()
+        losses = [self.drop_commits_on_the_server, self.truncate_last_changes]
+        rounds = [(lose, is_idle) for lose in losses for is_idle in (False, True)]
+        moments, sender = [], self.back_up_until_fresh(daemon)
+
+        for lose, is_idle in self.random.sample(rounds, len(rounds)):
+            moments = self.write_some(daemon, moments)
+            sender.until(functools.partial(self.can_restore, moments[-1].revision))
+            if is_idle:
+                wait_for_more_bases(sender, 2)
+            sender.kill()
+            moments = lose(daemon, moments)
+            sender = self.back_up_until_fresh(daemon)
+            self.assertEqual(without_brief_keys(self.restored_content()), moments[-1].content)
+        sender.kill()
+
+        self.assertGreater(len(self.spans()), 2)  # dropped commits alone make two gaps
+        self.assert_listed_times_equal_model(moments)
 
 
 class Pruning(ModelCase):
@@ -392,14 +550,6 @@ class Snapshots(ModelCase):
     """Machines are lost, and old snapshots of them are booted. Each state that a machine has had
     stays restorable, and no restore chooses among them."""
 
-    def write(self, daemon, moments):
-        """Returns `moments`, extended by some commits."""
-        writer = Writer([daemon])
-        writer.random, writer.moments = self.random, list(moments)
-        for _ in range(self.random.randrange(1, 15)):
-            writer.commit()
-        return writer.moments
-
     def wait_for_timeline(self, sender, moments):
         """Waits until the sender's timeline can restore the last moment. Returns its id."""
 
@@ -436,18 +586,18 @@ class Snapshots(ModelCase):
         moments, lost = [], {}
         for _ in range(count):
             inherited = len(moments)
-            moments = self.write(daemon, moments)
+            moments = self.write_some(daemon, moments)
             self.wait_for_timeline(sender, moments)
 
             snapshot = self.boot_snapshot_of(daemon)
-            until_loss = self.write(daemon, moments)
+            until_loss = self.write_some(daemon, moments)
             lost[self.wait_for_timeline(sender, until_loss)] = until_loss[inherited:]
             sender.kill()
             daemon.kill()
 
             daemon = snapshot
             if self.random.random() < 0.5:  # clients come before the backup
-                moments = self.write(daemon, moments)
+                moments = self.write_some(daemon, moments)
             sender = self.start_backup([daemon], "--every=2s")
             sender.until(lambda: "making the first base" in sender.log())
             current = self.wait_for_timeline(sender, moments)

@@ -26,6 +26,7 @@ from constants import KEY_BYTES_MAX
 from exit_status import VarveExit
 from nemesis import fault_switches
 from programs import TIMEOUT_S, varve_path
+from usage import measure_process
 
 LONG_TTL_S = 9000  # such a key outlives the test
 
@@ -327,6 +328,22 @@ class Expirations(Case):
             switches.set("clock_set", offset_s)
 
             self.assertEqual(self.expirations_so_far(next_line, sentinel), [])
+
+    def test_range_deletion_visits_only_its_own_keys(self):
+        """Loading the keys visits each of them once, and so sets the scale for CPU time."""
+        for batch in range(5):
+            self.put(("%d/%04d" % (batch, number) for number in range(10000)), ttl=LONG_TTL_S)
+        watch, next_line = self.start_watch("--expirations")
+        next_line()  # "start", which follows the loading
+        loading_s = measure_process(watch.pid)["processor"]
+
+        for batch in range(30):
+            self.commit(
+                {"op": "delete_range", "prefix": "0/%02d%02d" % (batch, n)} for n in range(100)
+            )
+        self.assertEqual(self.expirations_so_far(next_line, sentinel="last"), [])
+
+        self.assertLess(measure_process(watch.pid)["processor"] - loading_s, loading_s)
 
     @pytest.mark.races_timer
     def test_of_a_thousand_keys_exactly_those_that_are_not_renewed_are_reported(self):
