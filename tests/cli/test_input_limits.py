@@ -130,6 +130,7 @@ class Rejections(FolderCase):
             self.assert_rejects(
                 ["import", *args],
                 {
+                    "header": (*too_large, repeated(b"n", 63), b"\nv\n"),
                     "cell": (*too_large, b"id,data\n1,", repeated(b"\x01", 60)),
                     "key": (VarveExit.USAGE, "line 2", b"id,data\n", repeated(b"\x01", 60), b",v"),
                     "JSON": (*too_large, b'{"id":1,"data":"', repeated(b"v", 60), b'"}'),

@@ -57,6 +57,8 @@ static enum varve_status read_header(struct records *records)
 {
     records->format = RECORDS_CSV;
     enum varve_status status = csv_read_row(records->input, records->dialect, &records->header);
+    if (status == VARVE_OK) /* each document repeats the names */
+        status = input_check_value_size(records->input, records->header.text.size);
     json_t *seen = json_object();
     for (size_t i = 0; status == VARVE_OK && i < records->header.count; i++)
         status = check_column_name(records->input, csv_cell(&records->header, i), seen);
