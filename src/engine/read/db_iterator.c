@@ -735,7 +735,10 @@ static enum varve_status find_backward(struct varve_iterator *it)
             dead_span_report(it);
             return stop_on_key(it, buf_slice(&it->current), tag);
         }
-        status = dead_key_pass(it);
+
+        /* An entry that is too new says nothing about its key: it may have been inserted during the
+         * move, outside the bounds or for a key that was already shown. */
+        status = has_visible_entry ? dead_key_pass(it) : VARVE_OK;
         if (status != VARVE_OK)
             return fail_move(it, status);
     }

@@ -168,6 +168,23 @@ TEST_EACH(earlier_snapshot_sees_key_that_expired_inside_dead_span, way, directio
     release_and_close(&f, export);
 }
 
+/* A backward move can land on entries that were inserted after its seek, beyond its bounds. A span
+ * that started there would cover keys that the scan never looked at. */
+TEST_EACH(keys_newer_than_the_scan_start_no_span, way, directions)
+{
+    struct fixture f;
+    const struct varve_snapshot *before_puts = NULL;
+    fixture_open_new_store(&f);
+    ck_ok(varve_snapshot_acquire(f.db, &before_puts));
+    for (int i = 0; i < KEYS; i++)
+        put_key(f.db, i);
+
+    expect_first_key(&f, way, before_puts, NO_KEY);
+
+    ck_assert(!f.db->versions.dead_spans.has_spans);
+    release_and_close(&f, before_puts);
+}
+
 TEST(unused_spans_are_forgotten_so_puts_stop_checking_them)
 {
     struct fixture f;
