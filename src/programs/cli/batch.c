@@ -72,16 +72,15 @@ static enum cli_exit read_input(const struct store *store, const char *path, con
 
     struct batch_size size = {.store = store};
     enum cli_exit result = CLI_OK;
-    while (result == CLI_OK && feof(file) == 0) {
+    while (result == CLI_OK && feof(file) == 0 && ferror(file) == 0 &&
+           buf_reserve(text, READ_BYTES) == VARVE_OK) {
         const size_t from = text->size;
-        const enum varve_status status = buf_reserve(text, READ_BYTES);
-        if (status == VARVE_OK)
-            text->size += fread(text->data + from, 1, READ_BYTES, file);
-        if (status != VARVE_OK || ferror(file) != 0)
-            result = cli_fail(CLI_OTHER, "%s: %s", name, strerror(errno));
-        else
+        text->size += fread(text->data + from, 1, READ_BYTES, file);
+        if (ferror(file) == 0)
             result = check_size(&size, name, slice_skip(buf_slice(text), from));
     }
+    if (result == CLI_OK && feof(file) == 0)
+        result = cli_fail(CLI_OTHER, "%s: %s", name, strerror(errno));
 
     if (path != NULL)
         (void)fclose(file); /* the file was only read */
