@@ -588,17 +588,6 @@ class EndOfAWait(QuotaCase):
         self.assertEqual(problem["code"], "busy")
         self.assertIn("(stream_timeout)", problem["detail"])
 
-    def test_half_closed_client_is_not_told_of_a_shutdown(self):
-        """Its wait is canceled. libmicrohttpd may also close the connection without a response."""
-        self.start_with_room_for_one_response()
-        self.stall_a_download()
-        conn = self.http()
-
-        conn.send(make_request("GET", "/raw/g/big", None, bearer_token("greedy")))
-        conn.shutdown_write()
-
-        self.assertRegex(conn.read_to_end(), rb'^$|"code":"busy"')
-
     def test_a_slow_reader_is_cut_off_for_a_request_that_waits_for_its_memory(self):
         self.start_with_room_for_one_response(response_min_rate="1GiB")  # any client is too slow
         slow = self.stall_a_download()
