@@ -105,6 +105,20 @@ class Charges(SmallServerCase):
 
         self.until_used("commit_bytes", count * COMMIT_ENTRY_BYTES)
 
+    def test_open_transaction_reserves_memory_in_large_steps(self):
+        """While memory is short, each reservation can mean a wait in the queue."""
+        conn, charges = self.resp(), set()
+        conn.call("MULTI")
+        for _ in range(100):
+            conn.call("SET", "a", bytes(1000))
+
+        for _ in range(20):  # these add a fifth, and one step adds half
+            conn.call("SET", "a", bytes(1000))
+            charges.add(self.used("body_bytes"))
+
+        self.assertLessEqual(len(charges), 3)  # an idle session also frees its input buffer
+        self.assertGreater(min(charges), 100 * 1000)
+
     def test_exec_is_charged_for_the_entries_of_its_commit(self):
         count, conn = 10000, self.resp()
         conn.pipeline([("MULTI",), *(("SET", number, "") for number in range(count))])
