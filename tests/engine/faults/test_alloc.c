@@ -456,6 +456,7 @@ TEST_EACH(failed_allocation_is_not_skipped_as_damage, scan, salvaging_scans)
         must_ok(varve_snapshot_acquire(db, &snapshots[version]));
     }
     rig_flush(db);
+    rig_expect_absent(db, "k000000+"); /* opens the table, so that all scans allocate the same */
 
     /* Fail each allocation in turn, until a scan needs fewer. */
     allocations.fail_at = 0;
