@@ -15,6 +15,7 @@ import argparse
 import asyncio
 import contextlib
 import functools
+import gc
 import os
 import pathlib
 import resource
@@ -40,9 +41,13 @@ def cpu_seconds(pid: int) -> float:
 
 
 def cost_of(pid: int, work: Callable[[], object]) -> float:
+    # As in timeit: Python's collector would also visit what earlier rows have left behind.
+    gc.disable()
     before = cpu_seconds(pid)
     work()
-    return cpu_seconds(pid) - before
+    seconds = cpu_seconds(pid) - before
+    gc.enable()
+    return seconds
 
 
 def numbered(prefix: str, count: int, suffix: str = "") -> list[str]:
@@ -106,7 +111,7 @@ def list_expired_keys(server: Server, keys: int) -> float:
     server.put(sessions, ttl_ms=1000)
     until(lambda: server.daemon.request("GET", "/kv/" + sessions[-1]).status == 404)
     page = make_request("GET", "/kv/range?prefix=session/&limit=10")
-    return cost_of(server.pid, lambda: server.send([page] * (keys // 100)))
+    return cost_of(server.pid, lambda: server.send([page] * (keys // 20)))
 
 
 def match_beside_deleted_keys(server: Server, keys: int) -> float:
@@ -117,7 +122,7 @@ def match_beside_deleted_keys(server: Server, keys: int) -> float:
 
     def match() -> None:
         with Resp(server.resp_port) as redis:
-            for _ in range(keys // 100):
+            for _ in range(keys // 20):
                 replies = redis.pipeline([("keys", "a:*"), ("scan", 0, "match", "a:*")])
                 assert replies == [[b"a:1"], [b"0", [b"a:1"]]], replies
 
@@ -176,7 +181,7 @@ def watch_range_deletes(server: Server, keys: int) -> float:
                 read_until(prefixes[first : first + BATCH_RANGES][-1])
 
         read_until(f"user/{keys - 1:08}/name")
-        prefixes = numbered("user/", keys // 30, "/")
+        prefixes = numbered("user/", keys // 5, "/")
         return cost_of(cli.pid, delete)
 
 
@@ -195,7 +200,7 @@ def python_mirror_range_deletes(server: Server, keys: int) -> float:
 def python_mirror_length(server: Server, keys: int) -> float:
     server.put(numbered("user/", keys))
     with varve.connect(server.daemon.url) as db, db.mirror("user/") as mirror:
-        return cost_of(os.getpid(), lambda: [len(mirror) for _ in range(keys // 10)])
+        return cost_of(os.getpid(), lambda: [len(mirror) for _ in range(keys)])
 
 
 def python_get_many(server: Server, keys: int) -> float:
@@ -205,15 +210,17 @@ def python_get_many(server: Server, keys: int) -> float:
 
 
 def python_waiting_updates(server: Server, calls: int) -> float:
-    """All calls update one key, and each takes 2 ms, so more calls also wait longer."""
+    """All calls update one key, and wait for the first one. More calls also wait longer, as they
+    would if each took 0.5 ms."""
 
-    async def change(_: varve.Item | None) -> str:
-        await asyncio.sleep(0.002)
-        return "changed"
+    async def never_finish(_: varve.Item | None) -> str:
+        return await asyncio.Future()
 
     async def update() -> None:
         async with varve.aio.connect(server.daemon.url, timeout=600) as db:
-            await asyncio.gather(*(db.update("counter", change) for _ in range(calls)))
+            updates = asyncio.gather(*(db.update("counter", never_finish) for _ in range(calls)))
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(updates, calls * 0.0005)
 
     return cost_of(os.getpid(), lambda: asyncio.run(update()))
 
@@ -236,7 +243,7 @@ FEATURES: list[tuple[str, int, Callable[[Server, int], float]]] = [
     ("Python: range deletes in a mirror", 3000, python_mirror_range_deletes),
     ("Python: length of a mirror", 3000, python_mirror_length),
     ("Python: get_many", 20_000, python_get_many),
-    ("Python: waiting asyncio updates", 500, python_waiting_updates),
+    ("Python: waiting asyncio updates", 1000, python_waiting_updates),
     ("JavaScript: range deletes in a mirror", 9000, functools.partial(javascript, "deleteRange")),
     ("JavaScript: size of a mirror", 9000, functools.partial(javascript, "size")),
     ("JavaScript: getMany", 20_000, functools.partial(javascript, "getMany")),
@@ -252,7 +259,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--rounds", type=int, default=int(os.environ.get("ROUNDS", "1")))
+    parser.add_argument("--rounds", type=int, default=int(os.environ.get("ROUNDS", "3")))
     parser.add_argument("--shrink", type=int, default=1)
     parser.add_argument("words", nargs="*", default=[""])
     options = parser.parse_args()

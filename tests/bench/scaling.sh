@@ -4,7 +4,7 @@
 #   sh tests/bench/scaling.sh [WORD...]
 #
 # Words select the rows whose names contain one of them. scaling.py does the work. Installs Debian's
-# Node.js, urllib3, and aiohttp if necessary. Prints a Markdown table. Takes about two minutes.
+# Node.js, urllib3, and aiohttp if necessary. Prints a Markdown table. Takes about four minutes.
 title="scaling"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
