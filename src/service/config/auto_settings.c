@@ -144,7 +144,7 @@ static size_t loop_files(const struct service_config *config)
     return config->resp_listen[0] != '\0' ? 2 * FILES_PER_LOOP : FILES_PER_LOOP;
 }
 
-/* Returns how many event loops leave three quarters of the descriptors to tables and connections. */
+/* Returns how many event loops leave three quarters of the `files` to tables and connections. */
 static size_t loops_within_files(const struct service_config *config, size_t files)
 {
     return max_u64(left_of(files / 4, RESERVED_FILES_MIN) / loop_files(config), LOOPS_ASSURED);

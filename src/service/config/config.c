@@ -120,9 +120,9 @@ static void format_number(const struct config_field *field, const void *member, 
         flag_format(&flag, number, ret_text);
 }
 
-/* Checks `text` and copies it to `ret_value`, where it must fit; otherwise returns false and writes the reason. It
- * accepts only text that a configuration file can contain, so that the output of --print-config can
- * be read back. */
+/* Checks `text` and copies it to `ret_value`, where it must fit; otherwise returns false and writes
+ * the reason. It accepts only text that a configuration file can contain, so that the output of
+ * --print-config can be read back. */
 static bool set_text(char *ret_value, const char *text, char *ret_reason)
 {
     size_t size = strlen(text);
