@@ -5,12 +5,11 @@ import unittest
 
 import pytest
 
-from batch_load import FORMS, send_rounds
 from constants import BATCH_OPS_MAX, BODY_BYTES_MAX, MIB, UNCHARGED_BYTES
 from harness import JSON, Daemon, b64, free_port
 from http_client import chunked, make_request
 from nemesis import ALWAYS, Switches
-from probes import memory_mib, metric, server_stats
+from probes import metric, server_stats
 from resp import ReplyError, Resp, pack
 
 PARSED_OP_BYTES = 200  # at least: a struct varve_client_op and a struct transaction_write
@@ -161,18 +160,3 @@ class OneLargeRequest(SmallServerCase):
 
         self.daemon.until(lambda: self.used("body_bytes") == 0)
         self.assertGreater(self.used("response_bytes"), 10 * MIB)
-
-
-@pytest.mark.integration  # sanitizers replace the allocator, so this needs the release build
-class ManyClients(SmallServerCase):
-    def test_server_stays_within_256_mib(self):
-        """tests/slow/scale/small_server.sh does this for longer, under a real limit."""
-        for name, clients, writes in ("batch", 130, 10000), ("chunked", 640, 1500):
-            with self.subTest(name):
-                self.start()
-
-                rounds = send_rounds(self.daemon, FORMS[name], clients, writes, lambda n: n < 2)
-
-                self.assertLess(memory_mib(self.daemon, "VmHWM"), 230)  # a tenth is the kernel's
-                self.assertTrue(any(rounds))
-                self.daemon.stop()
