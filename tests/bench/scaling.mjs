@@ -31,7 +31,7 @@ if (feature === "getMany") {
   await printCost(() => db.getMany(names));
 } else if (feature === "size") {
   const mirror = await db.mirror("user/");
-  await printCost(async () => Array.from({ length: keys / 10 }, () => mirror.size));
+  await printCost(async () => Array.from({ length: keys }, () => mirror.size));
   mirror.close();
 } else {
   const mirror = await db.mirror("user/");

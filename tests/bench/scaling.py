@@ -142,6 +142,7 @@ def drain_queue(server: Server, jobs: int, reverse: bool = False) -> float:
 
 def wake_watchers(server: Server, count: int, value: str = "QQ==") -> float:
     """Each watcher has its own prefix and gets four keys from each batch."""
+    server.put_bulk()
     prefixes = numbered("tenant/", count, "/")
     watchers = [server.stack.enter_context(server.daemon.connect()) for _ in prefixes]
     for watcher, prefix in zip(watchers, prefixes):
@@ -272,11 +273,12 @@ def main() -> None:
         if not any(word in name for word in options.words):
             continue
         size = full_size // options.shrink
-        # Other processes can only add to a CPU time, so the best round is the most accurate.
-        small, large = (
-            min(measure(feature, count) for _ in range(options.rounds)) * 1000
-            for count in (size, GROWTH * size)
-        )
+        # The sizes take turns, because the machine's speed changes with its other load.
+        rounds = [
+            (measure(feature, size) * 1000, measure(feature, GROWTH * size) * 1000)
+            for _ in range(options.rounds)
+        ]
+        small, large = sorted(rounds, key=lambda pair: pair[1] / pair[0])[len(rounds) // 2]
         ratio = large / small
         print(f"| {name} | {size:,} | {small:,.1f} | {large:,.1f} | {ratio:.1f} |", flush=True)
         if ratio > RATIO_MAX and options.shrink == 1:
