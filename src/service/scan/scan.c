@@ -47,16 +47,6 @@ void scan_free(struct scan *scan)
     free(scan);
 }
 
-enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
-                               struct problem *ret_problem)
-{
-    if (status == VARVE_CANCELLED && cancel_get(&scan->work->cancel) == CANCEL_TIMED_OUT)
-        (void)problem_set(ret_problem, PROBLEM_BUSY, "the scan exceeded its time limit");
-    else
-        (void)problem_set_status(ret_problem, status);
-    return status;
-}
-
 void scan_close(struct scan *scan)
 {
     varve_iterator_free(scan->iterator);

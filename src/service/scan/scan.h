@@ -52,10 +52,6 @@ void scan_free(struct scan *scan); /* accepts NULL */
 /* Frees the iterator. Call it to abandon a scan before its last step. */
 void scan_close(struct scan *scan);
 
-/* Sets the problem for the status of a failed step. Returns `status`. */
-enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
-                               struct problem *ret_problem);
-
 /* A step ends when its budget is spent, or after LIMIT_SCAN_STEP_HIDDEN deleted or expired keys. */
 
 /* Runs a step of a count. VARVE_PAUSED: another step is needed. VARVE_END: `count` is complete.

@@ -592,7 +592,7 @@ TEST(scan_fails_with_no_memory_if_the_store_refuses_its_iterator)
     begin_scan(&f, "", RANGE_STREAM);
     ck_status(scan_fill(f.scan, &out), VARVE_NO_MEMORY);
     begin_scan(&f, "", RANGE_PAGE);
-    ck_status(scan_explain(f.scan, scan_page(f.scan, &out), &f.problem), VARVE_NO_MEMORY);
+    ck_status(problem_set_status(&f.problem, scan_page(f.scan, &out)), VARVE_NO_MEMORY);
     ck_assert_int_eq(problem_http_status(&f.problem), 503);
 
     /* The same holds for DBSIZE and RANDOMKEY on the Redis port. */
