@@ -1,4 +1,5 @@
 /* Scans of whole ranges, step by step. */
+#include "engine/db_impl.h"
 #include "service/scan/scan.h"
 
 #include <stdio.h>
@@ -52,6 +53,10 @@ static void fixture_deinit(struct fixture *f)
 
 static void begin_scan(struct fixture *f, const char *query, enum range_form form)
 {
+    /* The tests count the steps of a first scan. A later one would seek past the tombstones. */
+    dead_spans_deinit(&f->db->versions.dead_spans);
+    dead_spans_init(&f->db->versions.dead_spans);
+
     end_scan(f);
     f->work = (struct work){0};
     ck_ok(scan_new(f->db, &f->work, &f->scan));
