@@ -10,19 +10,40 @@
 #include "offsite/resume_overlap.h"
 #include "os/utc.h"
 
-/* Begins a recovery window at the base `object`. It reads the last commit, because a crash may have
- * truncated the last changes, and if so ends before those. `windows` must have room. */
+/* Reads the commit at which the changes up to `revision` end, so that the catalog learns of any
+ * damage there. Logs damage that lies after `base`. */
+static enum varve_status commit_check(const struct catalog *catalog, const struct history *history,
+                                      const struct object *base, uint64_t revision,
+                                      const struct log *log, struct varve_error *ret_error)
+{
+    struct overlap commit;
+    RETURN_UNLESS_OK(overlap_read(catalog, history, revision, &commit, ret_error));
+    if (commit.damaged_revision > base->last)
+        log_write(log, VARVE_LOG_WARNING, "%s: %s", ret_error->path, ret_error->text);
+    return VARVE_OK;
+}
+
+/* Begins a recovery window at the base `object`. It ends before any changes that a crash has
+ * truncated. `windows` must have room. */
 static enum varve_status window_add(const struct catalog *catalog, const struct history *history,
                                     const struct object *object, const struct log *log,
                                     struct recovery_windows *windows, struct varve_error *ret_error)
 {
+    /* A sender that finds truncated changes starts a new window, possibly right where they end. */
     struct chain end = chain_end(history, object);
+    for (size_t i = 0; i < history->changes_count; i++) {
+        const struct object *changes = &history->changes[i];
+        if (changes->since == changes->last && changes->last > object->last &&
+            changes->last < end.revision) {
+            RETURN_UNLESS_OK(commit_check(catalog, history, object, changes->last, log, ret_error));
+            end = chain_end(history, object);
+        }
+    }
+
+    /* Otherwise truncated changes are the last ones. */
     for (uint64_t checked = 0; end.revision > object->last && end.revision != checked;) {
-        struct overlap last_commit;
         checked = end.revision;
-        RETURN_UNLESS_OK(overlap_read(catalog, history, checked, &last_commit, ret_error));
-        if (last_commit.damaged_revision > object->last)
-            log_write(log, VARVE_LOG_WARNING, "%s: %s", ret_error->path, ret_error->text);
+        RETURN_UNLESS_OK(commit_check(catalog, history, object, checked, log, ret_error));
         end = chain_end(history, object);
     }
 

@@ -336,6 +336,23 @@ class Gaps(OffsiteCase):
         end_of_first_span = format_utc(self.spans()[0]["last_time_ms"])
         self.assertEqual(self.restored_keys("--until", end_of_first_span), [b"a", b"b"])
 
+    def test_write_after_truncated_changes_continues_the_new_period(self):
+        revision_of_a = self.put("a")
+        self.back_up_each_in_its_own_object(revision_of_a, "bc")
+        cut_last_byte(self.objects("changes")[-1])
+        sender = self.start_backup([self.daemon])
+        self.wait_until_backup_is_fresh(sender)
+
+        revision_of_d = self.put("d")
+        sender.until(lambda: self.can_restore(revision_of_d))
+
+        revision_of_b, revision_of_c = revision_of_a + 1, revision_of_a + 2
+        self.assertEqual(
+            self.revisions_of_spans(),
+            [(revision_of_a, revision_of_b), (revision_of_c, revision_of_d)],
+        )
+        self.assertNotIn("rolled back", sender.log())
+
     def test_damage_found_by_comparing_overlapping_changes_brings_a_base(self):
         """A second sender's object has the commits of b and c, so a restore prefers it."""
         self.back_up_each_in_its_own_object(self.put("a"), "bcd")
