@@ -22,6 +22,10 @@
 #include "service/state/node.h"
 #include "json/scanner.h"
 
+/* The most that is reserved for parsing before a body is complete. It covers a full batch of small
+ * operations. More would keep others waiting for as long as a large upload takes. */
+#define EARLY_PARSING_BYTES_MAX ((uint64_t)4 << 20)
+
 /* The body. */
 
 /* Returns whether the body is the value itself. */
@@ -162,20 +166,25 @@ static enum varve_status buffer_body_part(struct exchange *exchange, const char 
     return VARVE_OK;
 }
 
-/* Reserves the memory for a body of `size` bytes, unless the request holds enough for what has
- * arrived. Returns false if it has suspended the connection until that memory is granted. */
-static bool reserve_body(struct exchange *exchange, uint64_t size)
+/* Returns the charge for a body of `size` bytes, with at most `parsing_max` for parsing it. */
+static uint64_t body_charge(const struct exchange *exchange, uint64_t size, uint64_t parsing_max)
+{
+    return size + min_u64(body_memory_estimate(&exchange->body_counts, size) - size, parsing_max);
+}
+
+/* Reserves body_charge for `size` bytes, unless the request holds enough for what has arrived.
+ * Returns false if it has suspended the connection until that memory is granted. */
+static bool reserve_body(struct exchange *exchange, uint64_t size, uint64_t parsing_max)
 {
     struct work *work = &exchange->work;
     const enum resource resource = exchange->body_resource;
-    const struct body_counts *counts = &exchange->body_counts;
     if (exchange->drops_body) {
         work_release(work, resource);
         return true;
     }
-    const uint64_t needed = body_memory_estimate(counts, exchange->body_seen);
+    const uint64_t needed = body_charge(exchange, exchange->body_seen, parsing_max);
     if (needed <= max_u64(LIMIT_UNCHARGED_BYTES, work->held[resource].amount) ||
-        work_reserve(work, resource, body_memory_estimate(counts, size)) == VARVE_OK)
+        work_reserve(work, resource, body_charge(exchange, size, parsing_max)) == VARVE_OK)
         return true;
 
     /* The wait is not the client's fault, so the time limits of a body do not apply to it. */
@@ -201,12 +210,13 @@ void request_body_take(struct exchange *exchange, const char *data, size_t size)
 
     /* A chunked body has no known length, so its reservation doubles. */
     const uint64_t doubled = min_u64(2 * exchange->body_seen, exchange->body_limit);
-    (void)reserve_body(exchange, exchange->framing.chunked ? doubled : exchange->framing.length);
+    const uint64_t size_ahead = exchange->framing.chunked ? doubled : exchange->framing.length;
+    (void)reserve_body(exchange, size_ahead, EARLY_PARSING_BYTES_MAX);
 }
 
 bool request_body_reserve_all(struct exchange *exchange)
 {
-    return reserve_body(exchange, exchange->body_seen);
+    return reserve_body(exchange, exchange->body_seen, /* parsing_max */ UINT64_MAX);
 }
 
 void request_body_continue(struct exchange *exchange)

@@ -139,6 +139,19 @@ class OneLargeRequest(SmallServerCase):
 
         self.assertEqual(len(answer.json()["results"]), BATCH_OPS_MAX)
 
+    def test_unfinished_upload_leaves_room_for_batches(self):
+        """With the memory for parsing it, the upload would take all 32 MiB of the limit."""
+        self.start("--body-min-rate=1")
+        request = make_request("PUT", "/kv/a", json.dumps({"value": b64(bytes(14 * MIB))}), JSON)
+        upload = self.enterContext(self.daemon.connect())
+        upload.send(request[:-1])
+        self.until_used("body_bytes", len(request) - UNCHARGED_BYTES)
+
+        batch = self.daemon.request("POST", "/kv/batch", puts(2000), JSON)
+        upload.send(request[-1:])
+
+        self.assertEqual((batch.status, upload.response().status), (200, 200))
+
     def test_command_beyond_a_quarter_of_the_memory_gets_oom(self):
         """Each absent key of MSETNX takes over 200 bytes, so 100,000 exceed 16 MiB."""
         self.start(machine_mib=64)
