@@ -54,19 +54,19 @@ static bool add_revision_headers(struct MHD_Response *out, const struct response
     return add_header(out, "X-Varve-Revision", text);
 }
 
-/* Adds Last-Modified. An imported key may have a time in the future, which RFC 9110 does not allow
- * here, so the time is at most now. */
-static bool add_last_modified(struct MHD_Response *out, uint64_t modified_at_ms)
+/* Adds a header with a time. An imported key may have one in the future, which RFC 9110 does not
+ * allow in Last-Modified, so the time is at most now. */
+static bool add_time(struct MHD_Response *out, const char *name, uint64_t time_ms)
 {
     struct timespec now;
     clock_gettime(CLOCK_REALTIME, &now);
-    const time_t seconds = (time_t)min_u64(modified_at_ms / 1000, (uint64_t)now.tv_sec);
+    const time_t seconds = (time_t)min_u64(time_ms / 1000, (uint64_t)now.tv_sec);
 
     struct tm date;
     char text[sizeof "Thu, 01 Jan 1970 00:00:00 GMT"];
     return gmtime_r(&seconds, &date) != NULL &&
            strftime(text, sizeof text, "%a, %d %b %Y %H:%M:%S GMT", &date) > 0 &&
-           add_header(out, "Last-Modified", text);
+           add_header(out, name, text);
 }
 
 static bool add_retry_after(struct MHD_Response *out, unsigned seconds)
@@ -182,7 +182,7 @@ static bool add_cache_headers(struct MHD_Response *out, const struct exchange *e
         return !is_private || add_header(out, "Cache-Control", "private");
 
     /* A browser takes a date as permission to reuse the value for a while without asking. */
-    return add_last_modified(out, exchange->response.modified_at_ms) &&
+    return add_time(out, "Last-Modified", exchange->response.modified_at_ms) &&
            add_header(out, "Cache-Control", is_private ? "private, no-cache" : "no-cache");
 }
 
@@ -689,7 +689,10 @@ static enum varve_status format_problem(struct exchange *exchange, struct respon
     struct MHD_Response *out = response_make(exchange);
     if (out == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    (void)MHD_get_response_headers(out, append_field, text);
+    if (add_time(out, "Date", /* now */ UINT64_MAX))
+        (void)MHD_get_response_headers(out, append_field, text);
+    else
+        text->status = status_raise(VARVE_NO_MEMORY);
     MHD_destroy_response(out);
     RETURN_UNLESS_OK(text->status);
 

@@ -155,6 +155,7 @@ class EndlessBodies(ProcessCase):
                 self.assertEqual((answer.status, answer.json()["code"]), (status, code))
                 self.assertEqual(answer.header("Content-Type"), "application/problem+json")
                 self.assertEqual(answer.header("Access-Control-Allow-Origin"), self.ORIGIN)
+                self.assertRegex(answer.header("Date"), " GMT$")
                 self.assertTrue(answer.says_close() and conn.wait_closed())
                 self.assertIsNone(self.get("a"))
 
