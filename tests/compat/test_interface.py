@@ -16,11 +16,13 @@ import c_interface
 import openapi_changes
 from cluster import LONG_TIMEOUTS, Site
 from harness import Daemon, clean_env, varved_path
+from tokens import bearer_token, digest, use_token_file
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
 FROZEN = TOP / "tests/compat/data/interface"
+MONITORING = TOP / "config/monitoring"
 
 ADVICE = """The last release has promised what is listed below (compatibility.md). Keep it,
 and add the new form beside it. If the break is intended, see "Make a release" in
@@ -90,25 +92,31 @@ def get_from(daemon, target):
         daemon.remove()
 
 
-def names_in_use():
-    """The words of the alerts, the dashboard and the guides, without a histogram's suffixes."""
-    folders = ("config/monitoring", "config/guides", "api/guides")
-    paths = [path for folder in folders for path in (TOP / folder).glob("*.*")]
-    text = "".join(path.read_text() for path in paths if path.suffix != ".png")
-    return {re.sub(r"_(bucket|count|sum)$", "", word) for word in re.findall(r"\w+", text)}
+def stable_metrics():
+    """The lines of stable-metrics.txt, each with a name and a type."""
+    return set(re.findall(r"(?m)^\w.*$", (MONITORING / "stable-metrics.txt").read_text()))
+
+
+def metrics_of_single_server():
+    """Returns /metrics of a server with TLS, a backup, and an expiring token, since each of these
+    adds metrics."""
+    with tempfile.TemporaryDirectory() as backups:
+        daemon = Daemon(["--backup-dir", backups])
+        daemon.use_tls()
+        use_token_file(daemon, f"root read,admin {digest('root')} expires=2099-01-01T00:00:00Z\n")
+        try:
+            daemon.start().request("POST", "/admin/backup", {"name": "one"}, bearer_token("root"))
+            return daemon.request("GET", "/metrics", headers=bearer_token("root")).body.decode()
+        finally:
+            daemon.remove()
 
 
 def metrics():
-    """The stable ones, each with its type. Some exist only with TLS, with backups, or in a
-    cluster."""
-    with tempfile.TemporaryDirectory() as backups:
-        single = Daemon(["--backup-dir", backups])
-        single.use_tls()
-        text = get_from(single, "/metrics")
+    """The stable metrics that this build exports, each with its type."""
+    text = metrics_of_single_server()
     with contextlib.closing(Site()) as site:
         text += get_from(site.group("n", 1, **LONG_TIMEOUTS).nodes[0], "/metrics")
-    stable = names_in_use()
-    return [line for line in re.findall(r"(?m)^# TYPE (.*)$", text) if line.split()[0] in stable]
+    return stable_metrics() & set(re.findall(r"(?m)^# TYPE (.*)$", text))
 
 
 def openapi():
@@ -160,6 +168,19 @@ class Release(unittest.TestCase):
     def test_openapi_has_no_change_that_breaks_a_client_of_the_release(self):
         promised = json.loads((FROZEN / "openapi.json").read_text())
         self.assert_no_breaks(openapi_changes.breaking_changes(promised, openapi()))
+
+
+class StableMetrics(unittest.TestCase):
+    def test_each_listed_metric_exists_with_its_type(self):
+        self.assertEqual(stable_metrics() - metrics(), set())
+
+    def test_alerts_and_dashboard_use_only_stable_metrics(self):
+        """Users copy these files, and keep them across upgrades."""
+        stable = {line.split()[0] for line in stable_metrics()}
+        for name in ("varve.rules.yml", "grafana-dashboard.json"):
+            words = re.findall(r"\b(?:varve|process)_\w+", (MONITORING / name).read_text())
+            used = {re.sub(r"_(bucket|count|sum)$", "", word) for word in words}
+            self.assertEqual(used - stable, set(), name)
 
 
 TEXT, NUMBER = {"type": "string"}, {"type": "integer"}
