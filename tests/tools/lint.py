@@ -31,7 +31,7 @@ FOREIGN_NAMES = {"example.c", "shop.py", "flags.py", "export_redis.py"}
 # A guide that a text names, perhaps with a section: See "Add a token" in access.md.
 GUIDE_MENTION = re.compile(
     r'(?:(?:\\?"|“)([A-Z][^"“”\\\n]+)(?:\\?"|”) in (?:config/guides/)?)?'
-    r"(?<![A-Za-z])([A-Za-z]+\.md)(?![A-Za-z])"
+    r"(?<![A-Za-z])([A-Za-z]+(?:-[a-z]+)*\.md)(?![A-Za-z])"
 )
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*([<"])([^>"\n]+)[>"]', re.M)
 

@@ -604,7 +604,8 @@ class Texts(LintCase):
 
     def test_a_comment_may_mention_only_guides_and_sections_that_exist(self):
         self.write("config/guides/rows.md", "# Rows\n\n## Add a row\n")
-        self.write("systemd/row.service", '# See rows.md, or "Add a row" in rows.md.\n')
+        self.write("config/guides/lost-rows.md", "# Lost rows\n")
+        self.write("systemd/row.service", '# See lost-rows.md, or "Add a row" in rows.md.\n')
         self.assert_lint_passes()
 
         for gone in (
@@ -612,6 +613,7 @@ class Texts(LintCase):
             "_lines.md_",
             '"Add a line" in rows.md',
             "“Lines” in rows.md",
+            '"Add a row" in lost-rows.md',
             '\\"Lines\\" in config/guides/rows.md',
         ):
             with self.subTest(gone):
