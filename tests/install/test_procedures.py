@@ -115,7 +115,7 @@ class Procedures(unittest.TestCase):
     def test_downgrade_deletes_nothing_if_export_is_incomplete(self):
         self.start_server()
         self.paste("varve put a 1 && varve put b 2 && varve export | head -n 1 >all-keys.jsonl")
-        command = re.search(r"`([^`]*varve del --all[^`]*)`", read_guide("operate.md"))[1]
+        command = re.search(r"`([^`]*varve del --all[^`]*)`", read_guide("upgrade.md"))[1]
 
         self.paste(command.replace("--all", "--all --yes"))
 

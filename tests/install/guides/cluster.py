@@ -1,7 +1,7 @@
 #!/usr/bin/python3
-"""Runs the commands of config/guides/cluster.md, and compares what they print where the page shows
-that. There, "..." stands for any text in a line. A prompt names the machine; the rest runs in one
-shell.
+"""Runs the commands of cluster.md and cluster-recovery.md in config/guides, and the rolling upgrade
+in upgrade.md. Where a page shows a command's output, the real output must match it, with "..."
+standing for any text in a line. A prompt names the machine; the rest runs in one shell.
 
     cluster.py [SYSTEM]
 
@@ -34,7 +34,9 @@ from run import APART, TOP
 from shell import Shell
 
 # `before` has, for a section: commands to run before it, and the machines that are then lost.
-Guide = collections.namedtuple("Guide", "name page before")
+# `detours` lists, for a section, the parts of other pages to follow first: (page, heading), or
+# (page, None) for a whole page.
+Guide = collections.namedtuple("Guide", "name page before detours", defaults=[{}])
 MACHINES = "abcdef"
 NETWORK = "10.70.0"  # exists only in this program's own namespace
 BLOCK_S = 240  # a hung command fails after this time
@@ -179,15 +181,21 @@ check_keys
 """
 # Heading: (commands to run before that section, machines that are then lost for ever).
 BEFORE = {
-    "Add or revoke a token": (MISTAKES, ""),
-    "Upgrade without downtime": ("varve --token-file app.token count; start_writer first", ""),
+    "Upgrade a cluster": (MISTAKES + "varve --token-file app.token count; start_writer first", ""),
     "Replace a machine": ("", "c"),
     "Reinstall a machine": (WIPE, ""),
     "Replace a damaged store": (DAMAGE, ""),
-    "Back up, and restore": ("stop_writer; check_keys", ""),
+    "Back up and restore": ("stop_writer; check_keys", ""),
     "Move all machines to new addresses": (MOVE, ""),
     "Recover from the loss of two machines": (MOVE_BACK, "bd"),
     "Go back to one node": (NEEDED_VOTE, ""),
+}
+# Upgrades and recoveries need the cluster that cluster.md sets up, and dissolves at its end.
+DETOURS = {
+    "Go back to one node": [
+        ("config/guides/upgrade.md", "Upgrade a cluster"),
+        ("config/guides/cluster-recovery.md", None),
+    ],
 }
 
 # The first process of a machine without systemd. $0 is the folder with the machine's own files.
@@ -371,6 +379,21 @@ def read_commands(path):
             yield number, heading, found[1], found[2], found[3].rstrip()
 
 
+def read_sections(page, detours, only=None):
+    """Yields (page, heading, commands) for each section that has commands, or for the section
+    `only`. A section's detours come before it."""
+    detours = dict(detours)
+    found_any = False
+    for heading, commands in itertools.groupby(read_commands(page), lambda found: found[1]):
+        if only in (None, heading):
+            found_any = True
+            for other_page, other_heading in detours.pop(heading, []):
+                yield from read_sections(other_page, {}, other_heading)
+            yield page, heading, list(commands)
+    assert found_any, f"{page} has no commands in {only or 'any section'}"
+    assert not detours, f"{page} lacks the sections {list(detours)}"
+
+
 def on_machine(machine, text, system):
     """Returns the command that runs a page's command on the machine that its prompt names."""
     if not machine:
@@ -408,7 +431,7 @@ def follow(guide, shell, machines, system):
     """Runs a page, and yields (place, what is wrong or None) for each step."""
     before = dict(guide.before)
     yield "prelude", shell.run(PRELUDE + PUT_REAL_KEYS, None)
-    for heading, section in itertools.groupby(read_commands(guide.page), lambda found: found[1]):
+    for page, heading, section in read_sections(guide.page, guide.detours):
         if heading in before:
             commands, lost = before.pop(heading)
             yield f'before "{heading}"', shell.run(commands, None)
@@ -419,7 +442,7 @@ def follow(guide, shell, machines, system):
         for line, _, machine, text, shown in section:
             command = on_machine(machine, text, system)
             # `set -e` ignores a failure within a list of &&, so check its status too.
-            yield f"{guide.page}:{line}", shell.run(f"{command}\n[ $? = 0 ]", shown or None)
+            yield f"{page}:{line}", shell.run(f"{command}\n[ $? = 0 ]", shown or None)
             if machine == "a" and "cluster init" in text:
                 save = "on a cat /etc/varve/cluster.secret >$MACHINES/secret"
                 yield "the secret", shell.run(save, None)
@@ -428,7 +451,7 @@ def follow(guide, shell, machines, system):
         yield from paste_again(f'second paste of "{heading}"', repeated, shell, machines)
 
     yield "the reader's keys", shell.run(GET_REAL_KEYS, "\n".join(["real"] * len(REAL_KEYS)))
-    assert not before, f"{guide.page} lacks the sections {list(before)}"
+    assert not before, f"{guide.name} never reached the sections {list(before)}"
 
 
 def main(guide, system=None):
@@ -490,4 +513,4 @@ def run_apart(guide):
 
 
 if __name__ == "__main__":
-    run_apart(Guide("cluster-guide", "config/guides/cluster.md", BEFORE))
+    run_apart(Guide("cluster-guide", "config/guides/cluster.md", BEFORE, DETOURS))

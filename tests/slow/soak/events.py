@@ -286,7 +286,7 @@ class Kill(Event):
 
 
 class ReplacedNode(Event):
-    """Follows "Replace a machine" in cluster.md."""
+    """Follows "Replace a machine" in cluster-recovery.md."""
 
     errors, pause_s = Kill.errors, Kill.pause_s
     stops_node, groups_min = True, 1

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Clusters work on a new Debian system. config/cluster.sh installs, builds and serves, a writer
 # continues while a node is killed, and Ctrl-C ends it. Then the commands of access.md and
-# cluster.md run on six machines that boot this system with systemd and varve's packages.
+# the cluster guides run on six machines that boot this system with systemd and varve's packages.
 #
 #   tests/slow/system/cluster.sh [RELEASE]     default: bookworm
 #

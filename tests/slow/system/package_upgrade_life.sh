@@ -11,7 +11,7 @@ version_in() {
     dpkg-deb --field "$1"/varved_*.deb Version | cut -d- -f1
 }
 
-# install_from FOLDER: as in "Upgrade" of operate.md. Between releases, both have the same version.
+# install_from FOLDER: as in upgrade.md. Between releases, both have the same version.
 install_from() {
     apt-get -qq install -y --reinstall --allow-downgrades -o Dpkg::Options::=--force-confold \
         "$1"/varve_*.deb "$1"/varved_*.deb
@@ -116,7 +116,7 @@ varve-tool restore $bucket /var/tmp/restored
 keys_and_values --url /var/tmp/restored | cmp /stored -
 
 # The store has a newer format now, so the way back is that of "Go back to 0.7.0" in
-# compatibility.md. The old release takes over what the new one has done to the tokens.
+# upgrade.md. The old release takes over what the new one has done to the tokens.
 varve export >/exported
 systemctl stop varve-backup varved
 install_from /old

@@ -361,7 +361,7 @@ class SingleServer(UpgradeCase):
         self.check_upgrade_under_load(self.daemon.kill)
 
     def test_going_back_with_backup_and_export_keeps_all_keys(self):
-        """Follows "Upgrade from 0.7.0, and go back" in compatibility.md."""
+        """Follows "Upgrade from 0.7.0, and go back" in upgrade.md."""
         data_dir = pathlib.Path(self.daemon.data_dir)
         written = self.run_load("old")
         self.make_one_off_backup(self.daemon)

@@ -92,7 +92,7 @@ class GuestCase(unittest.TestCase):
             self.assertEqual(conn.request("GET", "/raw/k").status, 401)
 
     def serve_from_mounted_disk(self):
-        """Follows "Keep the data in another folder" of operate.md, and serves the network."""
+        """Follows "Keep the data in another directory" of operate.md, and serves the network."""
         add_drop_in("varved.service", "block operate.md DynamicUser=no")
         guest.run(f"""block operate.md useradd | sh -e
             sync -f /srv/varve
