@@ -12,8 +12,8 @@ export const STATES = {
   draining: ["warn", "Shutting down", "The server is finishing its last requests."],
   damaged: ["warn", "Damaged", "See “The store is damaged” in troubleshooting.md."],
   stalled: ["bad", "Stalled", "Compaction cannot keep up. Check the disk and compaction_workers."],
-  cut_off: ["bad", "No quorum", "See “Troubleshooting” in cluster.md."],
-  failed: ["bad", "Store closed", "See “Replace a damaged store” in cluster.md."],
+  cut_off: ["bad", "No quorum", "See “Cluster problems” in troubleshooting.md."],
+  failed: ["bad", "Store closed", "See “Replace a damaged store” in cluster-recovery.md."],
   read_only: ["bad", "Read-only", "Check dmesg for disk errors, then restart varved."],
   no_space: ["bad", "Disk full", "Delete keys or free disk space. Writes then resume."],
 };
@@ -76,7 +76,7 @@ function troubleOfPeers({ cluster, nodes }) {
   if (!missing?.length) return;
   const states = missing.map((peer) => `${peer.name} is ${peer.state}`).join(", ");
   const step = missing.some((peer) => peer.state === "silent")
-    ? "Start varved there, or see “Replace a machine” in cluster.md."
+    ? "Start varved there, or see “Replace a machine” in cluster-recovery.md."
     : "If this continues, read that node's server log.";
   const names = missing.map((peer) => peer.name);
   return ["warn", `Ready, without ${listed("node", names)}`, `Node ${states}. ${step}`];
@@ -89,7 +89,7 @@ function troubleOfEtcd({ cluster, nodes }) {
       "bad",
       "The cluster is split",
       `${cluster.etcd.foreign_url} belongs to another ` +
-        "cluster of this name. See “Back up, and restore” in cluster.md.",
+        "cluster of this name. See “Back up and restore” in cluster-recovery.md.",
     ];
   }
 
@@ -118,7 +118,7 @@ function troubleOfSettings({ cluster, nodes }) {
     "warn",
     "Ready, but the nodes' settings differ",
     `Node ${cluster.node} differs ${what.join("; ")}. ` +
-      "See “Keep the settings alike” in cluster.md.",
+      "See “Keep settings consistent” in cluster.md.",
   ];
 }
 

@@ -1,6 +1,6 @@
 /*
  * Says why a node is not ready or refuses puts, and updates its write quota. Each text names a
- * cause, and then the operator's next step. config/guides/cluster.md says more about each.
+ * cause, and then the operator's next step. config/guides/troubleshooting.md says more about each.
  */
 #include "cluster/replication/node_shared.h"
 #include "cluster/supervision/members.h"

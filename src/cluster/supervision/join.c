@@ -37,7 +37,7 @@ static const char waits_for_secret[] =
     "cluster's name and the hosts' names are the same as there";
 static const char waits_for_quorum[] =
     "the cluster has no quorum; start its other machines, and check their health, disks and "
-    "network; if most are lost or have new addresses, see cluster.md";
+    "network; if most are lost or have new addresses, see cluster-recovery.md";
 static const char waits_for_space[] =
     "this node cannot join, because its disk is too full; make room, and it continues by itself";
 static const char etcd_lacks_space[] =
@@ -55,7 +55,7 @@ static const char waits_for_replacement[] =
     "without it, so see that they run";
 static const char waits_for_third_opinion[] =
     "this node's etcd differs from the others that respond, and no majority says which is "
-    "damaged; start the other machines, or see cluster.md";
+    "damaged; start the other machines, or see cluster-recovery.md";
 static const char waits_for_namesake[] =
     "this node replaces an earlier one with its name or address, once it is sure that that is gone";
 static const char waits_for_change[] =
@@ -74,7 +74,7 @@ static const char waits_to_catch_up[] = "this node's etcd receives the log; wait
 static const char waits_for_child[] = "this node's etcd does not run; its server log says why";
 static const char is_not_listed[] =
     "another machine does not list this one as a member; either this node was removed, or that "
-    "machine was started from an old snapshot of its disk; see cluster.md";
+    "machine was started from an old snapshot of its disk; see cluster-recovery.md";
 static const char has_missed_creation[] =
     "the other machines have formed a new cluster, as after a restore, so only stale reads work; "
     "run `varve-tool cluster join` on this one";

@@ -56,7 +56,7 @@ static enum varve_status stop_and_leave(struct setup_job *job)
     return status;
 }
 
-#define MOUNT_ADVICE "see \"If the store is a mount point\" in cluster.md"
+#define MOUNT_ADVICE "see \"If the store is a mount point\" in cluster-recovery.md"
 
 /* Puts the store of the stopped varved aside, and moves the new folder into its place. */
 static enum varve_status replace_store(struct setup_job *job)

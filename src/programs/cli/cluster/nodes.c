@@ -195,7 +195,8 @@ static void print_diagnosis(json_t *view)
     if (member_text(etcd, "alarm")[0] != '\0')
         print_line(stdout, "  etcd has raised the alarm %s.", member_text(etcd, "alarm"));
     if (member_text(etcd, "foreign_url")[0] != '\0')
-        print_line(stdout, "  %s belongs to another cluster of the same name; see cluster.md.",
+        print_line(stdout,
+                   "  %s belongs to another cluster of the same name; see cluster-recovery.md.",
                    member_text(etcd, "foreign_url"));
 
     /* After a rolling upgrade, all nodes can read a newer format than the cluster writes. */
