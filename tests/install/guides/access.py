@@ -66,6 +66,21 @@ on a 'echo "earlier read sha256:$(printf earlier | sha256sum | cut -c-64)" >>/et
     # Without systemd, groupadd is only a stand-in.
     grep -q ^varve-tokens: /etc/group || echo varve-tokens:x:0: >>/etc/group'
 """
+# The guide expects an administrator who is connected to a cluster. It reads from c, so the token
+# has to get there from d.
+CONNECT_TO_CLUSTER = r"""
+on d varve-tool cluster init
+on d cat /etc/varve/cluster.secret | on c varve-tool cluster join d.example
+on d cat /etc/varve/varve-ca.pem >cluster-ca.pem
+(umask 077 && on d varve token create admin --scopes read,write,admin >admin.token)
+export VARVE_URL=https://d.example:7070 VARVE_CACERT="$PWD/cluster-ca.pem"
+export VARVE_CLIENT_TOKEN_FILE="$PWD/admin.token"
+varve put example/greeting hello
+"""
+CONNECT_TO_SERVER = r"""
+export VARVE_URL=https://a.example:7070 VARVE_CACERT="$PWD/ca.pem"
+unset VARVE_CLIENT_TOKEN_FILE
+"""
 # What the section "Manage tokens" has left behind.
 CHECK_TOKENS = r"""
 on a 'varve token ls | grep "^shop-2 .* shop/"'
@@ -83,7 +98,8 @@ on a 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltN
 """
 BEFORE = {
     "Manage tokens": (GROW_AND_SHRINK + EDITOR, ""),
-    "Use your own certificate": (CHECK_TOKENS + CERTIFICATE, ""),
+    "Add or revoke a token in a cluster": (CONNECT_TO_CLUSTER, ""),
+    "Use your own certificate": (CONNECT_TO_SERVER + CHECK_TOKENS + CERTIFICATE, ""),
 }
 
 if __name__ == "__main__":
