@@ -1,4 +1,4 @@
-# An example for Prometheus: scrapes one varved, with the rules beside this file.
+# An example Prometheus configuration. It scrapes one varved and loads the rules next to this file.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -6,7 +6,7 @@ rule_files:
   - varve.rules.yml
 scrape_configs:
   - job_name: varve
-    # If the server has tokens, a token with the scope metrics:
+    # If the server has tokens, use one with the metrics scope:
     # authorization: {credentials_file: /etc/prometheus/varve.token}
     # With TLS:
     # scheme: https

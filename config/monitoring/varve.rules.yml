@@ -1,6 +1,6 @@
-# Alerts for Prometheus. A `critical` one needs somebody now; a `warning` can wait for working hours.
-# `runbook` names the section of the guide that has the first steps. The packages install that guide
-# as /usr/share/doc/varve/config/guides/monitoring.md.
+# Alerts for Prometheus. A `critical` alert needs attention now; a `warning` can wait for working
+# hours. `runbook` points to the section of the guide with the first steps. The packages install the
+# guide as /usr/share/doc/varve/config/guides/monitoring.md.
 groups:
   - name: varve
     rules:
@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has restarted {{ $value }} times in 30 minutes'
-          description: Run journalctl -u varved on that machine, which says why it exits.
+          description: Run journalctl -u varved on that machine to see why it keeps exiting.
           runbook: monitoring.md#varvecrashloop
       - alert: VarveNotReady
         expr: varve_state{state="ok"} == 0 unless on (instance) varve_state{state="damaged"} == 1
@@ -26,20 +26,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has not been ready for 5 minutes'
-          description: Run varve health, which says why.
+          description: Run varve health to see why.
           runbook: monitoring.md#varvenotready
       - alert: VarveReadOnly
         expr: varve_state{state="read_only"} == 1
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} is read-only, because a write to its disk has failed'
-          description: Check the disk (dmesg), and then restart varved.
+          summary: '{{ $labels.instance }} is read-only because a disk write failed'
+          description: Check the disk (dmesg), then restart varved.
           runbook: monitoring.md#varvereadonly
       - alert: VarveNoSpace
         expr: varve_state{state="no_space"} == 1
         labels: {severity: critical}
         annotations:
-          summary: 'The disk of {{ $labels.instance }} is full, and puts fail'
+          summary: 'The disk on {{ $labels.instance }} is full, and puts are failing'
           description: Delete keys or free some disk space. Puts then resume without a restart.
           runbook: monitoring.md#varvenospace
       - alert: VarveWritesStalled
@@ -47,13 +47,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'Writes are stalled on {{ $labels.instance }}'
-          description: Run varve health, which says what the writes are waiting for. Check the disk.
+          description: Run varve health to see what writes are waiting for, and check the disk.
           runbook: monitoring.md#varvewritesstalled
       - alert: VarveDamagedTables
         expr: varve_tables_damaged > 0
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has {{ $value }} damaged tables: reads of some keys fail'
+          summary: '{{ $labels.instance }} has {{ $value }} damaged tables, so some keys are unreadable'
           description: The server log names the files. Check the disk (dmesg).
           runbook: monitoring.md#varvedamagedtables
       - alert: VarveDiskFillsUp
@@ -71,8 +71,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of requests to {{ $labels.instance }} fail'
-          description: Run varve health, and see varve_http_requests_total for the statuses.
+          summary: '{{ $value | humanizePercentage }} of requests to {{ $labels.instance }} are failing'
+          description: Run varve health, and check the status codes in varve_http_requests_total.
           runbook: monitoring.md#varveservererrors
       # A series begins with its first request, which increase() cannot see. So a new series counts
       # too, unless the server is older and Prometheus has only just begun to scrape it.
@@ -97,7 +97,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} is delaying writes, because compaction cannot keep up'
+          summary: '{{ $labels.instance }} is delaying writes because compaction cannot keep up'
           description: Write less, or check the disk. varve top shows the compaction debt.
           runbook: monitoring.md#varvewritesslowed
       - alert: VarveCompactionBehind
@@ -105,7 +105,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} is about to stall writes until compaction has caught up'
+          summary: '{{ $labels.instance }} is about to stall writes until compaction catches up'
           description: Write less, and check that the disk has free space.
           runbook: monitoring.md#varvecompactionbehind
       # A quiet server syncs so rarely that a single slow sync is over 1 %. So count them too.
@@ -118,14 +118,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync its WAL'
-          description: Durable writes wait for the disk. Check it (iostat -x 1).
+          description: Durable writes are waiting for the disk. Check it (iostat -x 1).
           runbook: monitoring.md#varveslowsyncs
       - alert: VarveConnectionsNearLimit
         expr: varve_http_connections / varve_http_connections_limit > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections'
+          summary: '{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its connections'
           description: Look for a client that leaks connections, or raise max_connections.
           runbook: monitoring.md#varveconnectionsnearlimit
       - alert: VarveFollowersNearLimit
@@ -133,7 +133,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} will soon refuse subscribers of the change feed'
+          summary: '{{ $labels.instance }} will soon reject new change feed subscribers'
           description: Raise max_connections. Subscribers may use three quarters of it.
           runbook: monitoring.md#varvefollowersnearlimit
       - alert: VarveFollowersLost
@@ -141,14 +141,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Subscribers of {{ $labels.instance }} fell too far behind the change feed'
-          description: They have to read all keys again. Raise changes_keep_bytes.
+          description: They have to reread all keys. Raise changes_keep_bytes.
           runbook: monitoring.md#varvefollowerslost
       - alert: VarveFilesNearLimit
         expr: process_open_fds{job="varve"} / process_max_fds{job="varve"} > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors'
+          summary: '{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptors'
           description: Raise LimitNOFILE, or lower max_connections or max_open_tables.
           runbook: monitoring.md#varvefilesnearlimit
       - alert: VarveTokensRefused
@@ -156,7 +156,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} denies access to {{ $value | humanize }} requests a second'
+          summary: '{{ $labels.instance }} is denying access to {{ $value | humanize }} requests per second'
           description: The audit lines in the server log show the clients' addresses.
           runbook: monitoring.md#varvetokensrefused
       - alert: VarveTokenAtLimit
@@ -164,23 +164,23 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The token {{ $labels.token }} has reached its limit on {{ $labels.resource }}
+          summary: Token {{ $labels.token }} has reached its limit on {{ $labels.resource }}
           description: Its requests to {{ $labels.instance }} get a 503. Send fewer, or raise the limit.
           runbook: monitoring.md#varvetokenatlimit
       - alert: VarveCertificateExpires
         expr: varve_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels: {severity: warning}
         annotations:
-          summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-          description: Renew it. The label "certificate" says which one it is.
+          summary: A certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+          description: Renew it. The "certificate" label says which one.
           runbook: monitoring.md#varvecertificateexpires
       - alert: VarveFileUnusable
         expr: varve_config_file_unusable == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The {{ $labels.file }} of {{ $labels.instance }} cannot be used
-          description: Only unchanged tokens work, or the old certificate stays. See the server log.
+          summary: The {{ $labels.file }} on {{ $labels.instance }} cannot be used
+          description: Only unchanged tokens work, or the old certificate is still in use. See the server log.
           runbook: monitoring.md#varvefileunusable
       # A token that never had more than a week left is meant to expire, and raises no alert.
       - alert: VarveTokenExpires
@@ -190,7 +190,7 @@ groups:
               max_over_time((varve_token_expiry_timestamp_seconds - time())[8d:1h]) > 7 * 24 * 3600
         labels: {severity: warning}
         annotations:
-          summary: The token {{ $labels.token }} expires in {{ $value | humanizeDuration }}
+          summary: Token {{ $labels.token }} expires in {{ $value | humanizeDuration }}
           description: Create a new token, switch its application to it, and revoke the old one.
           runbook: monitoring.md#varvetokenexpires
       # Revisions only grow, also through a restore or a repair, which skip more than 2^40 of them. A
@@ -213,8 +213,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has lost data: its store has started empty, or was rolled back'
-          description: Stop its clients. Check that its disk is mounted, or else restore a backup.
+          summary: '{{ $labels.instance }} has lost data: its store started out empty or was rolled back'
+          description: Stop its clients. Check that its disk is mounted; otherwise, restore a backup.
           runbook: monitoring.md#varvedatalost
       # The nodes of a cluster share a history, and one current copy protects them all. So both of
       # the next alerts leave out each node whose history has one.
@@ -230,7 +230,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has neither a recent backup nor a current continuous one'
+          summary: '{{ $labels.instance }} has neither a recent backup nor an up-to-date continuous backup'
           description: Run varve backup create to see why, or set up a continuous backup.
           runbook: monitoring.md#varvebackupold
       - alert: VarveOffsiteBackupOld
@@ -243,7 +243,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The newest writes of {{ $labels.instance }} are not in a continuous backup
+          summary: The latest writes to {{ $labels.instance }} are not in a continuous backup
           description: See journalctl -u varve-backup on the machine that sends the backup.
           runbook: monitoring.md#varveoffsitebackupold
       # The range bridges a restart, and the reports of a second command that works.
@@ -252,7 +252,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The continuous backup of {{ $labels.instance }} keeps failing to send bases, or to prune
+          summary: The continuous backup of {{ $labels.instance }} keeps failing to send base backups or to prune
           description: See journalctl -u varve-backup on the machine that sends the backup.
           runbook: monitoring.md#varveoffsitebackupfailing
       - alert: VarveWalTruncated
@@ -269,8 +269,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} is cut off from its cluster, and serves only stale reads'
-          description: Run varve health there, which names the cause.
+          summary: '{{ $labels.instance }} is cut off from its cluster and is serving only stale reads'
+          description: Run varve health on that node to see the cause.
           runbook: monitoring.md#varvenoquorum
       # A node that starts sees ready peers while it fetches. One that sees none cannot start.
       - alert: VarveClusterDown
@@ -279,37 +279,37 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} sees no ready node in its cluster, not even itself'
-          description: Start the machines that are down. varve health says what this node waits for.
+          description: Start the machines that are down. varve health says what this node is waiting for.
           runbook: monitoring.md#varveclusterdown
       - alert: VarveNodeFailed
         expr: varve_state{state="failed"} == 1
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has closed its store, and only its etcd is still running'
-          description: Run varve health there, which says why.
+          description: Run varve health on that node to see why.
           runbook: monitoring.md#varvenodefailed
       - alert: VarveClusterSplit
         expr: varve_cluster_foreign_hosts > 0
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has found a second cluster with the same name'
-          description: Some machines have missed a restore, and both sides may accept writes.
+          description: Some machines missed a restore, and both sides may accept writes.
           runbook: monitoring.md#varveclustersplit
       - alert: VarveNodesDiffer
         expr: varve_cluster_nodes_differing > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} differs from its peers in its token file or settings'
-          description: varve cluster status names the nodes and the settings.
+          summary: '{{ $labels.instance }} has a different token file or settings than its peers'
+          description: varve cluster status lists the nodes and settings.
           runbook: monitoring.md#varvenodesdiffer
       - alert: VarveEtcdAlarm
         expr: varve_cluster_etcd_alarms > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} reports an etcd alarm: the cluster accepts no writes'
-          description: varve cluster status names the alarm.
+          summary: '{{ $labels.instance }} reports an etcd alarm: the cluster is not accepting writes'
+          description: varve cluster status shows which alarm it is.
           runbook: monitoring.md#varveetcdalarm
       - alert: VarveNoSpareMachine
         expr: varve_cluster_can_lose == 0 and varve_cluster_ready == 1
@@ -325,7 +325,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} sees {{ $value }} nodes that are not ready'
-          description: The next failure may stop the cluster. varve cluster status names the nodes.
+          description: The next failure may stop the cluster. varve cluster status lists the nodes.
           runbook: monitoring.md#varvenodemissing
       - alert: VarveNodeBehind
         expr: varve_cluster_lag_entries > 1000
@@ -343,14 +343,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'etcd on {{ $labels.instance }} takes {{ $value | humanizeDuration }} per sync'
-          description: Its slow disk can delay the writes of all nodes. Check it (iostat -x 1).
+          description: Its slow disk can delay writes on all nodes. Check it (iostat -x 1).
           runbook: monitoring.md#varveslowetcddisk
       - alert: VarveFetchingLong
         expr: rate(varve_cluster_fetched_bytes_total[15m]) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has been fetching the store of a peer for an hour'
+          summary: '{{ $labels.instance }} has been fetching a peer''s store for an hour'
           description: If the fetch keeps restarting, raise etcd_keep_bytes.
           runbook: monitoring.md#varvefetchinglong
       - alert: VarveLogNotTrimmed
@@ -358,7 +358,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'etcd''s log is at {{ $value | humanizePercentage }} of the size at which puts are refused'
+          summary: 'etcd''s log is at {{ $value | humanizePercentage }} of the size at which puts are rejected'
           description: Fewer than two nodes are up to date. Start or remove those that are not.
           runbook: monitoring.md#varvelognottrimmed
       - alert: VarvePutsRefused
@@ -366,15 +366,15 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} refuses puts, because disks or etcd are nearly full'
-          description: Run varve health to see which of the two it is. Deletes still work.
+          summary: '{{ $labels.instance }} is rejecting puts because disks or etcd are nearly full'
+          description: Run varve health to see which. Deletes still work.
           runbook: monitoring.md#varveputsrefused
       - alert: VarveCannotHeal
         expr: varve_cluster_needs_healing == 1
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} needs a fresh copy of the store, and cannot fetch one'
+          summary: '{{ $labels.instance }} needs a fresh copy of the store and cannot fetch one'
           description: It needs two other nodes that are up to date, and free space on its disk.
           runbook: monitoring.md#varvecannotheal
       - alert: VarveGroupDown
@@ -383,7 +383,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} finds no healthy node in {{ $value }} groups'
-          description: Their keys are unavailable. varve cluster status names the groups.
+          description: Their keys are unavailable. varve cluster status lists the groups.
           runbook: monitoring.md#varvegroupdown
       - alert: VarveSlotsDisputed
         expr: varve_cluster_slots_disputed > 0
@@ -391,7 +391,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} finds {{ $value }} slots that are disputed or unowned'
-          description: This usually follows a restore. varve cluster status names the slots.
+          description: This usually follows a restore. varve cluster status lists the slots.
           runbook: monitoring.md#varveslotsdisputed
       - alert: VarveMoveUnfinished
         expr: varve_cluster_slots_moving > 0

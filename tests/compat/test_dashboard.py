@@ -93,7 +93,7 @@ class FirstRow(DashboardCase):
         }
 
         self.assert_shows(
-            "Age of the backup",
+            "Backup age",
             series,
             {'{instance="a"}': 5, '{instance="b"}': 5, '{instance="c"}': no_backup},
         )
@@ -132,7 +132,7 @@ class Requests(DashboardCase):
         )
         series = {bucket % bound: "0+60x%d" % SCRAPES for bound in ("1", "+Inf")}
 
-        self.assert_shows("Time of writes", series, {"{}": 0.5})  # the middle of their bucket
+        self.assert_shows("Write latency", series, {"{}": 0.5})  # the middle of their bucket
 
 
 class Panels(unittest.TestCase):
@@ -144,7 +144,7 @@ class Panels(unittest.TestCase):
 
     def test_time_of_reads_is_described_without_waits(self):
         """long_poll.c subtracts the wait from the request's duration."""
-        (panel,) = (panel for panel in dashboard_panels() if panel["title"] == "Time of reads")
+        (panel,) = (panel for panel in dashboard_panels() if panel["title"] == "Read latency")
 
         self.assertRegex(panel["description"], "`wait`[^.]* doesn't count")
 
