@@ -1,13 +1,17 @@
 """The commands with which troubleshooting.md answers who did it, why it is slow, and what fills
-the disk. tests/slow/system/second_day.sh runs them under a real systemd."""
+the disk. tests/slow/system/second_day.sh runs them under a real systemd. Also checks the messages
+that the page quotes."""
 
+import errno
 import os
+import pathlib
 import re
 import subprocess
+import unittest
 
 import pytest
 
-from harness import RAW, TOP, Daemon, ProcessCase, clean_env
+from harness import RAW, TOP, Daemon, ProcessCase, clean_env, varved_path
 from nemesis import ALWAYS, Switches
 from programs import varve_path
 from tokens import TOKENS, bearer, token_lines, use_token_file, write_private
@@ -22,6 +26,28 @@ journalctl() { cat "$LOG"; }
 systemctl() { [ "$*" = "reload varved" ] && kill -HUP "$PID"; }
 varve() { "$PROGRAM" "$@"; }
 """
+
+
+class Quotations(unittest.TestCase):
+    # Code spans that are commands, settings, paths, or alert names rather than output.
+    NOT_OUTPUT = re.compile(r"^(?:sudo|systemctl|iostat|varve) |^--|^Varve|[=/…]")
+
+    def test_programs_contain_each_quoted_message(self):
+        """Searches the executables, since many messages need a failing disk or a broken cluster."""
+        directory = pathlib.Path(varved_path()).parent
+        known = b"\0".join(
+            [(directory / name).read_bytes() for name in ("varved", "varve", "varve-tool")]
+            + [os.strerror(number).encode() for number in errno.errorcode]
+        )
+        prose = re.sub(r"(?s)```.*?```", "", PAGE.read_text(encoding="utf-8"))
+        spans = {" ".join(span.split()) for span in re.findall(r"`([^`]+)`", prose)}
+        quoted = {span for span in spans if not self.NOT_OUTPUT.search(span)}
+
+        # A trailing number or colon comes from a format string.
+        missing = {span for span in quoted if span.rstrip("0123456789:").encode() not in known}
+
+        self.assertIn("Address already in use", quoted)
+        self.assertEqual(missing, set())
 
 
 class Questions(ProcessCase):
