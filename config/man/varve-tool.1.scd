@@ -25,8 +25,8 @@ _backup.md_ has the steps of a restore, and _troubleshooting.md_ those of a repa
 # SETTING UP A CLUSTER
 
 These actions need root. They write the cluster's secret and a drop-in for *varved.service*, restart
-the service, and wait until the node is ready. Each can be run again. The guides are _cluster.md_ and
-_cluster-recovery.md_, and *varve-tool cluster* _ACTION_ *--help* lists the options of an action,
+the service, and wait until the node is ready. Each can be run again. The guides are _cluster.md_
+and _cluster-recovery.md_. *varve-tool cluster* _ACTION_ *--help* lists the options of an action,
 with an example.
 
 If *varved* does not start, they print its last errors from systemd's journal. They then put the
