@@ -33,7 +33,7 @@ enum varve_status etcd_find_program(char ret_path[PATH_MAX], struct varve_error 
             return VARVE_OK;
     }
     return error_set(ret_error, VARVE_INVALID,
-                     "a cluster needs the program etcd, 3.4.23 or later, and PATH has none; "
+                     "a cluster needs the program etcd, 3.4 or later, and PATH has none; "
                      "install varve's package or archive, which have it, or put it into PATH");
 }
 
