@@ -180,7 +180,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The {{ $labels.file }} on {{ $labels.instance }} cannot be used
-          description: Only unchanged tokens work, or the old certificate is still in use. See the server log.
+          description: See the server log. Until you fix it, varved keeps only the unchanged tokens or the old certificate.
           runbook: monitoring.md#varvefileunusable
       # A token that never had more than a week left is meant to expire, and raises no alert.
       - alert: VarveTokenExpires
@@ -214,7 +214,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has lost data: its store started out empty or was rolled back'
-          description: Stop its clients. Check that its disk is mounted; otherwise, restore a backup.
+          description: Stop its clients. If its disk is not mounted, mount it. Otherwise, restore a backup.
           runbook: monitoring.md#varvedatalost
       # The nodes of a cluster share a history, and one current copy protects them all. So both of
       # the next alerts leave out each node whose history has one.
@@ -300,7 +300,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has a different token file or settings than its peers'
+          summary: '{{ $labels.instance }} and its peers have different token files or settings'
           description: varve cluster status lists the nodes and settings.
           runbook: monitoring.md#varvenodesdiffer
       - alert: VarveEtcdAlarm
@@ -316,7 +316,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The cluster of {{ $labels.instance }} will stop if one more machine fails
+          summary: The cluster that {{ $labels.instance }} belongs to will stop if one more machine fails
           description: varve cluster status shows which node or etcd member is missing.
           runbook: monitoring.md#varvenosparemachine
       - alert: VarveNodeMissing
@@ -382,7 +382,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} finds no healthy node in {{ $value }} groups'
+          summary: '{{ $labels.instance }} cannot find a healthy node in {{ $value }} groups'
           description: Their keys are unavailable. varve cluster status lists the groups.
           runbook: monitoring.md#varvegroupdown
       - alert: VarveSlotsDisputed
@@ -390,7 +390,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} finds {{ $value }} slots that are disputed or unowned'
+          summary: '{{ $labels.instance }} reports {{ $value }} slots that are disputed or unowned'
           description: This usually follows a restore. varve cluster status lists the slots.
           runbook: monitoring.md#varveslotsdisputed
       - alert: VarveMoveUnfinished
