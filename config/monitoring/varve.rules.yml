@@ -180,7 +180,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The {{ $labels.file }} on {{ $labels.instance }} cannot be used
-          description: See the server log. Until you fix it, varved keeps only the unchanged tokens or the old certificate.
+          description: The server log says why. varved keeps the old certificate, or only the tokens whose lines are unchanged.
           runbook: monitoring.md#varvefileunusable
       # A token that never had more than a week left is meant to expire, and raises no alert.
       - alert: VarveTokenExpires
