@@ -1,6 +1,6 @@
 /*
- * client/lock.h: takes, renews and releases a lock. "The lock protocol" in api/guides/tour.md has
- * the rules, which the clients for Python and JavaScript follow too. Times are those of
+ * client/lock.h: takes, renews and releases a lock. "The lock protocol" in api/guides/languages.md
+ * has the rules, which the clients for Python and JavaScript follow too. Times are those of
  * boottime_ms. Failures are stored in the client. Not thread safe.
  */
 #ifndef CLIENT_LOCK_H

@@ -1,4 +1,4 @@
-// Locks, by "The lock protocol" of varve's tour. The other clients follow the same rules.
+// Locks, by "The lock protocol" in varve's languages.md. The other clients follow the same rules.
 
 import { Batch } from "./batch.js";
 import { startStopwatch } from "./clock.js";

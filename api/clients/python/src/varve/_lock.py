@@ -1,4 +1,4 @@
-"""The steps of "The lock protocol" in varve's tour, for both clients."""
+"""The steps of "The lock protocol" in varve's languages.md, for both clients."""
 
 from __future__ import annotations
 
