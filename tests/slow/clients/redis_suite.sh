@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs Redis's own tests of strings, counters, expiry, scans and transactions against varved. Each
-# test passes, or a table in api/guides/redis.md says why it does not. The tests are taken from
+# test passes, or a table in tests/slow/README.md says why it does not. The tests are taken from
 # Debian's source package of Redis 7.0; REDIS_SOURCE names a directory that has them already.
 title="the tests of Redis"
 . "$(dirname "$0")/../../support/script.sh"

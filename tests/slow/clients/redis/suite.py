@@ -1,4 +1,4 @@
-"""Runs tests of Redis against a server and compares their failures with api/guides/redis.md.
+"""Runs tests of Redis against a server and compares their failures with tests/slow/README.md.
 
 Usage: suite.py SOURCE PORT. SOURCE is a copy of Redis's source, which is changed.
 """
@@ -12,7 +12,8 @@ import subprocess
 import sys
 
 UNITS = ("unit/type/string", "unit/type/incr", "unit/expire", "unit/scan", "unit/multi")
-PAGE = pathlib.Path(__file__).parents[4] / "api/guides/redis.md"
+PAGE = pathlib.Path(__file__).parents[4] / "tests/slow/README.md"
+HEADING = "## Redis compatibility tests"
 # The tests stay as they are. Their harness must not delete Lua functions, and must not pass the
 # open transaction of a failed test on to the next one.
 EDITS = (
@@ -23,7 +24,7 @@ EDITS = (
 
 def read_table():
     """Returns (missing commands, patterns for the names of tests that may fail)."""
-    section = PAGE.read_text(encoding="utf-8").split("## The tests of Redis")[1].split("\n## ")[0]
+    section = PAGE.read_text(encoding="utf-8").split(HEADING)[1].split("\n## ")[0]
     cells = " ".join(re.findall(r"(?m)^\|[^|]*\|([^|]*)\|$", section))
     return re.findall(r"`([A-Z]+)`", cells), re.findall(r'"([^"]+)"', cells)
 
