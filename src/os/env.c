@@ -15,14 +15,13 @@ enum varve_status env_file_write_paced(struct env_file *file, uint64_t offset,
 {
     /* Pieces begin at multiples of their size, however the caller divides the file. So this needs
      * no state, and no page goes to the disk before it is complete. */
-    const uint64_t piece = ENV_PACED_PIECE_BYTES;
     for (size_t done = 0, size = 0; done < data.size; done += size) {
+        /* The first sectors go singly, to time the disk. A whole piece would make a slow disk look
+         * like a distant one. */
         const uint64_t at = offset + done;
-
-        /* The sectors that time the disk are written singly. The kernel may keep a larger write in
-         * one folio, and would send all of that. */
-        const uint64_t step = at < ENV_PACED_PROBE_BYTES ? ENV_SECTOR_BYTES : piece;
-        size = min_u64(step - at % step, data.size - done);
+        const uint64_t piece =
+            at < ENV_PACED_PROBE_BYTES ? ENV_SECTOR_BYTES : ENV_PACED_PIECE_BYTES;
+        size = min_u64(piece - at % piece, data.size - done);
         RETURN_UNLESS_OK(env_file_write(file, at, varve_slice_of(data.data + done, size)));
         if ((at + size) % piece == 0)
             RETURN_UNLESS_OK(env_file_write_back(file, at + size - piece, piece));

@@ -12,6 +12,7 @@
 
 #define TRIP_US_PER_PIECE 1000u /* a volume of 250 MB/s takes about this long to move a piece */
 #define WINDOW_MAX 8u
+#define WINDOW_UNMEASURED 2u /* for a file that is continued on a device that was not timed */
 #define MINUTE_US 60000000u
 #define REMEMBERED_MINUTES 10u
 #define DEVICE_SLOTS 251u /* a prime, since device numbers have regular strides */
@@ -23,22 +24,31 @@ struct device_window {
     uint16_t minute; /* when it was measured; wraps around */
 };
 
-/* Returns the smaller of `measured` and the device's recent window. A longer trip may have waited
- * behind another writer, and two writers must not mistake each other's queue for distance. If
- * threads race or devices share a slot, one measurement is forgotten, which is harmless. */
-static uint32_t smallest_recent_window(uint32_t device, uint32_t measured)
-{
-    static _Atomic struct device_window slots[DEVICE_SLOTS];
-    _Atomic struct device_window *slot = &slots[device % DEVICE_SLOTS];
-    const uint16_t minute = (uint16_t)(monotonic_us() / MINUTE_US);
+/* If threads race or devices share a slot, one measurement is forgotten, which is harmless. */
+static _Atomic struct device_window slots[DEVICE_SLOTS];
 
-    const struct device_window known = atomic_load(slot);
-    const bool is_recent = known.window != 0 && known.device == device &&
-                           (uint16_t)(minute - known.minute) < REMEMBERED_MINUTES;
-    if (is_recent && known.window < measured)
-        return known.window;
-    atomic_store(slot, ((struct device_window){device, (uint16_t)measured, minute}));
-    return measured;
+static uint16_t current_minute(void)
+{
+    return (uint16_t)(monotonic_us() / MINUTE_US);
+}
+
+/* Returns the smallest window recently measured on the device, or 0 if there is none. */
+static uint32_t recent_window(uint32_t device)
+{
+    const struct device_window known = atomic_load(&slots[device % DEVICE_SLOTS]);
+    const bool is_recent = (uint16_t)(current_minute() - known.minute) < REMEMBERED_MINUTES;
+    return known.device == device && is_recent ? known.window : 0;
+}
+
+/* Records a round trip, unless a recent one was shorter. A longer trip may have waited behind
+ * another writer, and two writers must not mistake each other's queue for distance. */
+static void record_trip(uint32_t device, uint64_t trip_us)
+{
+    const uint16_t window = (uint16_t)min_u64(1 + trip_us / TRIP_US_PER_PIECE, WINDOW_MAX);
+    const uint32_t recent = recent_window(device);
+    if (recent == 0 || window <= recent)
+        atomic_store(&slots[device % DEVICE_SLOTS],
+                     ((struct device_window){device, window, current_minute()}));
 }
 
 /* Returns whether this errno of sync_file_range may mean that a sandbox or the file system rejects
@@ -66,47 +76,45 @@ static enum varve_status await_bytes(int fd, uint64_t end)
     return VARVE_OK;
 }
 
-/* Chooses the file's window by timing single sectors of its first piece. A whole piece would make
- * a slow disk look like a distant one. */
-static enum varve_status choose_window(struct writeback *writeback, int fd, uint64_t offset,
-                                       uint64_t piece_bytes)
+/* Learns the file's device, and whether it can be waited for. */
+static enum varve_status prepare(struct writeback *writeback, int fd)
 {
     struct stat info;
     if (fstat(fd, &info) != 0)
         return posix_status(errno);
+    writeback->device = (uint32_t)info.st_dev;
 
-    /* The first sector may find a queue, or a file system that has to read its free-space map. By
-     * the time of the next one, that is over. */
-    const uint64_t end = offset + min_u64(ENV_PACED_PROBE_BYTES, piece_bytes);
-    for (uint64_t at = offset; at < end && writeback->window != 1; at += ENV_SECTOR_BYTES) {
-        const uint64_t began_us = monotonic_us();
-        RETURN_UNLESS_OK(start_range(fd, at, ENV_SECTOR_BYTES));
-        RETURN_UNLESS_OK(await_bytes(fd, at + ENV_SECTOR_BYTES));
-        const uint64_t pieces = 1 + (monotonic_us() - began_us) / TRIP_US_PER_PIECE;
-        writeback->window =
-            smallest_recent_window((uint32_t)info.st_dev, (uint32_t)min_u64(pieces, WINDOW_MAX));
-    }
+    /* A wait returns whatever errno the writeback has met, and on a network file system that can
+     * look like a refusal. So try one before any writeback has been started. */
+    const bool works = sync_file_range(fd, 0, 1, SYNC_FILE_RANGE_WAIT_BEFORE) == 0;
+    if (!works && !is_refusal(errno))
+        return posix_status(errno);
+    writeback->waits = works ? WAITS_WORK : WAITS_REFUSED;
     return VARVE_OK;
 }
 
 enum varve_status writeback_start(struct writeback *writeback, int fd, uint64_t offset,
-                                  uint64_t piece_bytes)
+                                  uint64_t size)
 {
-    /* A wait returns whatever errno the writeback has met, and on a network file system that can
-     * look like a refusal. So try one before any writeback has been started. */
-    if (writeback->waits == WAITS_UNTRIED) {
-        const bool works = sync_file_range(fd, 0, 1, SYNC_FILE_RANGE_WAIT_BEFORE) == 0;
-        if (!works && !is_refusal(errno))
-            return posix_status(errno);
-        writeback->waits = works ? WAITS_WORK : WAITS_REFUSED;
+    if (writeback->waits == WAITS_UNTRIED)
+        RETURN_UNLESS_OK(prepare(writeback, fd));
+    if (writeback->waits == WAITS_REFUSED)
+        return start_range(fd, offset, size);
+
+    if (offset + size <= ENV_PACED_PROBE_BYTES) {
+        const uint64_t began_us = monotonic_us();
+        RETURN_UNLESS_OK(start_range(fd, offset, size));
+        RETURN_UNLESS_OK(await_bytes(fd, offset + size));
+        record_trip(writeback->device, monotonic_us() - began_us);
+        return VARVE_OK;
     }
 
-    if (writeback->waits == WAITS_WORK) {
-        if (writeback->window == 0)
-            RETURN_UNLESS_OK(choose_window(writeback, fd, offset, piece_bytes));
-        const uint64_t others_in_flight = (writeback->window - 1) * piece_bytes;
-        if (offset > others_in_flight)
-            RETURN_UNLESS_OK(await_bytes(fd, offset - others_in_flight));
-    }
-    return start_range(fd, offset, piece_bytes);
+    /* The file keeps its window, even if it takes longer than the device's is remembered. */
+    if (writeback->window == 0)
+        writeback->window = recent_window(writeback->device);
+    const uint32_t window = writeback->window != 0 ? writeback->window : WINDOW_UNMEASURED;
+    const uint64_t others_in_flight = (window - 1) * size;
+    if (offset > others_in_flight)
+        RETURN_UNLESS_OK(await_bytes(fd, offset - others_in_flight));
+    return start_range(fd, offset, size);
 }

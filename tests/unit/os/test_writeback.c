@@ -34,6 +34,7 @@ static struct write {
     uint64_t offset, size, done_at_us;
 } writes[WRITES_MAX];
 static size_t write_count;
+static uint64_t clean_bytes; /* the file's first bytes that are on the disk already */
 static uint64_t peak_bytes_in_flight;
 
 uint64_t __wrap_monotonic_us(void);
@@ -70,12 +71,12 @@ int __wrap_sync_file_range(int fd, off_t offset, off_t size, unsigned flags)
     for (size_t i = 0; i < write_count && (flags & SYNC_FILE_RANGE_WAIT_BEFORE) != 0; i++)
         if (writes[i].offset < (uint64_t)(offset + size))
             now_us = max_u64(now_us, writes[i].done_at_us);
-    if ((flags & SYNC_FILE_RANGE_WRITE) != 0)
+    if ((flags & SYNC_FILE_RANGE_WRITE) != 0 && (uint64_t)(offset + size) > clean_bytes)
         start_write((uint64_t)offset, (uint64_t)size);
     return 0;
 }
 
-/* Writes a paced file to `target`, and returns the most pieces that it had in flight. */
+/* Writes a paced file to `target` from `clean_bytes` on, and returns the most pieces that it had in flight. */
 static uint64_t pieces_in_flight_on(const struct disk *target)
 {
     static const uint8_t piece[ENV_PACED_PIECE_BYTES];
@@ -88,7 +89,8 @@ static uint64_t pieces_in_flight_on(const struct disk *target)
     write_count = peak_bytes_in_flight = 0;
 
     for (uint64_t i = 0; i < FILE_PIECES; i++)
-        must_ok(env_file_write_paced(file, i * PIECE_BYTES, varve_slice_of(piece, sizeof piece)));
+        must_ok(env_file_write_paced(file, clean_bytes + i * PIECE_BYTES,
+                                     varve_slice_of(piece, sizeof piece)));
 
     now_us = writes[write_count - 1].done_at_us;
     disk = NULL;
@@ -138,6 +140,17 @@ TEST(each_device_has_its_own_window)
     }
 }
 
+/* The disk reserve and resumed downloads continue a file in the middle of a piece. Timing the clean
+ * start of that piece would make any disk look near. */
+TEST(continued_file_uses_window_of_its_device)
+{
+    pieces_in_flight_on(&far_disk);
+
+    clean_bytes = PIECE_BYTES + PIECE_BYTES / 2;
+
+    ck_assert_uint_eq(pieces_in_flight_on(&far_disk), far_disk.window);
+}
+
 /* A volume can move to another zone, or become a different one under the same device number. */
 TEST(short_round_trip_is_forgotten_after_ten_minutes)
 {
@@ -156,7 +169,7 @@ TEST(short_round_trip_is_forgotten_after_ten_minutes)
 static void setup(void)
 {
     now_us += 60 * MINUTE_US;
-    others_queue_us = 0;
+    others_queue_us = clean_bytes = 0;
 }
 
 int main(void)
