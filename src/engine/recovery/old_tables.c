@@ -15,14 +15,24 @@ bool old_tables_exist(const struct version *version)
     return false;
 }
 
+static bool table_file_is_empty(const struct store_files *files, uint64_t id)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    return filename_path(path, files->dir, FILE_TABLE, id) == VARVE_OK &&
+           env_info(files->env, path, &info) == VARVE_OK && info.size_bytes == 0;
+}
+
 /* Removes the output of interrupted attempts, which would otherwise fill the disk. An old table has
- * no header, so a file that has one was not written by the old build. */
+ * no header, so a file that has one was not written by the old build. An attempt may also have
+ * ended before it wrote the header. */
 static void leftovers_remove(struct core *core, const struct store_files *files,
                              const struct version *version)
 {
     for (size_t i = 0; i < files->scan.tables.count; i++) {
         const uint64_t id = files->scan.tables.ids[i];
-        if (version_find(version, id) == NULL && store_file_format(files, FILE_TABLE, id) != 0)
+        if (version_find(version, id) == NULL &&
+            (store_file_format(files, FILE_TABLE, id) != 0 || table_file_is_empty(files, id)))
             core_remove_file(core, FILE_TABLE, id);
     }
 }
