@@ -6,7 +6,7 @@
  * If a response is queued in the header call, libmicrohttpd closes the connection afterwards.
  * A refused request with a body gets its response in that call, before the body is sent. If the
  * client sends the body nevertheless, the event loop discards it. The same goes for the rest of a
- * chunked body that is refused midway. A refused request without a body normally gets its response
+ * chunked body that passes its limit. A refused request without a body normally gets its response
  * in the next call, which keeps the connection open.
  *
  * A request ends when its connection no longer needs it and no other thread works for it
@@ -241,9 +241,9 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
             request_body_take(exchange, data, *size);
             *size = 0;
 
-            /* A chunked body may never end, so its refusal can't wait for that. */
-            if (exchange->has_problem && exchange->framing.chunked &&
-                !exchange->wait.life.offloaded)
+            /* A chunked body may never end, so its refusal can't wait beyond the size limit. Up to
+             * there, the rest of a rejected body is discarded, which keeps the connection open. */
+            if (exchange->body_seen > exchange->body_limit && !exchange->wait.life.offloaded)
                 return response_refuse_amid_body(exchange);
             return MHD_YES;
         }

@@ -142,14 +142,18 @@ class RequestDeadline(ProcessCase):
 @pytest.mark.quick
 class EndlessBodies(ProcessCase):
     ORIGIN = "https://app.example"
-    env = {"VARVE_MAX_VALUE_BYTES": "1KiB", "VARVE_CORS_ORIGINS": ORIGIN}
+    env = {
+        "VARVE_MAX_VALUE_BYTES": "1KiB",
+        "VARVE_MAX_BODY_BYTES": "1MiB",
+        "VARVE_CORS_ORIGINS": ORIGIN,
+    }
 
     def test_rejected_chunked_body_gets_its_problem_before_it_ends(self):
         for method, status, code in ("PUT", 413, "value_too_large"), ("GET", 400, "invalid_body"):
             with self.subTest(code), self.daemon.connect() as conn:
                 conn.send(make_request(method, "/raw/a", b"", [*CHUNKED, ("Origin", self.ORIGIN)]))
 
-                conn.send(b"%x\r\n%s\r\n" % (2 * KIB, bytes(2 * KIB)))
+                conn.send(b"%x\r\n%s\r\n" % (2 * MIB, bytes(2 * MIB)))
                 answer = conn.response()
 
                 self.assertEqual((answer.status, answer.json()["code"]), (status, code))
