@@ -76,7 +76,7 @@ int __wrap_sync_file_range(int fd, off_t offset, off_t size, unsigned flags)
     return 0;
 }
 
-/* Writes a paced file to `target` from `clean_bytes` on, and returns the most pieces that it had in flight. */
+/* Writes a paced file to `target` from `clean_bytes` on. Returns the most pieces in flight. */
 static uint64_t pieces_in_flight_on(const struct disk *target)
 {
     static const uint8_t piece[ENV_PACED_PIECE_BYTES];
