@@ -583,25 +583,30 @@ TEST(expensive_pattern_is_matched_against_one_key_in_several_steps)
     ck_assert_uint_ge(counted.steps, 3);
 }
 
-/* An iterator skips expired keys within one move, so no key is returned that could be charged. */
+/* An iterator skips expired keys within one move, so no key is returned that could be charged.
+ * The keys are written again for each scan, or it would seek past those that the last one found
+ * dead. */
 TEST_EACH(scans_skip_expired_keys_in_several_steps, data, data_sets)
 {
     const size_t steps_min = 3; /* each data set is the work of more than two steps */
-    put_data_expiring_at(data, /* expires_at_ms, in 1970 */ 1);
-    store_put("z", ""); /* now the expired keys lie between live ones: "hot" and "z" */
+    const uint64_t in_1970_ms = 1;
+    store_put("z", ""); /* the expired keys will lie between live ones: "hot" and "z" */
 
     static const char *const forward_scans[] = {"DBSIZE", "KEYS *", "SCAN 0"};
     for (size_t i = 0; i < COUNT_OF(forward_scans); i++) {
+        put_data_expiring_at(data, in_1970_ms);
         add_line(forward_scans[i]);
         expect_commands_succeed_within_budgets(forward_scans[i]);
         ck_assert_uint_ge(counted.steps, steps_min);
     }
 
+    put_data_expiring_at(data, in_1970_ms);
     ck_assert_int_eq(run_http_within_budgets("GET", "/kv/range?reverse=true", "", NULL), 200);
     ck_assert_uint_ge(counted.steps, steps_min);
 
     /* RANDOMKEY seeks the last key. Without "z", all expired keys are in the way. */
     store_delete("z");
+    put_data_expiring_at(data, in_1970_ms);
     add_line("RANDOMKEY");
     const char *reply = run_commands_within_budgets("RANDOMKEY");
     ck_assert_msg(strstr(reply, "cold") || strstr(reply, "cool") || strstr(reply, "hot"), "%s",
