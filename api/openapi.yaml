@@ -7,165 +7,170 @@ info:
     name: Apache-2.0
     identifier: Apache-2.0
   description: |
-    A key has 1 to 4,096 arbitrary bytes, and keys are ordered byte by byte. A value has 0 bytes to
-    16 MiB.
+    A key is 1 to 4,096 arbitrary bytes, and keys are sorted byte by byte. A value can be 0 bytes to
+    16 MiB long.
 
-    **Revisions.** Every commit has a revision, a 64-bit number that only grows. All writes of a
-    batch share one revision. A key's revision is that of the commit that last wrote it, and 0
-    always means that the key does not exist. Revisions jump by billions after a crash, and by far
-    more after a restore from a backup, so that a revision is never reused for other content. They
-    do not fit into 32 bits, but stay below 2^53.
+    **Revisions.** Every commit has a revision, a 64-bit number that always increases. All writes in
+    a batch share one revision. A key's revision is that of the commit that last wrote it, and 0
+    always means that the key doesn't exist. Revisions jump by billions after a crash, and by far
+    more after a restore from a backup, so that a revision is never reused for different content.
+    They don't fit in 32 bits, but they stay below 2^53.
 
-    **Request bodies.** An operation that lists no request body refuses one with a 400
-    (`invalid_body`), so that a condition or a filter is never ignored. An empty body and `{}` are
-    accepted. The only exceptions are the operations that say that they ignore the body.
+    **Request bodies.** If an operation doesn't list a request body, it rejects one with a 400
+    (`invalid_body`), so that a condition or filter is never ignored. An empty body and `{}` are
+    accepted. The only exceptions are operations whose description says that they ignore the body.
 
-    An operation that takes JSON also reads a body as JSON that has no `Content-Type`, or curl's
-    default `application/x-www-form-urlencoded`. Under `/kv`, the same holds for `text/plain`, which
-    is the default of `fetch` and Postman.
+    An operation that takes JSON also parses the body as JSON if `Content-Type` is missing or is
+    curl's default, `application/x-www-form-urlencoded`. Under `/kv`, the same goes for
+    `text/plain`, which `fetch` and Postman send by default.
 
-    In a JSON body, `null` for an optional member means that the member is absent. This does not
-    apply where an unset variable could change what the request does. So `null` is a 400 for
-    `revision`, for the `value` of a put or a check, for the `by` of an `add`, for the bounds of a
-    `delete_range`, for the prefix of a token, and for the time to live of a `touch` or a token. If
-    a member has two forms, such as `ttl` and `ttl_ms`, one may be `null` when the other has a
-    value, except in a token. With `"encoding": "json"`, a `value` of `null` is the JSON document
-    `null`.
+    In a JSON body, setting an optional field to `null` is the same as omitting it, except where an
+    unset variable could change what the request does. For that reason, `null` gets a 400 in
+    `revision`, the `value` of a put or check, the `by` of an `add`, the bounds of a `delete_range`,
+    a token's prefix, and the time to live of a `touch` or a token. If a field has two forms, such
+    as `ttl` and `ttl_ms`, one may be `null` when the other has a value, except in a token. With
+    `"encoding": "json"`, a `value` of `null` is the JSON document `null`.
 
-    **Responses.** A body of JSON ends with a line feed, and a raw value is sent exactly as it is.
+    **Responses.** A JSON body ends with a line feed. A raw value is sent exactly as stored.
 
-    Every response has an `X-Request-Id`, except those under "The HTTP layer" below.
-    It repeats the request's id if that has 1 to 128 printable characters, and is a new id
-    otherwise. HEAD works wherever GET does, and returns the same headers. It omits `Content-Length`
-    for counts, streams, and text (`encoding=utf8`) over 10 KB, and then closes the connection. The
-    routes below never redirect. All responses have `X-Content-Type-Options: nosniff`, so that
-    browsers do not run stored values.
+    Every response has an `X-Request-Id`, except those described under "The HTTP layer" below. It
+    echoes the request's ID if that is 1 to 128 printable characters, and is a new ID otherwise.
+    HEAD works wherever GET does and returns the same headers. For counts, streams, and text
+    (`encoding=utf8`) over 10 KB, HEAD omits `Content-Length` and closes the connection. The routes
+    below never redirect. All responses include `X-Content-Type-Options: nosniff` so that browsers
+    don't execute stored values.
 
-    **Errors.** An error is a problem document (RFC 9457) with a stable `code`. An unsupported
-    method gets a 405 (`method_not_allowed`) with `Allow`, and an unknown path gets a 404
-    (`no_such_path`). An unknown or repeated query parameter gets a 400 that names it, except that
-    most are ignored under `/raw/`. Those of Consul and S3 that would change the request, such as
-    `cas` and `versionId`, are refused there too. The connection stays open after an error, except
-    after 413, 414, 431, `bad_framing`, `too_many_connections` and `draining`, and when a request is
-    refused before its body has arrived. The server then discards the rest of the body for up to a
-    minute, so that the client can read the response.
+    **Errors.** Errors are returned as problem documents (RFC 9457) with a stable `code`. An
+    unsupported method gets a 405 (`method_not_allowed`) with `Allow`, and an unknown path gets a
+    404 (`no_such_path`). An unknown or repeated query parameter gets a 400 that names it. However,
+    reads under `/raw/` ignore unknown parameters, except for Consul and S3 parameters that would
+    change the request's meaning, such as `cas` and `versionId`.
 
-    **Request headers.** If ignoring an unsupported header would give a wrong result, the server
-    refuses the request:
+    The connection stays open after an error, except after 413, 414, 431, `bad_framing`,
+    `too_many_connections`, and `draining`, or when a request is rejected before its body has
+    arrived. In all of these cases, the server discards any remaining body for up to a minute so
+    that the client can read the response.
 
-    | header | effect |
+    **Request headers.** The server rejects a request if ignoring an unsupported header would
+    produce an incorrect result:
+
+    | Header | Effect |
     |---|---|
-    | `If-Match`, `If-None-Match` | Supported for single keys and the slot map; `If-None-Match` also for pages. Other reads ignore `If-None-Match`. Any other use is a 400 (`unsupported_header`). |
+    | `If-Match`, `If-None-Match` | Supported for single keys and the slot map. Pages also support `If-None-Match`, and other reads ignore it. Any other use gets a 400 (`unsupported_header`). |
     | `If-Unmodified-Since`, `If` | A 400 on writes, because conditions compare revisions, not times. Use `If-Match`. |
     | `If-Modified-Since`, `If-Range`, `Range` | Ignored on reads, which return the complete response. Only `/raw/` supports byte ranges. |
     | `Content-Range`, `Range`, `Upload-Offset`, `Upload-Complete` | A 400 on writes, because a value is always written as a whole. |
-    | `Content-Encoding` | A 415 (`unsupported_encoding`), unless it is `identity`, `none` or `utf-8`. |
-    | `Accept` | The highest `q` wins, and then a named type wins over a wildcard. A 406 if no media type is acceptable. |
-    | `Content-Type` | A 415 if JSON has a `charset` other than UTF-8. |
-    | `Content-MD5`, `Content-Digest`, `Repr-Digest`, `Digest` | The server verifies the body with MD5, SHA-256 or SHA-512. A mismatch is a 400 (`digest_mismatch`). |
-    | `Expect` | A 417 (`expectation_failed`), unless it is `100-continue`. |
-    | `X-HTTP-Method-Override`, `X-HTTP-Method`, `X-Method-Override` | A 400 if it names another method. |
-    | `X-Amz-Copy-Source` | A 400, because the server does not copy values. |
-    | `Accept-Encoding`, `Prefer`, `TE`, `Upgrade`, `Trailer`, `Cache-Control` and all others | Ignored. |
+    | `Content-Encoding` | A 415 (`unsupported_encoding`) unless it's `identity`, `none`, or `utf-8`. |
+    | `Accept` | The highest `q` wins. In a tie, a specific type wins over a wildcard. A 406 if no media type is acceptable. |
+    | `Content-Type` | A 415 for JSON with a `charset` other than UTF-8. |
+    | `Content-MD5`, `Content-Digest`, `Repr-Digest`, `Digest` | The server verifies the body with MD5, SHA-256, or SHA-512. A mismatch gets a 400 (`digest_mismatch`). |
+    | `Expect` | A 417 (`expectation_failed`) unless it's `100-continue`. |
+    | `X-HTTP-Method-Override`, `X-HTTP-Method`, `X-Method-Override` | A 400 if it specifies a different method. |
+    | `X-Amz-Copy-Source` | A 400, because the server doesn't copy values. |
+    | `Accept-Encoding`, `Prefer`, `TE`, `Upgrade`, `Trailer`, `Cache-Control`, and all others | Ignored. |
 
     **Sharding.** A sharded store consists of several groups of nodes (see `/cluster/slots`). As in
-    Redis Cluster, a key belongs to the slot CRC16/XMODEM of the key, modulo 16,384. If the key has
-    bytes between its first `{` and the next `}`, only this tag is hashed.
+    Redis Cluster, a key's slot is its CRC16/XMODEM checksum modulo 16,384. If there are any bytes
+    between the key's first `{` and the next `}`, they form its tag, and only the tag is hashed.
 
-    Any node accepts any request. It forwards a request for another group's slot, and
-    `X-Varve-Group` names the group that responded. It merges ranges and counts from all groups, and
-    sends a range deletion to all of them. If a required group is down, the response is a 503
+    Any node accepts any request. It forwards requests for another group's slots, and
+    `X-Varve-Group` identifies the group that responded. It merges ranges and counts from all groups
+    and sends range deletions to all of them. If a required group is down, the response is a 503
     (`group_unavailable`), never a partial result.
 
-    With `X-Varve-Forward: no`, a node serves only its own group. A key of another group then gets a
-    421 (`wrong_group`), and a range must lie within one tag (`needs_group`). The rule for ranges
-    always applies to `/changes`, to a range with `wait`, and to a range in a batch. All keys of a
-    batch must have the same slot (`cross_slot`). A request with `group` covers all slots of that
-    group instead. While one group has all slots, its nodes need no tag in a batch or a range.
+    With `X-Varve-Forward: no`, a node serves only its own group. A request for another group's key
+    then gets a 421 (`wrong_group`), and a range must fall within one tag (`needs_group`). That
+    restriction on ranges always applies to `/changes`, a range with `wait`, and a range in a batch.
+    All keys in a batch must be in the same slot (`cross_slot`). A request with `group` covers all
+    of that group's slots instead. As long as one group owns every slot, its nodes don't require a
+    tag in a batch or range.
 
-    A write to a slot that is being moved waits for up to `cluster_timeout`, and then gets a 503
-    (`slot_moving`). During a move, a range can only be deleted within a tag whose slot is not
-    moving. Each group has its own revisions and feed positions. When a group's slots change, its
-    earlier positions get a 410, except for a subscriber of one key or tag whose slot stays.
+    A write to a slot that is being moved waits for up to `cluster_timeout` and then gets a 503
+    (`slot_moving`). During a move, you can delete a range only within a tag whose slot isn't
+    moving. Each group has its own revisions and change feed positions. When a group's slots change,
+    its earlier positions get a 410, unless the subscriber watches a single key or tag whose slot
+    stays in the group.
 
-    **Web pages.** A request from a web page of another origin (`Origin`, `Sec-Fetch-Site`) gets a
-    403 (`foreign_origin`), unless the setting `cors_origins` lists that origin. For listed origins,
-    the server handles preflight requests and sends the CORS headers. Images and links send no
-    `Origin`, so GET and HEAD under `/raw/` use the origin in `Referer`. A link on any site may open
-    `/ui` as a top-level page.
+    **Web pages.** A cross-origin request from a web page (`Origin`, `Sec-Fetch-Site`) gets a 403
+    (`foreign_origin`) unless the `cors_origins` setting lists that origin. For listed origins, the
+    server handles preflight requests and sends CORS headers. Images and links don't send `Origin`,
+    so GET and HEAD under `/raw/` use the origin in `Referer`. A link on any site may open `/ui` as
+    a top-level page.
 
     A server with tokens accepts any `Host`, except for anonymous reads. Without tokens, a request
-    for an unknown host gets a 421 (`unknown_host`). Such a server knows localhost, loopback
-    addresses and the hosts in the setting `server_names`. A cluster node also knows the host in its
-    `peer_url`. `/health` and `/ui` also accept any IP address.
+    for an unknown host gets a 421 (`unknown_host`). The known hosts are localhost, loopback
+    addresses, the hosts in the `server_names` setting, and, on a cluster node, the host in its
+    `peer_url`. `/health` and `/ui` also accept any IP address. With the `insecure` setting, every
+    route accepts any IP address, and any host name as well unless `server_names` is set.
 
-    **The HTTP layer.** Some requests are refused before they are routed. They get at most a short
-    text, without a media type or `X-Request-Id`, and the connection closes:
+    **The HTTP layer.** Some requests are rejected before they're routed. The response is at most a
+    short message, without a media type or `X-Request-Id`, and the connection closes:
 
-    | status | reason |
+    | Status | Reason |
     |---|---|
-    | 400 | The request line, a header, the Content-Length or a chunk is malformed. With libmicrohttpd 1.0, this includes a chunk with an extension. |
-    | 413 | The Content-Length or a chunk size does not fit into 64 bits. |
-    | 414 | The request line fills the connection's buffer of about 19 KiB. |
+    | 400 | The request line, a header, the Content-Length, or a chunk is malformed. With libmicrohttpd 1.0, this includes a chunk with an extension. |
+    | 413 | The Content-Length or a chunk size doesn't fit in 64 bits. |
+    | 414 | The request line fills the connection's buffer, which is about 19 KiB. |
     | 431 | The headers and the request line together fill that buffer. |
-    | 505 | The HTTP version is not 1.x. |
+    | 505 | The HTTP version isn't 1.x. |
 
-    The request target may have 15 KiB, and the headers 16 KiB. Together they may have 18 KiB,
-    counting 64 extra bytes for each header. The server may close the connection of a larger request
-    without a response. A query may have 16 parameters. A JSON body may be nested 64 levels deep,
-    and its objects may have 4,000,000 fields in total.
+    The request target is limited to 15 KiB and the headers to 16 KiB. Together they're limited to
+    18 KiB, counting 64 extra bytes per header. If a request is larger, the server may close the
+    connection without responding. A query can have up to 16 parameters. A JSON body can be nested
+    up to 64 levels deep, and its objects can have up to 4,000,000 fields in total.
 
-    If a client sends too slowly, the server closes the connection without a response. If a client
-    reads a response over 64 KiB too slowly, the server cuts it off. It does so sooner while other
-    requests are waiting for memory.
+    If a client sends too slowly, the server closes the connection without responding. If a client
+    reads a response over 64 KiB too slowly, the server cuts the response off, and it does so sooner
+    when other requests are waiting for memory.
 
-    A request waits in a queue if it needs more memory than its token may use at the moment, or if
-    it would exceed `max_streams`. After `request_timeout` it gets a 503 (`busy`) that names the
-    limit. Bodies and responses of up to 64 KiB never wait. A stream that has begun may pause until
+    A request waits in a queue if it needs more memory than its token is currently allowed, or if it
+    would exceed `max_streams`. After `request_timeout`, it gets a 503 (`busy`) that names the
+    limit. Bodies and responses of up to 64 KiB never wait. A stream in progress may pause until
     there is memory for its next large value.
 
-    If the disk has taken no write for 5 s, new writes get a 503 (`busy`), and write nothing. Reads
-    continue. A node of a cluster that cannot serve closes the connection after its 503.
+    If the disk hasn't accepted a write for 5 s, new writes get a 503 (`busy`) and write nothing.
+    Reads continue. A cluster node that can't serve requests closes the connection after sending its
+    503.
 
     **Access.** A server without tokens allows everything. On a server with tokens, every request
-    needs a bearer token (RFC 6750), even a malformed request or one for an unknown path. Only
-    `/health` and `/ui` need none. A token has one or more scopes:
+    needs a bearer token (RFC 6750), even if the request is malformed or its path is unknown. Only
+    `/health` and `/ui` don't need one. A token has one or more scopes:
 
-    | scope | allows |
+    | Scope | Allows |
     |---|---|
-    | `read` | Gets, ranges, `/stats` and `/metrics`. A batch needs it if it gets keys, or only checks them. |
-    | `write` | PUT, DELETE and batches that write. A token without it never changes a key. |
+    | `read` | Gets, ranges, `/stats`, and `/metrics`. A batch needs this scope if it gets keys or contains only checks. |
+    | `write` | PUT, DELETE, and batches that write. A token without this scope never changes a key. |
     | `admin` | `/admin`. |
-    | `backup` | What `varve backup to` needs: `/changes`, `/offsite`, and creating, reading and deleting backups whose names begin with `offsite-`. So it can read all data. |
-    | `metrics` | `/stats` and `/metrics`, and no data. |
-    | `peer` | What the nodes of a cluster need: `/cluster`, checkpoints, changes to the slot map, and the reads of a slot move. |
+    | `backup` | What `varve backup to` needs: `/changes`, `/offsite`, and creating, reading, and deleting backups whose names begin with `offsite-`. This means that it can read all data. |
+    | `metrics` | `/stats` and `/metrics`, but no data. |
+    | `peer` | What cluster nodes need: `/cluster`, checkpoints, slot map changes, and the reads that a slot move makes. |
 
-    `/token`, `/version` and `/openapi.json` accept any valid token. A token can also be sent as the
-    password of `Authorization: Basic`, with any user name. Under `/raw/`, a 401 offers Basic unless
-    `User-Agent` begins with `Mozilla/`. A GET or HEAD may send its token in the query parameter
-    `access_token`, if the token's only scope is `read`. Responses to requests with a token have
-    `Cache-Control: private` or `no-store`.
+    `/token`, `/version`, and `/openapi.json` accept any valid token. You can also send a token as
+    the password in `Authorization: Basic`, with any user name. Under `/raw/`, a 401 offers Basic
+    authentication unless `User-Agent` begins with `Mozilla/`. A GET or HEAD request can pass its
+    token in the `access_token` query parameter if the token's only scope is `read`. Responses to
+    requests with a token include `Cache-Control: private` or `no-store`.
 
-    The token file may open one prefix to GET and HEAD without a token. The `Host` of such a request
-    must be an IP address or a known host. Any other request without a token gets a 401.
+    The token file can open one prefix to anonymous GET and HEAD requests. The `Host` in such a
+    request must be an IP address or a known host. Any other request without a token gets a 401.
 
-    A token may be limited to a prefix. Every key of a request, and every range as a whole, must
-    then lie inside that prefix, also when a cursor is used. Otherwise the whole request gets a 403
-    (`insufficient_scope`). Such a token cannot use `/stats`, `/metrics` or `/admin`.
+    A token can be limited to a prefix. Every key in a request, and the whole of every range, must
+    then fall within that prefix, even when the request uses a cursor. Otherwise, the entire request
+    gets a 403 (`insufficient_scope`). Such a token can't use `/stats`, `/metrics`, or `/admin`.
 servers:
   - url: http://127.0.0.1:7070
-    description: The default address of varved.
+    description: varved's default address.
 security:
   - token: []
   - password: []
   - query: []
 tags:
   - name: keys
-    description: Read, write and delete single keys.
+    description: Read, write, and delete single keys.
   - name: raw
     description: |
-      The same keys with plain values, for HTTP clients such as curl or build caches.
-      api/guides/recipes.md shows how to set those up.
+      The same keys with raw values, for HTTP clients such as curl and build caches. See
+      api/guides/recipes.md for setup instructions.
   - name: ranges
     description: List and count keys in sorted order.
   - name: batches
@@ -173,13 +178,13 @@ tags:
   - name: changes
     description: Watch commits as they happen.
   - name: service
-    description: Health, metrics and version of the server.
+    description: Server health, metrics, and version.
   - name: admin
     description: Maintenance and backups.
   - name: tokens
-    description: Create and revoke access tokens. A change reaches all nodes and all groups.
+    description: Create and revoke access tokens. Changes reach every node and every group.
   - name: cluster
-    description: Manage a cluster. A single server responds to these with a 404.
+    description: Manage a cluster. On a single server, these routes return 404.
 paths:
   /kv/{key}:
     parameters:
@@ -187,10 +192,10 @@ paths:
         in: path
         required: true
         description: |
-          The key, of 1 to 4,096 bytes. It is everything between `/kv/` and the `?`, percent-decoded
-          once. `/`, `//`, `.`, `..` and `+` have no special meaning, and `%00` and `%2F` are
-          allowed. The names `range` and `batch` are reserved for some methods; see `/kv/range` and
-          `/kv/batch`.
+          The key, 1 to 4,096 bytes long. It's everything between `/kv/` and the `?`,
+          percent-decoded once. `/`, `//`, `.`, `..`, and `+` have no special meaning, and `%00` and
+          `%2F` are allowed. The names `range` and `batch` are reserved for some methods; see
+          `/kv/range` and `/kv/batch`.
         schema: {type: string, minLength: 1}
         example: example/1
     get:
@@ -216,6 +221,8 @@ paths:
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+            X-Varve-Modified-At-Ms: {$ref: '#/components/headers/ModifiedAt'}
+            X-Varve-Expires-At-Ms: {$ref: '#/components/headers/ExpiresAt'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
             Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
             Vary: {$ref: '#/components/headers/Vary'}
@@ -260,7 +267,7 @@ paths:
       operationId: headKey
       summary: Read a key's headers
       description: |
-        Like GET, but without the body. `Content-Length` is the size that the body would have. It is
+        Like GET, but without the body. `Content-Length` is the size that the body would be, and is
         omitted for text over 10 KB.
       parameters: *getParameters
       responses: &headResponses
@@ -269,6 +276,8 @@ paths:
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+            X-Varve-Modified-At-Ms: {$ref: '#/components/headers/ModifiedAt'}
+            X-Varve-Expires-At-Ms: {$ref: '#/components/headers/ExpiresAt'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
             Vary: {$ref: '#/components/headers/Vary'}
         '304': {$ref: '#/components/responses/NotModified'}
@@ -293,13 +302,13 @@ paths:
         checked atomically with the write (compare-and-set). The server responds once the write is
         on stable storage, unless `sync` is false.
 
-        To send the value itself as the body, use `application/octet-stream`, or `/raw/{key}`. The
-        media type is not stored: a GET returns the value as JSON or as `application/octet-stream`.
+        To send the value itself as the body, use `application/octet-stream` or `/raw/{key}`. The
+        media type isn't stored: a GET returns the value as JSON or as `application/octet-stream`.
         To store a JSON document, send `{"value": {"name": "Ada"}, "encoding": "json"}`.
 
-        To make the key expire, give `ttl` in seconds or `ttl_ms` in milliseconds. They are members
-        of a JSON body, and query parameters for a raw body. The time counts from when the server
-        accepts the write. A write without them removes any earlier expiry.
+        To make the key expire, specify `ttl` in seconds or `ttl_ms` in milliseconds, either as a
+        field in a JSON body or as a query parameter with a raw body. The countdown starts when the
+        server accepts the write. A write without either one removes any earlier expiry.
       parameters: &putParameters
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ttl'
@@ -328,7 +337,7 @@ paths:
           text/plain:
             schema:
               type: string
-              description: The same JSON as for `application/json`, and not the value itself.
+              description: The same JSON as for `application/json`, not the value itself.
             example: '{"value":"Ada","encoding":"utf8"}'
       responses: &putResponses
         '200':
@@ -359,8 +368,8 @@ paths:
       operationId: deleteKey
       summary: Delete a key
       description: |
-        Deletes the key, and also succeeds if it does not exist. To delete only a certain revision,
-        send `If-Match`. A request body is refused.
+        Deletes the key. The request succeeds even if the key doesn't exist. To delete only a
+        specific revision, send `If-Match`. A request body is rejected.
       parameters:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
@@ -400,21 +409,21 @@ paths:
     get:
       tags: [keys]
       operationId: getKeyByQuery
-      summary: Read a key that is given in the query
+      summary: Read a key specified in the query
       description: Like `GET /kv/{key}`, but no key name is reserved. To list keys, use `/kv/range`.
       parameters: *getParameters
       responses: *getResponses
     head:
       tags: [keys]
       operationId: headKeyByQuery
-      summary: Read the headers of a key that is given in the query
+      summary: Read the headers of a key specified in the query
       description: Like `HEAD /kv/{key}`, but no key name is reserved.
       parameters: *getParameters
       responses: *headResponses
     put:
       tags: [keys]
       operationId: putKeyByQuery
-      summary: Write a key that is given in the query
+      summary: Write a key specified in the query
       description: Like `PUT /kv/{key}`.
       parameters: *putParameters
       requestBody: *putBody
@@ -422,16 +431,16 @@ paths:
     delete:
       tags: [keys]
       operationId: deleteKeyByQuery
-      summary: Delete a key that is given in the query, or a range of keys
+      summary: Delete a key specified in the query, or a range of keys
       description: |
         With `key`, this works like `DELETE /kv/{key}`. With `prefix`, or with `start` and `end`, it
-        deletes all keys of that range in one commit. That takes no longer for a million keys than
+        deletes every key in that range in one commit, which takes no longer for a million keys than
         for one. Later compactions free the disk space.
 
-        A bound must not be empty or missing, so an unset variable cannot delete everything. A range
-        cannot be combined with `key` or with a condition. A request body is refused. The request
-        waits while 1,024 earlier range deletions, or its token's share of that number, have not
-        been compacted yet.
+        Bounds must not be empty or missing, so an unset variable can't delete everything. A range
+        can't be combined with `key` or a condition. A request body is rejected. If 1,024 earlier
+        range deletions, or the token's share of that number, haven't been compacted yet, the
+        request waits.
       parameters:
         - name: prefix
           in: query
@@ -445,7 +454,7 @@ paths:
           schema: {$ref: '#/components/schemas/Base64Url'}
         - name: start
           in: query
-          description: The first key to delete (inclusive). Requires an `end` that is greater.
+          description: The first key to delete (inclusive). Requires a greater `end`.
           schema: {type: string, minLength: 1}
           example: example/log/2025
         - name: start64
@@ -480,12 +489,12 @@ paths:
       operationId: getRaw
       summary: Read a raw value
       description: |
-        Returns the bytes of the value, regardless of `Accept`. Unknown query parameters are
-        ignored. `Range` may ask for one range of bytes. The whole value is returned if `Range` has
-        several ranges or is malformed, or if `If-Range` is not the key's ETag.
+        Returns the value's bytes, regardless of `Accept`. Unknown query parameters are ignored. You
+        can request a single byte range with `Range`. The whole value is returned if `Range` lists
+        several ranges or is malformed, or if `If-Range` isn't the key's ETag.
 
-        `Last-Modified` is the time when the value was last changed. Only an ETag can give a 304 or
-        satisfy `If-Range`, because a date cannot distinguish two writes in the same second.
+        `Last-Modified` is when the value last changed. Only an ETag can produce a 304 or satisfy
+        `If-Range`, because a date can't distinguish two writes in the same second.
       parameters: &rawParameters
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/waitOfRead'
@@ -509,7 +518,7 @@ paths:
               schema: {type: string, format: binary}
               example: Ada
         '206':
-          description: The part of the value that `Range` asks for.
+          description: The part of the value requested with `Range`.
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
@@ -558,23 +567,24 @@ paths:
       summary: Write a raw value
       description: |
         Stores the body as the value. Any `Content-Type` is accepted except `multipart/form-data`,
-        which gets a 415. Otherwise it works like `PUT /kv/{key}`, so an unknown query parameter
-        gets a 400. Without `ttl` or `ttl_ms`, the setting `cache` decides when the key expires.
+        which gets a 415. In other respects, this works like `PUT /kv/{key}`, so an unknown query
+        parameter gets a 400. Without `ttl` or `ttl_ms`, the `cache` setting determines when the key
+        expires.
 
-        This path also has the methods `LOCK` and `UNLOCK`, which OpenAPI cannot describe. They need
-        the scopes `read` and `write`. They act on the key's lock, which is the key with `.lock`
-        appended.
+        This path also supports the `LOCK` and `UNLOCK` methods, which OpenAPI can't describe. They
+        require the `read` and `write` scopes. They act on the key's lock, which is stored under the
+        key with `.lock` appended.
 
-        | method | on success (200) | on failure |
+        | Method | On success (200) | On failure |
         |---|---|---|
-        | `LOCK` | There was no lock, and the body is now the lock's value. `ttl` works as for PUT. | 423, with the lock's value |
-        | `UNLOCK` | The lock is deleted, because the body is empty or has the same JSON member `ID`. It also succeeds if there was no lock. | 409, with the lock's value |
+        | `LOCK` | There was no lock, and the body is now the lock's value. `ttl` works as it does for PUT. | 423, with the lock's value |
+        | `UNLOCK` | The lock was deleted, because the body is empty or its JSON `ID` field matches the lock's. The request also succeeds if there was no lock. | 409, with the lock's value |
       parameters: &putRawParameters
         - &lockId
           name: ID
           in: query
           description: |
-            Write only if the key is locked, and the lock's JSON member `ID` has this value.
+            Writes only if the key is locked and the `ID` field in the lock's JSON has this value.
           schema: {type: string}
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ttl'
@@ -619,7 +629,7 @@ paths:
       tags: [raw]
       operationId: deleteRaw
       summary: Delete a raw value
-      description: Like `DELETE /kv/{key}`, but the status of a success is 200.
+      description: Like `DELETE /kv/{key}`, but returns 200 on success.
       parameters:
         - *lockId
         - $ref: '#/components/parameters/sync'
@@ -651,23 +661,23 @@ paths:
       operationId: scanRange
       summary: List or count the keys in a range
       description: |
-        Returns keys in sorted order. `prefix`, `start`, `end` and `after` each narrow the range,
-        and can be combined. Without them it covers all keys. The bounds belong in the query; a
-        request body is refused.
+        Returns keys in sorted order. `prefix`, `start`, `end`, and `after` each narrow the range,
+        and you can combine them. Without them, the range covers all keys. Put the bounds in the
+        query; a request body is rejected.
 
-        By default the response is one page, read from a consistent snapshot. A page has at most
-        `limit` items and 4 MiB, but one item is returned even if it is larger. To get the next
-        page, send its `next_cursor` as `cursor`. With `count_only`, the response is the number of
-        keys in the whole range.
+        By default, the response is one page, read from a consistent snapshot. A page holds at most
+        `limit` items and 4 MiB, but a single item is returned even if it's larger than that. To get
+        the next page, send the `next_cursor` value as `cursor`. With `count_only`, the response is
+        the number of keys in the whole range.
 
         With `Accept: application/x-ndjson`, the whole range is streamed from one snapshot, one item
-        per line. The last line has the number of items. If that line is missing, the stream was cut
-        off by damaged data, a client that read too slowly, or a shutdown, and the connection
-        closes. HEAD does not start a stream.
+        per line. The last line contains the number of items. If that line is missing, the stream
+        was cut off by damaged data, a client that read too slowly, or a shutdown, and the
+        connection closes. HEAD doesn't start a stream.
 
-        A page can be slow if very many keys in the range were deleted. The server responds with a
-        503 if too many streams, counts and slow pages run at once, or if one exceeds the time
-        limit.
+        A page can be slow if a very large number of keys in the range were deleted. The server
+        responds with a 503 if too many streams, counts, and slow pages are running concurrently, or
+        if one of them exceeds the time limit.
 
         PUT and DELETE on this path act on the key named `range`. To read that key, use
         `/kv?key=range`.
@@ -707,11 +717,11 @@ paths:
         - name: after
           in: query
           description: |
-            Continues behind this key, in the direction of the listing: only greater keys, or with
-            `reverse` only smaller ones. Pass the last key that you have seen, to get the next page
-            or to poll for new keys. With `delimiter`, if it is the `prefix` of an item, the listing
-            continues behind all keys with that prefix. If it is empty, it excludes nothing. A
-            `next_cursor` is refused here; it belongs in `cursor`.
+            Continues after this key in the direction of the listing, returning only greater keys
+            or, with `reverse`, only smaller ones. Pass the last key you saw to get the next page or
+            to poll for new keys. With `delimiter`, passing an item's `prefix` skips all keys with
+            that prefix. If `after` is empty, it excludes nothing. A `next_cursor` is rejected here;
+            pass it as `cursor`.
           schema: {type: string}
           example: example/1
         - name: after64
@@ -721,16 +731,16 @@ paths:
         - name: delimiter
           in: query
           description: |
-            Lists one level, like a directory. Keys that contain the delimiter after the prefix are
-            grouped into one item, whose `prefix` ends with the delimiter. Only for pages. Send
-            `delimiter`, `prefix` and all bounds again with each cursor.
+            Lists one level, like a directory listing. Keys that contain the delimiter after the
+            prefix are grouped into one item, whose `prefix` ends with the delimiter. Only pages
+            support this. Resend `delimiter`, `prefix`, and all bounds with each cursor.
           schema: {type: string, minLength: 1}
           example: /
         - name: limit
           in: query
           description: |
-            The maximum number of items. For a page it is 1 to 1,000, and the default is 100. For a
-            stream it is any positive number, and the default is the whole range.
+            The maximum number of items. For a page, it can be 1 to 1,000 and defaults to 100. For a
+            stream, it can be any positive number and defaults to the whole range.
           schema: {type: integer, format: int64, minimum: 1}
         - name: count_only
           in: query
@@ -739,46 +749,46 @@ paths:
         - name: skip_damaged
           in: query
           description: |
-            Skips keys whose value is damaged, instead of stopping at the first one. An older value
-            is never returned in their place. If anything was skipped, the last line has `damaged`.
-            Only for streams.
+            Skips keys whose values are damaged instead of stopping at the first one. An older value
+            is never returned in place of a damaged one. If anything was skipped, the last line
+            includes `damaged`. Only streams support this.
           schema: {type: boolean, default: false}
         - name: reverse
           in: query
           description: |
-            Returns the keys in descending order. `start` is still the lower bound, and `end` the
-            upper one.
+            Returns the keys in descending order. `start` is still the lower bound, and `end` is
+            still the upper bound.
           schema: {type: boolean, default: false}
         - name: keys_only
           in: query
-          description: Omits `value` and `encoding` from the items, and adds the value's `size`.
+          description: Replaces each item's `value` and `encoding` with the value's `size`.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/encoding'
         - $ref: '#/components/parameters/consistency'
         - name: cursor
           in: query
           description: |
-            The `next_cursor` of the previous page. It contains the bounds and the direction; if you
-            send those again, they must match. `limit`, `keys_only` and `encoding` may differ from
-            page to page. A cursor stays valid when the server restarts.
+            The `next_cursor` from the previous page. It encodes the bounds and the direction, so if
+            you send those again, they must match. `limit`, `keys_only`, and `encoding` may differ
+            from page to page. Cursors remain valid across server restarts.
           schema: {type: string}
         - $ref: '#/components/parameters/waitOfRead'
         - name: If-None-Match
           in: header
           description: |
-            The ETag of an earlier response for the same page. The response is a 304 if the page has
-            not changed.
+            The ETag from an earlier response for the same page. The response is a 304 if the page
+            hasn't changed.
           schema: {$ref: '#/components/schemas/Tags'}
         - $ref: '#/components/parameters/group'
         - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: A page, a count or a stream.
+          description: A page, a count, or a stream.
           headers:
             ETag: {$ref: '#/components/headers/PageTag'}
             X-Varve-Revision: &pageRevision
-              description: The revision of the snapshot, as in the body. Only for pages and streams.
+              description: The snapshot's revision, as in the body. Sent only for pages and streams.
               schema: {type: integer, format: int64, minimum: 0}
             Vary: {$ref: '#/components/headers/Vary'}
             X-Varve-Slots: {$ref: '#/components/headers/Slots'}
@@ -791,7 +801,7 @@ paths:
                   - $ref: '#/components/schemas/Count'
               examples:
                 all:
-                  summary: A page that has the whole range
+                  summary: A page that contains the whole range
                   value:
                     items: [{key: example/1, value: QWRh, encoding: base64, revision: 42,
                              modified_at_ms: 1767225600123}]
@@ -843,12 +853,12 @@ paths:
       operationId: headRange
       summary: Read the headers of a range
       description: |
-        Like GET, but without the body. For a count or a stream, the server does not read the range.
-        It omits `Content-Length`, and closes the connection.
+        Like GET, but without the body. For a count or a stream, the server doesn't read the range,
+        omits `Content-Length`, and closes the connection.
       parameters: *rangeParameters
       responses:
         '200':
-          description: The headers of the page, count or stream.
+          description: The headers of the page, count, or stream.
           headers:
             ETag: {$ref: '#/components/headers/PageTag'}
             X-Varve-Revision: *pageRevision
@@ -873,45 +883,47 @@ paths:
       operationId: writeBatch
       summary: Apply several operations atomically
       description: |
-        Applies all operations in one commit with one revision, or none of them. A key may occur
-        more than once; its last write wins. A batch without writes commits nothing, and returns the
-        revision of the snapshot that it read.
+        Applies either all of the operations, in one commit with one revision, or none of them. A
+        key may appear more than once, and the last write to it wins. A batch without writes commits
+        nothing and returns the revision of the snapshot that it read.
 
-        - `put` writes a key. Its `modified_at_ms` is the time of the commit, unless the operation
-          gives one.
+        - `put` writes a key. Its `modified_at_ms` is the commit time unless the operation specifies
+          one.
         - `delete` deletes a key.
-        - `delete_range` deletes a range of keys. That includes the batch's earlier writes in the
-          range, but not its later ones. A batch may have 100 of these.
-        - `get` reads a key, and sees the batch's earlier writes. What it reads is still current at
-          the commit. If it reads a put of the same batch, the result has no `modified_at_ms` unless
-          the put gave one.
-        - `check` with `revision` requires that the key had this revision before the batch. 0
-          requires that it did not exist. If a check fails, the response is a 412, and nothing is
-          applied.
+        - `delete_range` deletes a range of keys, including the batch's earlier writes in that range
+          but not its later ones. A batch can contain up to 100 range deletions.
+        - `get` reads a key and sees the batch's earlier writes. What it reads is still current when
+          the batch commits. If it reads a put from the same batch, the result includes
+          `modified_at_ms` only if the put specified one.
+        - `check` with `revision` requires that the key had this revision before the batch. Revision
+          0 means that the key must not have existed. If a check fails, the response is a 412 and
+          nothing is applied.
         - `check` with `value` requires that the key had this value before the batch, and needs the
-          scope `read`. Use it to guard work under a lock, whose revision changes with each renewal.
-          If it fails, `failed_ops` lists only this operation.
-        - `add` adds `by` to a decimal integer, and needs the scopes `read` and `write`. A missing
+          `read` scope. Use it to guard work done under a lock, since a lock's revision changes with
+          each renewal. If it fails, `failed_ops` lists only this operation.
+        - `add` adds `by` to a decimal integer and needs the `read` and `write` scopes. A missing
           key counts as 0. `ttl` or `ttl_ms` applies only to a new key; an existing key keeps its
           expiry.
-        - `touch` sets a key's time to live to `ttl` or `ttl_ms`. Without them, it removes the
-          expiry. The key keeps its value and its `modified_at_ms`, and gets a new revision. The
-          change feed shows a put. If the key does not exist, the response is a 412 whose
-          `failed_ops` lists only this operation. It needs only the scope `write`.
+        - `touch` sets a key's time to live to `ttl` or `ttl_ms`, or removes the expiry if you omit
+          both. The key keeps its value and `modified_at_ms` but gets a new revision, and the change
+          feed shows a put. If the key doesn't exist, the response is a 412 whose `failed_ops` lists
+          only this operation. A touch needs only the `write` scope.
 
-        No key expires in the middle of a batch. If another write changes a key that the batch has
-        read, the server executes the batch again. On a single server, that second attempt cannot
-        conflict, but it gets `reads_too_large` if it has to unpack over 256 MiB of uncached blocks.
-        A node of a cluster tries until `request_timeout`, and then responds with a 503 (`busy`).
+        Keys never expire in the middle of a batch. If another write changes a key that the batch
+        has read, the server executes the batch again. On a single server, the second attempt can't
+        conflict, but it fails with `reads_too_large` if it has to unpack more than 256 MiB of
+        uncached blocks. A cluster node retries until `request_timeout` and then responds with a 503
+        (`busy`).
 
-        A batch has 1 to 10,000 operations. Its body and its response may each have 32 MiB. The
-        values that it reads may total 256 MiB, counting each key once; a check does not read values
-        of 16 KiB or more. The values that it touches may total `max_value_bytes`.
+        A batch contains 1 to 10,000 operations. Its body and its response are each limited to
+        32 MiB. The values that it reads may total 256 MiB, counting each key once; a check doesn't
+        read values of 16 KiB or more. The values that it touches may total `max_value_bytes` plus
+        1 MiB.
 
-        If the client closes its side of the connection before the response, a batch that has not
-        begun to commit may be cancelled.
+        If the client closes its side of the connection before getting the response, a batch that
+        hasn't started to commit may be canceled.
 
-        GET, HEAD, PUT and DELETE on this path act on the key named `batch`.
+        GET, HEAD, PUT, and DELETE on this path act on the key named `batch`.
       parameters:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/consistency'
@@ -935,23 +947,23 @@ paths:
             schema:
               type: string
               description: |
-                One operation per line. Blank lines are not allowed, and the last line feed is
+                One operation per line. Blank lines aren't allowed, and the final line feed is
                 optional. Errors point to `/ops/N`, as if the lines were the elements of `ops`.
 
-                The stream of a range can be sent unchanged, to import it. A line without `op` is an
-                item to put. Its `revision` is ignored, and it keeps its `modified_at_ms`. It
-                expires at its `expires_at_ms`, or else at its `expires_at`.
+                To import a streamed range, send it unchanged. A line without `op` is an item to
+                put. The item keeps its `modified_at_ms`, and its `revision` is ignored. It expires
+                at `expires_at_ms` or, if that's missing, at `expires_at`.
 
-                A StreamEnd may only be the last line. It is refused if it says `truncated`, or if
-                its `count` differs from the number of lines before it. If a stream exceeds a limit,
-                send it in parts, and leave the StreamEnd out.
+                A StreamEnd is allowed only as the last line. It's rejected if `truncated` is true
+                or if its `count` differs from the number of lines before it. If a stream exceeds a
+                limit, send it in parts and omit the StreamEnd.
             example: |
               {"op":"put","key":"example/2","value":"Grace","encoding":"utf8"}
               {"op":"get","key":"example/1"}
       responses:
         '200':
           description: |
-            The batch was applied. The body has one result for each operation, in the same order.
+            The batch was applied. The body contains one result per operation, in the same order.
           headers:
             X-Varve-Revision: {$ref: '#/components/headers/BatchRevision'}
             X-Varve-Slots: {$ref: '#/components/headers/Slots'}
@@ -989,52 +1001,53 @@ paths:
     get:
       tags: [changes]
       operationId: followChanges
-      summary: Watch the changes to a key, a range or all keys
+      summary: Watch a key, a range, or all keys for changes
       description: |
-        Sends every commit after a position, exactly once and in order, as soon as a GET can see it.
-        A commit has one line for each change, and all lines but its last have `more`. Apply them in
-        order.
+        Sends every commit after a given position, exactly once and in order, as soon as a GET can
+        see it. A commit produces one line per change, and every line except its last includes
+        `more`. Apply the lines in order.
 
-        **You can resume only from a line that has `revision` and does not have `more`.** Positions
-        stay valid across restarts and crashes, for as long as the server keeps their changes
-        (setting `changes_keep`). If it cannot serve a position, it responds with a 410. It never
-        skips changes.
+        **You can resume only from a line that has `revision` and doesn't have `more`.** Positions
+        remain valid across restarts and crashes for as long as the server retains their changes
+        (the `changes_keep` setting). If the server can't resume from a position, it responds with a
+        410. It never skips changes.
 
-        Expiry is not a commit, so no line is sent when a key expires. Use the `expires_at` of the
-        put, or `varve watch --expirations`.
+        Expiry isn't a commit, so no line is sent when a key expires. Use the put's `expires_at`, or
+        `varve watch --expirations`.
 
-        | `op` | meaning |
+        | `op` | Meaning |
         |---|---|
-        | `start` | The first line. It has the position after which the stream begins. |
-        | `put` | A key was written. The line has the same members as an item of a range. |
-        | `delete` | A key was deleted. It is also sent if the key did not exist. |
+        | `start` | The first line. It contains the position after which the stream begins. |
+        | `put` | A key was written. The line has the same fields as an item in a range. |
+        | `delete` | A key was deleted. This is sent even if the key didn't exist. |
         | `delete_range` | A range was deleted. The bounds are clipped to the watched range, and an open bound is omitted. If you watch one key, you get a `delete` instead. |
         | `synced` | With `initial`: all existing keys have been sent, as of this revision. |
-        | `handover` | Only with `physical`: the `group` has given or taken slots, or the list of groups has changed. It now has this `map`. |
+        | `handover` | Only with `physical`: the `group` gave up or took over slots, or the list of groups changed. `map` is the group's new slot map. |
         | `progress` | A heartbeat. All changes up to this revision have been sent. |
-        | `end` | The last line. Its `code` is an error code, such as `draining`, `history_gone` or `invalid_token`. |
-        | `reset` | Only in Server-Sent Events: the position was refused, so discard your copy. The stream continues as if no position had been given. |
+        | `end` | The last line. Its `code` is an error code, such as `draining`, `history_gone`, or `invalid_token`. |
+        | `reset` | Only in Server-Sent Events: the position was rejected, so discard your copy. The stream continues as if you hadn't specified a position. |
 
-        The stream is NDJSON by default. With `Accept: text/event-stream` it is Server-Sent Events:
-        each line is the `data` of an event, and positions are also sent as `id`. Browsers do not
-        reconnect after an error status, so there a 410 becomes a `reset`, and a 503 (`recovering`,
-        `draining` or `no_quorum`) becomes an empty stream that asks for a retry. The server
-        disconnects a client that reads nothing for `stream_idle`.
+        The stream is NDJSON by default. With `Accept: text/event-stream`, it uses Server-Sent
+        Events: each line is an event's `data`, and positions are also sent as `id`. Browsers don't
+        reconnect after an error status, so with Server-Sent Events, a 410 becomes a `reset`, and a
+        503 (`recovering`, `draining`, or `no_quorum`) becomes an empty stream that asks for a
+        retry. The server disconnects a client that reads nothing for `stream_idle`.
 
         With `wait`, the request is a long poll that returns one JSON document. The server responds
-        as soon as there is a change. It responds without changes when `wait` has passed, or when it
-        begins to shut down; a later poll that would wait gets a 503. The response has all changes
-        up to its `revision`, and more may follow. It stops after the commit that reaches `limit` or
-        4 MiB, or after an earlier one, for example if the server is short of memory. So to catch
-        up, repeat the request until a response has no changes. Send the next request with
-        `since=HISTORY.REVISION` from the response.
+        as soon as there is a change. It responds with no changes when `wait` runs out or when it
+        begins to shut down; once shutdown has begun, a new poll that would have to wait gets a 503.
+        The response contains all changes up to its `revision`, and more may follow. It stops after
+        the commit that reaches `limit` or 4 MiB, but can stop after an earlier one, for example if
+        the server is low on memory. So to catch up, repeat the request until a response contains no
+        changes. In each new request, send `since=HISTORY.REVISION` with the values from the
+        previous response.
 
-        Watchers and waiting reads together may use three quarters of `max_connections`; further
-        ones get a 503. If there are several tokens, each may use half of that.
+        Watchers and waiting reads can together use three quarters of `max_connections`. Beyond
+        that, new ones get a 503. If there are several tokens, each can use half of that allowance.
       parameters:
         - name: key
           in: query
-          description: Watches only this key. Cannot be combined with `prefix`, `start` or `end`.
+          description: Watches only this key. Cannot be combined with `prefix`, `start`, or `end`.
           schema: {type: string, minLength: 1}
           example: example/1
         - name: key64
@@ -1076,9 +1089,9 @@ paths:
         - name: since
           in: query
           description: |
-            Sends the changes after this position. By default, the feed begins now. A position is
-            `HISTORY.REVISION`, or only a revision. Prefer the first form, because it detects a
-            store that was recreated or restored.
+            Sends the changes after this position. By default, the feed starts at the current
+            position. A position is either `HISTORY.REVISION` or just a revision. Prefer the first
+            form, because it detects a store that was recreated or restored.
           schema: {$ref: '#/components/schemas/Position'}
         - name: initial
           in: query
@@ -1089,20 +1102,20 @@ paths:
         - name: physical
           in: query
           description: |
-            Internal: `varve backup to` sends this. The stream has all commits of this node's group,
-            including what moves of slots copy and delete, and continues across such moves. It needs
-            the scope `backup` or `admin`, and NDJSON without `initial` or `key`.
+            Internal: `varve backup to` sends this. The stream includes every commit in this node's
+            group, including the copies and deletions made by slot moves, and continues across those
+            moves. Requires the `backup` or `admin` scope and NDJSON, without `initial` or `key`.
           schema: {type: boolean, default: false}
         - name: keys_only
           in: query
-          description: Omits `value` and `encoding` from puts, and adds the value's `size`.
+          description: Replaces each put's `value` and `encoding` with the value's `size`.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/encoding'
         - name: heartbeat
           in: query
           description: |
-            The server sends a `progress` line after this many seconds without another line. Cannot
-            be combined with `wait`.
+            Sends a `progress` line when the stream has been idle for this many seconds. Cannot be
+            combined with `wait`.
           schema: {type: integer, format: int32, minimum: 1, maximum: 60, default: 15}
         - name: wait
           in: query
@@ -1176,7 +1189,7 @@ paths:
       operationId: health
       security: []
       summary: Check that the server accepts reads and writes
-      description: Use this for monitoring. If something is wrong, `reason` says what.
+      description: Use this for monitoring. If something is wrong, `reason` explains the problem.
       parameters: &plainParameters
         - $ref: '#/components/parameters/requestId'
       responses: &healthResponses
@@ -1184,7 +1197,7 @@ paths:
           description: |
             The server is healthy. If the status is `damaged`, reads of some keys fail with a 500
             (`corruption`), everything else works, and `reason` says what to do. `/health/ready`
-            also responds with 200 if only writes fail: `read_only`, `no_space` and `stalled`.
+            also returns 200 if only writes are failing (`read_only`, `no_space`, or `stalled`).
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1198,7 +1211,7 @@ paths:
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '503':
-          description: The server cannot serve reads, or cannot serve writes. `reason` says why.
+          description: The server can't serve reads or can't serve writes. `reason` says why.
           headers:
             Retry-After: {$ref: '#/components/headers/RetryAfter'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -1211,7 +1224,7 @@ paths:
                 draining: {value: {status: draining, reason: the server is shutting down}}
                 read_only: {value: {status: read_only, reason: a sync of the log failed}}
                 no_space: {value: {status: no_space, reason: no space for the WAL}}
-                stalled: {value: {status: stalled, reason: writes have waited for 7 s}}
+                stalled: {value: {status: stalled, reason: writes have been waiting for 7 s}}
   /health/ready:
     get:
       tags: [service]
@@ -1219,11 +1232,11 @@ paths:
       security: []
       summary: Check that the server accepts reads
       description: |
-        Use this for load balancers and readiness probes. It has the same body as `/health`, but
-        responds with 200 as long as reads work. So a server with a full disk still gets reads, and
-        the deletes that free space. A cluster node is ready only while its etcd is a voting member.
-        After its start, it also waits until the voters that it reaches reach it too, for at most a
-        minute.
+        Use this for load balancers and readiness probes. It returns the same body as `/health`, but
+        the status is 200 as long as reads work, so a server with a full disk still receives reads
+        and the deletes that free up space. A cluster node is ready only while its etcd is a voting
+        member. After starting, the node also waits, for at most a minute, until the voting members
+        that it can reach are able to reach it too.
       parameters: *plainParameters
       responses: *healthResponses
   /health/live:
@@ -1232,8 +1245,7 @@ paths:
       operationId: healthLive
       security: []
       summary: Check that the process is alive
-      description: |
-        Use this for liveness probes. It responds with 200 regardless of the state of the store.
+      description: Use this for liveness probes. It returns 200 regardless of the store's state.
       parameters: *plainParameters
       responses:
         '200':
@@ -1254,14 +1266,14 @@ paths:
       operationId: stats
       summary: Read the statistics
       description: |
-        Returns counters since the server's start, and current sizes. The format is JSON, or that of
-        `/metrics`.
+        Returns counters since the server started, and current sizes, either as JSON or in the same
+        format as `/metrics`.
       parameters:
         - name: format
           in: query
           description: |
-            The format of the response. It overrides `Accept`, in which `text/plain` selects the
-            Prometheus format.
+            The response format. This overrides `Accept`, where `text/plain` selects the Prometheus
+            format.
           schema: {type: string, enum: [json, prometheus], default: json}
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1296,7 +1308,7 @@ paths:
     get:
       tags: [service]
       operationId: metrics
-      summary: Read the metrics for Prometheus
+      summary: Read the Prometheus metrics
       description: |
         Returns the metrics in the Prometheus text format, version 0.0.4, regardless of `Accept`.
       parameters: *plainParameters
@@ -1325,8 +1337,7 @@ paths:
       operationId: version
       summary: Read the server's version
       description: |
-        Returns the version of the server, the version of its file format, and its compiler and
-        libraries.
+        Returns the server's version, its file format version, and its compiler and libraries.
       parameters: *plainParameters
       responses:
         '200':
@@ -1352,7 +1363,8 @@ paths:
       tags: [service]
       operationId: openapi
       summary: Read this API description
-      description: Returns this OpenAPI document as JSON, with the relative URL `.` as its server.
+      description: |
+        Returns this OpenAPI document as JSON, with the relative URL `.` as its server URL.
       parameters: *plainParameters
       responses:
         '200':
@@ -1379,14 +1391,14 @@ paths:
     get:
       tags: [service]
       operationId: token
-      summary: Describe the token of this request
+      summary: Describe this request's token
       description: |
-        Returns the token's name, scopes and prefix. On a server without tokens, the name is empty
+        Returns the token's name, scopes, and prefix. On a server without tokens, the name is empty
         and all scopes are listed.
       parameters: *plainParameters
       responses:
         '200':
-          description: The token's name and rights.
+          description: The token's name and permissions.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1406,15 +1418,15 @@ paths:
       security: []
       summary: Open the web console
       description: |
-        Also available at `/ui/`, and `/` redirects a browser here. The console is an ordinary
-        client of this API, and has no rights of its own.
+        Also available at `/ui/`, and `/` redirects browsers here. The console is an ordinary client
+        of this API, with no special permissions.
       parameters: *plainParameters
       responses:
         '200':
-          description: The HTML page of the console.
+          description: The console's HTML page.
           headers: &consoleHeaders
             ETag:
-              description: The same for all files of one build of the server.
+              description: The same for every file in a given server build.
               schema: {type: string, pattern: '^"[0-9]+"$'}
             Cache-Control: {schema: {type: string, const: no-cache}}
             Content-Security-Policy: {schema: {type: string}}
@@ -1423,7 +1435,8 @@ paths:
           content:
             text/html: {schema: {type: string}, example: '<!doctype html>'}
         '304': &consoleNotModified
-          description: The file has not changed. `If-None-Match` has its current ETag.
+          description: |
+            The file hasn't changed: `If-None-Match` contains its current ETag.
           headers: *consoleHeaders
         '400': {$ref: '#/components/responses/BadRequest'}
         '404': {$ref: '#/components/responses/NoConsole'}
@@ -1435,7 +1448,7 @@ paths:
       tags: [service]
       operationId: consoleFile
       security: []
-      summary: Read a file of the web console
+      summary: Read a web console file
       description: These files contain no stored data. Their names may change in any version.
       parameters:
         - name: file
@@ -1447,7 +1460,7 @@ paths:
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The content of the file.
+          description: The file's contents.
           headers: *consoleHeaders
           content:
             text/javascript: {schema: {type: string}, example: 'import "./api.js";'}
@@ -1464,14 +1477,14 @@ paths:
       tags: [admin]
       operationId: flush
       summary: Flush the memtable
-      description: Writes the recent changes from memory to a table file. A request body is ignored.
+      description: Writes recent changes from memory to a table file. A request body is ignored.
       parameters:
         - &waitParameter
           name: wait
           in: query
           description: |
-            Responds only when the work is done. If the server shuts down first, the response is a
-            503.
+            Delays the response until the work is done. If the server shuts down first, the response
+            is a 503.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/requestId'
       responses: &jobResponses
@@ -1484,7 +1497,7 @@ paths:
               schema: {$ref: '#/components/schemas/Job'}
               example: {status: done}
         '202':
-          description: The work has started, and continues in the background.
+          description: The work has started and continues in the background.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1507,7 +1520,7 @@ paths:
       summary: Compact table files
       description: |
         Compacts the whole store, or the table files that overlap a range, into the last level.
-        Damaged tables are read again, and are put back into use if they are now intact. Otherwise a
+        Damaged tables are reread and put back into use if they're now intact. If they aren't, a
         request with `wait=true` gets a 500 (`corruption`). A request body is ignored.
       parameters:
         - *waitParameter
@@ -1540,29 +1553,29 @@ paths:
       operationId: discardDamaged
       summary: Discard the unreadable parts of damaged tables
       description: |
-        Gives up damaged data, so that all reads, ranges and backups work again. A key is deleted if
+        Discards damaged data so that all reads, ranges, and backups work again. A key is deleted if
         its newest entry may have been in a damaged part. An older value never takes its place,
-        because that may have been overwritten or deleted. Keys that were written again since are
-        kept. The damaged files and lists of the deleted keys are saved in the folder `lost/` of the
-        store's directory.
+        because that value may have been overwritten or deleted. Keys that have been written again
+        since then are kept. The damaged files and lists of the deleted keys are saved in `lost/` in
+        the store's directory.
 
-        Only tables in which a read, a compaction or a backup has found damage are examined. So an
-        empty list does not prove that the store is intact. A 500 (`corruption`) means that more
-        damage was found; send the request again.
+        The server examines only tables in which a read, compaction, or backup has found corruption,
+        so an empty list doesn't prove that the store is intact. A 500 (`corruption`) means that
+        more corruption was found; send the request again.
 
-        A cluster node refuses this with a 400. Empty its directory instead, and it fetches the
-        store from another node. A request body is ignored.
+        A cluster node rejects this request with a 400. Instead, empty the node's directory, and it
+        will fetch the store from another node. A request body is ignored.
       parameters:
         - name: accept_data_loss
           in: query
           description: |
-            Really discards the data. This needs the scope `write` as well as `admin`. Without it,
-            nothing changes, and the response shows what would be lost.
+            Actually discards the data, which requires the `write` scope as well as `admin`. Without
+            this parameter, nothing changes, and the response shows what would be lost.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The data that was discarded, or that would be.
+          description: The data that was, or would be, discarded.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1588,13 +1601,13 @@ paths:
       operationId: backup
       summary: Create a backup while the store is in use
       description: |
-        Creates a verified copy of the whole store at one revision, in a new directory under the
-        setting `backup_dir`. `varve-tool restore` creates a store from it. The server responds when
-        the backup is complete, which takes about as long as reading the whole store. Writes are
-        paused only briefly.
+        Creates a verified copy of the whole store at one revision, in a new directory under
+        `backup_dir`. Use `varve-tool restore` to create a store from the copy. The server responds
+        when the backup is complete, which takes about as long as reading the whole store. Writes
+        are paused only briefly.
 
-        If the backup cannot share the store's files through hard links, it is a full copy. That is
-        refused with a 507 unless a tenth of the disk stays free.
+        If the backup can't share the store's files through hard links, it's a full copy. A full
+        copy is rejected with a 507 unless it would leave a tenth of the disk free.
       parameters:
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
@@ -1606,7 +1619,7 @@ paths:
             example: {name: example}
       responses:
         '200':
-          description: The backup is complete, and on stable storage.
+          description: The backup is complete and on stable storage.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1631,8 +1644,8 @@ paths:
     get:
       tags: [admin]
       operationId: listBackups
-      summary: List the backups of this server
-      description: Lists the backups, sorted by name. Each node of a cluster has its own backups.
+      summary: List this server's backups
+      description: Lists the backups, sorted by name. Each cluster node has its own backups.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1668,10 +1681,10 @@ paths:
     get:
       tags: [admin]
       operationId: getBackup
-      summary: List the files of a backup
+      summary: List a backup's files
       description: |
-        Download these files into a directory to get a copy of the backup, as `varve backup get`
-        does. This means that a token with the scope `admin` can read all data.
+        To copy the backup, download these files into a directory, as `varve backup get` does.
+        Because it can download backups, a token with the `admin` scope can read all data.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1701,8 +1714,8 @@ paths:
       operationId: deleteBackup
       summary: Delete a backup
       description: |
-        Deletes the backup's directory. If the backup's list of files cannot be read, you have to
-        delete it by hand.
+        Deletes the backup's directory. If the backup's file list can't be read, you have to delete
+        the backup by hand.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1724,22 +1737,22 @@ paths:
     get:
       tags: [admin]
       operationId: getBackupFile
-      summary: Download a file of a backup
+      summary: Download a file from a backup
       description: |
-        Streams the file. If reading fails midway, the server closes the connection without the last
-        chunk.
+        Streams the file. If a read fails partway through, the server closes the connection without
+        sending the last chunk.
       parameters:
         - *nameOfBackup
         - name: file
           in: path
           required: true
-          description: A name from the backup's list of files.
+          description: A name from the backup's file list.
           schema: {type: string}
           example: CURRENT
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The content of the file.
+          description: The file's contents.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1762,14 +1775,14 @@ paths:
       operationId: reportOffsite
       summary: Report the age of the offsite backup
       description: |
-        `varve backup to` sends this every few seconds. The server keeps the time in memory, and
-        exposes it as the metric `varve_offsite_backup_timestamp_seconds`. It needs the scope
-        `backup` or `admin`, and `age_ms` or `revision`.
+        `varve backup to` sends this every few seconds. The server keeps the time in memory and
+        exposes it as the `varve_offsite_backup_timestamp_seconds` metric. The request needs the
+        `backup` or `admin` scope, and must include `age_ms` or `revision`.
       parameters:
         - name: history
           in: query
           required: true
-          description: The history id of the store that was backed up.
+          description: The history ID of the store that was backed up.
           schema: {type: string}
           example: 5f0c3a90b7d1e246
         - name: age_ms
@@ -1781,24 +1794,26 @@ paths:
         - name: failing
           in: query
           description: |
-            Whether full backups or pruning keep failing. The server exposes that as the metric
-            `varve_offsite_backup_failing`.
+            Whether base backups or pruning keep failing. The server exposes this as the
+            `varve_offsite_backup_failing` metric, and `true` raises an alert.
           schema: {type: boolean, default: false}
         - name: revision
           in: query
           description: |
-            The revision up to which the backup has the commits of this group. A move of slots waits
-            if it gets too far ahead of that.
+            In a sharded store, the revision up to which the backup contains this group's commits. A
+            slot move waits if it gets too far ahead of this revision.
           schema: {type: integer, format: int64, minimum: 0}
         - name: bucket
           in: query
-          description: A number that tells this backup's `revision` from those of other backups.
+          description: |
+            In a sharded store, a number that distinguishes this backup's `revision` from those of
+            other backups.
           schema: {type: integer, format: int64, minimum: 0, maximum: 4294967295, default: 0}
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
           description: |
-            `accepted` is true if `history` is that of this store. Otherwise the report has no
+            `accepted` is true if `history` matches this store's. Otherwise, the report has no
             effect.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -1824,9 +1839,9 @@ paths:
       operationId: listTokens
       summary: List the tokens that this server accepts
       description: |
-        Returns the name, scopes and prefix of each token. It returns neither the secrets nor their
-        digests. In a sharded store it has the tokens of all groups, and fails if one is down. With
-        `consistency=stale` it has only those of this node.
+        Returns each token's name, scopes, and prefix, but not its secret or digest. In a sharded
+        store, the list includes every group's tokens, and the request fails if a group is down.
+        With `consistency=stale`, the list includes only this node's tokens.
       parameters:
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
@@ -1856,9 +1871,10 @@ paths:
       operationId: createToken
       summary: Create a token
       description: |
-        Creates a managed token. Save it, because only this response contains it. The caller can
-        grant only the scopes that it has itself; with `read` it can also grant `backup`. After the
-        error `outcome_unknown`, revoke the name and create the token again.
+        Creates a managed token. Save it, because it appears only in this response. The caller can
+        grant only scopes that it has, except that a caller with `read` can also grant `backup` and
+        `metrics`. It can never grant `peer`. After an `outcome_unknown` error, revoke the token by
+        name and create it again.
       parameters:
         - $ref: '#/components/parameters/requestId'
       requestBody:
@@ -1869,7 +1885,7 @@ paths:
             example: {name: example, scopes: [read, write], prefix: example/}
       responses:
         '200':
-          description: The token was created, and can be used.
+          description: The token was created and is ready to use.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1892,8 +1908,8 @@ paths:
       operationId: revokeToken
       summary: Revoke a managed token
       description: |
-        After a successful response, no node accepts a new write with this token. After a 503, send
-        the request again. A 404 means that no group has the token.
+        After a successful response, no node accepts a new write with this token. If you get a 503,
+        send the request again. A 404 means that no group has the token.
       parameters:
         - name: name
           in: path
@@ -1929,7 +1945,7 @@ paths:
       operationId: exportTokens
       summary: Export the managed tokens
       description: |
-        Returns the managed tokens in the format of a token file, which has only their digests.
+        Returns the managed tokens in the token file format, which holds digests instead of secrets.
       parameters:
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
@@ -1957,14 +1973,14 @@ paths:
       operationId: importTokens
       summary: Import tokens from an export or a token file
       description: |
-        Adds all lines, or none of them. A token that already exists is skipped, so the request is
-        safe to repeat. The caller can only import tokens that it could also create. The text must
-        end with a line feed, so use `--data-binary` with curl.
+        Adds either all of the lines or none of them. Tokens that already exist are skipped, so the
+        request is safe to repeat. The caller can import only tokens that it could also create. The
+        text must end with a line feed, so use `--data-binary` with curl.
       parameters:
         - name: dry_run
           in: query
           description: |
-            Changes nothing. Only checks the lines, and returns the names of the new tokens.
+            Checks the lines and returns the names of the new tokens without changing anything.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/local'
         - $ref: '#/components/parameters/requestId'
@@ -1977,7 +1993,7 @@ paths:
               example2 read sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
       responses:
         '200':
-          description: The tokens were imported. With `dry_run`, they would be.
+          description: The tokens were imported or, with `dry_run`, would be.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -2000,9 +2016,9 @@ paths:
       operationId: getCluster
       summary: Read the state of the cluster
       description: |
-        The node responds from its memory, so this works even without a quorum. The information
-        about other nodes is about a second old, unless this node is cut off from them. A token with
-        the scope `peer` may also read it.
+        The node responds from memory, so this works even without a quorum. Information about other
+        nodes is about a second old, unless this node is cut off from them. A token with the `peer`
+        scope can also use this route.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -2048,10 +2064,10 @@ paths:
       operationId: getSlots
       summary: Read the slot map
       description: |
-        Returns this group's stored map of which group owns which slots. It is authoritative for the
-        group's own slots. For other slots it is a hint, and a 421 may have newer information. Any
-        token may read it. A 404 (`not_found`) means that the store is not sharded. With `group`,
-        the response is that group's map.
+        Returns this group's stored slot map, which records the group that owns each slot. The map
+        is authoritative for the group's own slots. For other slots, it's a hint, and a 421 may
+        contain newer information. Any token can read it. A 404 (`not_found`) means that the store
+        isn't sharded. With `group`, the response is the specified group's map.
       parameters:
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
         - $ref: '#/components/parameters/group'
@@ -2086,12 +2102,12 @@ paths:
       operationId: putSlots
       summary: Replace this group's slot map
       description: |
-        This does not move any keys. The group stops serving the slots that it loses. For the slots
-        that it gains, it serves whatever keys it happens to have. To change the map safely, use
-        `varve cluster shard`, `add` and `move`.
+        This doesn't move any keys. The group stops serving the slots that it loses, and for the
+        slots that it gains, it serves whatever keys it happens to have. To change the map safely,
+        use `varve cluster shard`, `add`, and `move`.
 
         The request needs `If-Match` with the map's ETag, or `If-None-Match: *` for the first map.
-        The token needs the scopes `admin` and `write`, or the scope `peer`.
+        The token needs either the `admin` and `write` scopes or the `peer` scope.
       parameters:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -2129,9 +2145,9 @@ paths:
       operationId: initCluster
       summary: Create a cluster from this node and its data
       description: |
-        Creates a cluster, for a node that runs its own etcd. Send it to the first host in
-        `cluster_join`. That node accepts it once all other hosts have confirmed that they belong to
-        no cluster. They then join automatically. The request is safe to repeat.
+        Creates a cluster on a node that runs its own etcd. Send the request to the first host in
+        `cluster_join`. That node accepts it once all the other hosts have confirmed that they don't
+        belong to a cluster. They then join automatically. The request is safe to repeat.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -2164,8 +2180,8 @@ paths:
       operationId: raiseFormat
       summary: Upgrade the cluster to this node's newest data format
       description: |
-        This is the last step of a rolling upgrade, and cannot be undone. It is refused unless all
-        nodes can read the new format. The request is safe to repeat.
+        This is the last step of a rolling upgrade, and it can't be undone. The request is rejected
+        unless all nodes can read the new format. It's safe to repeat.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -2197,11 +2213,11 @@ paths:
       operationId: removeNode
       summary: Remove another node from the cluster
       description: |
-        The cluster stops keeping log entries for the node, and removes its etcd member, unless you
-        run etcd yourself. If the node's process is still running, it exits. The request is refused
-        if the remaining nodes would have no quorum, or if it is sent to the node that is to be
-        removed. After a 503 (`no_quorum`), the node may or may not have been removed. The request
-        is safe to repeat.
+        The cluster stops retaining replicated log entries for the node and, unless you run etcd
+        yourself, removes the node's etcd member. If the node's process is still running, it exits.
+        The request is rejected if the remaining nodes wouldn't have a quorum, or if you send it to
+        the node being removed. After a 503 (`no_quorum`), the node may or may not have been
+        removed. The request is safe to repeat.
       parameters:
         - name: name
           in: path
@@ -2230,15 +2246,15 @@ paths:
       operationId: createCheckpoint
       summary: Create a checkpoint for another node
       description: |
-        Nodes use this to fetch a copy of the store. The checkpoint has every write that was
-        acknowledged before the request. It is deleted after 60 seconds without use. A node creates
-        one checkpoint at a time, and meanwhile responds with a 503 (`busy`). A request body is
-        ignored.
+        Nodes use this to fetch a copy of the store. The checkpoint contains every write that was
+        acknowledged before the request, and is deleted after 60 seconds without use. A node creates
+        one checkpoint at a time, and responds with a 503 (`busy`) while it's creating one. A
+        request body is ignored.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The checkpoint's id and files.
+          description: The checkpoint's ID and files.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -2261,27 +2277,27 @@ paths:
     get:
       tags: [cluster]
       operationId: getCheckpointFile
-      summary: Download a file of a checkpoint
+      summary: Download a file from a checkpoint
       description: |
-        Streams the file. If reading fails midway, the server closes the connection without the last
-        chunk.
+        Streams the file. If a read fails partway through, the server closes the connection without
+        sending the last chunk.
       parameters:
         - name: id
           in: path
           required: true
-          description: The id of the checkpoint.
+          description: The checkpoint's ID.
           schema: {type: string}
           example: 9b1d04c7e2a65f38
         - name: file
           in: path
           required: true
-          description: A name from the checkpoint's list of files.
+          description: A name from the checkpoint's file list.
           schema: {type: string}
           example: 000012.sst
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The content of the file.
+          description: The file's contents.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -2302,12 +2318,12 @@ components:
     token:
       type: http
       scheme: bearer
-      description: A token from `varve token create`, or from the server's token file.
+      description: A token from `varve token create` or from the server's token file.
     password:
       type: http
       scheme: basic
       description: |
-        A token as the password, with any user name. It works on every path, but only `/raw/`
+        A token sent as the password, with any user name. This works on every path, but only `/raw/`
         prompts for it.
     query:
       type: apiKey
@@ -2327,100 +2343,101 @@ components:
       name: consistency
       in: query
       description: |
-        With `linearizable`, a read in a cluster sees every write that any node has acknowledged
-        before. With `stale`, the node responds at once from its own data, even if it is cut off or
-        still catching up. `stale` is not allowed for a batch that writes. On a single server both
+        With `linearizable`, a read in a cluster sees every write that any node acknowledged before
+        the read. With `stale`, the node responds immediately from its local data, even if it's cut
+        off or still catching up. A batch that writes can't use `stale`. On a single server, the two
         are the same.
       schema: {type: string, enum: [linearizable, stale], default: linearizable}
     group:
       name: group
       in: query
       description: |
-        In a sharded store, the group that should serve the request. A batch may then use any slots
-        of that group. Ranges, range deletions and the change feed then need no tag, and cover only
-        that group's slots.
+        In a sharded store, the group that should serve the request. A batch can then use any of
+        that group's slots. Ranges, range deletions, and the change feed then don't need a tag, and
+        they cover only that group's slots.
       x-sharded: true
       schema: {type: string, pattern: '^[a-z0-9-]{1,32}$'}
     move:
       name: move
       in: query
       description: |
-        Internal: nodes send this while they move slots. It is the id of the move in the group's
-        slot map, and needs the scope `peer`. The request covers only the moving slots, whether or
-        not the group owns them. The response is always one page, in an internal binary format.
+        Internal: nodes send this while moving slots. It's the move's ID in the group's slot map,
+        and it requires the `peer` scope. The request covers only the moving slots, whether or not
+        the group owns them. The response is always one page, in an internal binary format.
       x-sharded: true
       schema: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
     raw:
       name: raw
       in: query
       description: |
-        Returns only the bytes of the value, regardless of `Accept`. It takes no value, and cannot
-        be combined with `encoding`.
+        Returns only the value's bytes, regardless of `Accept`. This parameter doesn't take a value
+        and cannot be combined with `encoding`.
       allowEmptyValue: true
       schema: {type: string, maxLength: 0}
     encoding:
       name: encoding
       in: query
       description: |
-        The preferred encoding of values in the response. Check each item's `encoding`, because the
-        server falls back to another if needed. `utf8` returns a value as text if it is UTF-8
-        without NUL, and otherwise as base64. `json` embeds a value that is a JSON document, and
-        otherwise works like `utf8`. In a stream, `json` also works like `utf8` for a document that
-        contains a line break or has white space around it.
+        The preferred encoding for values in the response. Check each item's `encoding`, because the
+        server falls back to another one if necessary. `utf8` returns a value as text if it's UTF-8
+        without NUL, and as base64 otherwise. `json` embeds a value that is a JSON document, and
+        otherwise works like `utf8`. In a stream, `json` also falls back to `utf8` for a document
+        that contains a line break or has leading or trailing whitespace.
       schema: {$ref: '#/components/schemas/Encoding'}
     waitOfRead:
       name: wait
       in: query
       description: |
-        Makes the request a long poll of up to this many seconds. With `If-None-Match`, the server
-        waits while the response would be a 304. Without it, the server waits while the response
-        would be a 404 or an empty page. It responds as soon as a commit or an expiry changes that.
-        When the time is up, or at a shutdown, it sends the unchanged response.
+        Makes the request a long poll that lasts up to this many seconds. With `If-None-Match`, the
+        server waits as long as the response would be a 304. Without it, the server waits as long as
+        the response would be a 404 or an empty page. It responds as soon as a commit or an expiry
+        changes that. If the time runs out or the server shuts down, it sends the unchanged
+        response.
 
-        So `If-None-Match: *` waits until a key is gone. An ETag must come from a GET with the same
-        representation and encoding. Streams and counts do not support `wait`.
+        This means that `If-None-Match: *` waits until a key is gone. An ETag must come from a GET
+        with the same representation and encoding. Streams and counts don't support `wait`.
       schema: {type: integer, format: int32, minimum: 0, maximum: 300}
     sync:
       name: sync
       in: query
       description: |
-        Whether the server responds only once the write is on stable storage. The default is the
-        server's setting `sync`, which is true unless it was changed.
+        Whether the server waits until the write is on stable storage before responding. The default
+        comes from the server's `sync` setting, which is true unless it was changed.
       schema: {type: boolean}
     ttl:
       name: ttl
       in: query
       description: |
-        The time to live in seconds, for a raw body. In a JSON body, use the member `ttl` instead.
+        The time to live in seconds, for a raw body. With a JSON body, use the `ttl` field instead.
       schema: {$ref: '#/components/schemas/Ttl'}
     ttlMs:
       name: ttl_ms
       in: query
       description: |
-        The time to live in milliseconds, for a raw body. In a JSON body, use the member `ttl_ms`
+        The time to live in milliseconds, for a raw body. With a JSON body, use the `ttl_ms` field
         instead. Cannot be combined with `ttl`.
       schema: {$ref: '#/components/schemas/TtlMs'}
     ifMatchOfGet:
       name: If-Match
       in: header
       description: |
-        A list of ETags, or `*`. The response is a 412 if none of them has the key's current
-        revision. Only the number in an ETag is compared, so a suffix that a compressing proxy adds
-        (`"42-gzip"`) does no harm. A weak ETag never matches.
+        A list of ETags, or `*`. The response is a 412 if none of them matches the key's current
+        revision. Only the number in an ETag is compared, so a suffix added by a compressing proxy
+        (`"42-gzip"`) is harmless. A weak ETag never matches.
       schema: {$ref: '#/components/schemas/Tags'}
     ifNoneMatchOfGet:
       name: If-None-Match
       in: header
       description: |
-        A list of ETags, or `*`. The response is a 304 if the list has the current ETag of the
+        A list of ETags, or `*`. The response is a 304 if the list contains the current ETag of the
         requested representation.
       schema: {$ref: '#/components/schemas/Tags'}
     ifMatch:
       name: If-Match
       in: header
       description: |
-        Writes only if the key has one of these revisions, given as quoted ETags such as `"42"`. `*`
-        requires that the key exists. Only the number in an ETag is compared. A weak ETag never
+        Writes only if the key has one of these revisions, written as quoted ETags such as `"42"`.
+        With `*`, the key must exist. Only the number in an ETag is compared. A weak ETag never
         matches.
       schema: {$ref: '#/components/schemas/Tags'}
     ifNoneMatch:
@@ -2434,8 +2451,7 @@ components:
       name: X-Request-Id
       in: header
       description: |
-        Your own id for the request. The response repeats it if it has 1 to 128 printable
-        characters.
+        Your own ID for the request. The response echoes it if it's 1 to 128 printable characters.
       schema: {type: string, minLength: 1, maxLength: 128, pattern: '^[ -~]+$'}
   headers:
     Slots:
@@ -2443,8 +2459,8 @@ components:
       schema: {type: string, pattern: '^([0-9]+-[0-9]+(,|$))*$'}
     PageTag:
       description: |
-        The ETag of a page. It changes only when the page's items do. It is weak, because the
-        `revision` in the body grows with every write to the store.
+        A page's ETag, which changes only when the page's items do. It's weak because the `revision`
+        in the body increases with every write to the store.
       schema: {type: string, pattern: '^W/"[0-9]+-page"$'}
     ETag:
       description: |
@@ -2456,32 +2472,42 @@ components:
       description: The revision of the commit that wrote or deleted the key.
       required: true
       schema: {type: integer, format: int64, minimum: 1}
+    ModifiedAt:
+      description: |
+        Sent with every raw value under `/kv`: the item's `modified_at_ms`, or 0 if it has none.
+        Version 0.7.0 sends neither this header nor `X-Varve-Expires-At-Ms`, so if this one is
+        missing, read the key as JSON to learn whether it expires.
+      schema: {type: integer, format: int64, minimum: 0}
+    ExpiresAt:
+      description: |
+        Sent with a raw value under `/kv` if the key expires: the time of its expiry, in Unix
+        milliseconds.
+      schema: {type: integer, format: int64, minimum: 1}
     BatchRevision:
       description: The same as `revision` in the body.
       required: true
       schema: {type: integer, format: int64, minimum: 0}
     RequestId:
-      description: The id that the client sent, or else a new one.
+      description: The ID that the client sent, or else a new one.
       required: true
       schema: {type: string, minLength: 1, maxLength: 128}
     Challenge:
       description: |
-        `Bearer` with a realm. If the request had a token, it also has an `error`: `invalid_token`
-        or `insufficient_scope`. If a scope is missing, `scope` names it. Under `/raw/`, a second
-        header may offer `Basic`.
+        `Bearer` with a realm. If the request included a token, the challenge also has an `error` of
+        `invalid_token` or `insufficient_scope`. If a scope is missing, `scope` names it. Under
+        `/raw/`, a second header may offer `Basic`.
       required: true
       schema: {type: string, pattern: '^Bearer realm="varve"'}
     RetryAfter:
-      description: |
-        The number of seconds to wait before a retry. It is sent only if a retry may succeed.
+      description: The number of seconds to wait before retrying. Sent only if a retry may succeed.
       schema: {type: integer, format: int64, minimum: 1}
     Sandbox:
-      description: Sent with raw values, so that browsers do not run them.
+      description: Sent with raw values so that browsers don't execute them.
       schema: {type: string, const: sandbox}
     Vary:
       description: |
-        For caches. It lists `Accept` if that header selects the representation, and `Origin` if the
-        setting `cors_origins` is used.
+        For caches. Lists `Accept` if that header selects the representation, and `Origin` if the
+        `cors_origins` setting is in use.
       schema: {type: string, enum: [Accept, Origin, 'Accept, Origin']}
     Close:
       description: The connection closes after this response.
@@ -2504,15 +2530,15 @@ components:
       pattern: '^([A-Za-z0-9_-]{2,}={0,2})?$'
       examples: [ZXhhbXBsZS8]
     Tags:
-      description: A list of quoted ETags with commas between them, or `*`.
+      description: A comma-separated list of quoted ETags, or `*`.
       type: string
       pattern: '^(\*|(W/)?"[!#-~]*"([ \t]*,[ \t]*(W/)?"[!#-~]*")*)$'
       examples: ['"42"', '"41-json", "42-json"', '*']
     Value:
       description: |
-        The value, in the form that `encoding` names. For `base64` it is a padded base64 string (RFC
-        4648, section 4). For `utf8` it is a string. For `json` it is any JSON value, whose exact
-        text is stored.
+        The value, in the form that `encoding` specifies. For `base64`, it's a padded base64 string
+        (RFC 4648, section 4). For `utf8`, it's a string. For `json`, it's any JSON value, and its
+        exact text is stored.
       examples: [QWRh]
     EncodedValue: &encodedValue
       if: {required: [encoding], properties: {encoding: {const: json}}}
@@ -2522,7 +2548,7 @@ components:
       format: int64
       minimum: 0
       description: |
-        The number of a commit. It grows across the whole store, and all writes of a batch share it.
+        A commit's number. It increases across the whole store, and all writes in a batch share it.
         It needs 64 bits.
     Ttl:
       type: integer
@@ -2544,26 +2570,25 @@ components:
       minimum: 1
       maximum: 281474976710655
       description: |
-        When the value was last changed, in Unix milliseconds. It is the wall-clock time of the
-        commit, unless the put gave another time. It is the same on all nodes, and does not change
-        when only the expiry does. A clock change or an import can make it go backwards, so use
+        When the value last changed, in Unix milliseconds. This is the commit's wall-clock time,
+        unless the put specified a different time. It's the same on all nodes and doesn't change
+        when only the expiry does. A clock change or an import can make it go backward, so use
         revisions to order writes.
     ExpiresAtMs:
       type: integer
       format: int64
       minimum: 1
       description: |
-        When the key expires, in Unix milliseconds. It is present only if `expires_at` had to be
-        rounded.
+        When the key expires, in Unix milliseconds. Present only if `expires_at` had to be rounded.
     ExpiresAt:
       type: integer
       format: int64
       minimum: 1
       maximum: 253402300799
       description: |
-        When the key expires, in Unix seconds, rounded up. It is omitted if the key never expires.
-        If the server's clock is changed, the key keeps its remaining lifetime, so this time
-        changes. The maximum, which is the end of the year 9999, also stands for any later time.
+        When the key expires, in Unix seconds, rounded up. Omitted if the key never expires. If the
+        server's clock is changed, the key keeps its remaining lifetime, so this time changes. The
+        maximum value, the end of the year 9999, also represents any later time.
     OneKey:
       description: |
         A key, in exactly one of two forms. `key` is UTF-8 text without NUL. `key64` is any bytes in
@@ -2577,7 +2602,7 @@ components:
         - required: [key]
         - required: [key64]
     KeyRevision:
-      description: A key, and the revision at which it was written.
+      description: A key and the revision at which it was written.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
@@ -2606,21 +2631,22 @@ components:
       type: string
       pattern: '^[0-9a-f]{16}$'
       description: |
-        The id of a store's sequence of commits. A new or restored store has a new one. Revisions of
-        different histories cannot be compared.
+        The ID of a store's sequence of commits. A new or restored store gets a new ID. Revisions
+        from different histories can't be compared.
     Position:
-      description: A place in the change feed, as `HISTORY.REVISION` or only a revision.
+      description: A position in the change feed, either `HISTORY.REVISION` or just a revision.
       type: string
       pattern: '^([0-9a-fA-F]{16}\.)?[0-9]{1,19}$'
     Change:
-      description: One line of the change feed. Its `op` decides which other members it has.
+      description: One line of the change feed. Its `op` determines which other fields it has.
       type: object
       required: [op]
       properties:
         op: {enum: [start, put, delete, delete_range, synced, progress, reset, end, handover]}
         group:
           type: string
-          description: Only with `physical`, in `start` and `handover`, if the store is sharded.
+          description: |
+            Present only with `physical`, in a sharded store's `start` and `handover` lines.
         map: {$ref: '#/components/schemas/SlotMap'}
         key: {type: string, minLength: 1}
         key64: {$ref: '#/components/schemas/Base64Url'}
@@ -2645,8 +2671,8 @@ components:
           format: int64
           minimum: 1
           description: |
-            The wall-clock time of the commit, in Unix milliseconds. Every line of a commit has it.
-            The existing keys that `initial` sends do not.
+            The commit's wall-clock time, in Unix milliseconds. Every line of a commit includes it,
+            but the existing keys that `initial` sends don't.
         more:
           type: boolean
           const: true
@@ -2690,7 +2716,7 @@ components:
         expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
       unevaluatedProperties: false
     Put:
-      description: A value to write, and an optional time to live.
+      description: A value to write and an optional time to live.
       allOf:
         - *encodedValue  # with a lone $ref, generators derive Put from a class that they leave out
       type: object
@@ -2717,7 +2743,9 @@ components:
         count: {type: integer, format: int32, minimum: 0, maximum: 1000}
         truncated:
           type: boolean
-          description: True if the range has more items. Exactly then, the page has a `next_cursor`.
+          description: |
+            True if the range has more items. The page has a `next_cursor` if and only if this is
+            true.
         next_cursor: {type: string, minLength: 1}
         revision: {$ref: '#/components/schemas/Revision'}
       if: {properties: {truncated: {const: true}}}
@@ -2738,7 +2766,7 @@ components:
           format: int64
           minimum: 1
           description: |
-            With `skip_damaged`, the number of keys, blocks and files that could not be read.
+            With `skip_damaged`, the number of keys, blocks, and files that couldn't be read.
       additionalProperties: false
     Count:
       type: object
@@ -2801,7 +2829,7 @@ components:
         ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       unevaluatedProperties: false
     TouchOp:
-      description: Sets a key's time to live, or removes it if none is given.
+      description: Sets a key's time to live, or removes it if you don't specify one.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
@@ -2823,8 +2851,8 @@ components:
     DeleteRangeOp:
       type: object
       description: |
-        Deletes the keys with a prefix, or those from `start` (inclusive) to `end` (exclusive). Each
-        bound is given as text or in base64url.
+        Deletes the keys with a prefix, or those from `start` (inclusive) to `end` (exclusive).
+        Specify each bound as text or in base64url.
       required: [op]
       properties:
         op: {const: delete_range}
@@ -2848,7 +2876,7 @@ components:
         encoding: {$ref: '#/components/schemas/Encoding'}
       unevaluatedProperties: false
     CheckOp:
-      description: Requires that a key has a certain revision.
+      description: Requires a key to have a specific revision.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
@@ -2859,10 +2887,10 @@ components:
           type: integer
           format: int64
           minimum: 0
-          description: The revision that the key must have. 0 requires that it does not exist.
+          description: The revision that the key must have. 0 means that the key must not exist.
       unevaluatedProperties: false
     CheckValueOp:
-      description: Requires that a key has a certain value.
+      description: Requires a key to have a specific value.
       allOf:
         - $ref: '#/components/schemas/OneKey'
         - $ref: '#/components/schemas/EncodedValue'
@@ -2874,7 +2902,7 @@ components:
         encoding: {$ref: '#/components/schemas/Encoding'}
       unevaluatedProperties: false
     BatchResult:
-      description: The revision of a batch, and the result of each of its operations.
+      description: A batch's revision and the result of each operation.
       type: object
       required: [revision, results]
       properties:
@@ -2927,15 +2955,15 @@ components:
         reason:
           type: string
           minLength: 1
-          description: What is wrong. It is omitted if the status is `ok`.
+          description: What is wrong. Omitted if the status is `ok`.
         slots:
           type: string
           description: |
-            In a sharded store, the slots that have two owners, have none, or are not confirmed.
+            In a sharded store, the slots that have two owners, have no owner, or are unconfirmed.
       additionalProperties: false
     NodeState:
       description: |
-        The state of a node. `failed` means that it has closed its store, and only its etcd is
+        A node's state. `failed` means that the node has closed its store and only its etcd is
         running.
       enum: [joining, fetching, catching_up, ready, cut_off, failed]
     Cluster:
@@ -2949,11 +2977,11 @@ components:
         can_lose:
           type: integer
           format: int64
-          description: The number of machines that may fail without an outage or a loss of data.
+          description: The number of machines that can fail without an outage or data loss.
         format:
           type: integer
           format: int64
-          description: The data format that the cluster writes. It is omitted until it is known.
+          description: The data format that the cluster writes. Omitted until it's known.
         etcd: {$ref: '#/components/schemas/Etcd'}
         resp:
           type: string
@@ -2961,17 +2989,17 @@ components:
         state: {$ref: '#/components/schemas/NodeState'}
         history:
           type: string
-          description: The store's history id. It is omitted until the store is open.
+          description: The store's history ID. Omitted until the store is open.
         revision:
           type: integer
           format: int64
-          description: The store's revision. It is omitted until the store is open.
+          description: The store's revision. Omitted until the store is open.
         store_bytes:
           type: integer
           format: int64
           description: |
-            The approximate number of bytes that a joining node has to fetch. It is omitted until
-            the store is open.
+            The approximate number of bytes that a joining node has to fetch. Omitted until the
+            store is open.
         nodes:
           type: array
           items:
@@ -2985,15 +3013,15 @@ components:
               version:
                 type: integer
                 format: int64
-                description: The last entry of etcd's log that the node has applied.
+                description: The last etcd log entry that the node has applied.
               synced_version:
                 type: integer
                 format: int64
-                description: The last entry of etcd's log that the node has on stable storage.
+                description: The last etcd log entry that the node has on stable storage.
               seen_ms:
                 type: integer
                 format: int64
-                description: The milliseconds since the responding node last heard from this one.
+                description: Milliseconds since the responding node last heard from this one.
               release: {type: string, description: The version of varved that the node runs.}
               newest_format:
                 type: integer
@@ -3001,11 +3029,12 @@ components:
                 description: The newest data format that the node can read.
               member_id:
                 type: string
-                description: The id of the node's own etcd member, or else of the nearest one.
+                description: The ID of the node's own etcd member, or else of the nearest one.
               differs_in:
                 type: array
                 items: {type: string}
-                description: The settings in which the node differs from the responding one, if any.
+                description: |
+                  The settings, if any, that differ between this node and the responding one.
             additionalProperties: false
         setting_digests:
           type: object
@@ -3013,14 +3042,14 @@ components:
           description: A checksum of each setting that should be the same on all nodes.
         token_list:
           type: string
-          description: The list of managed tokens. Only for a token with the scope `peer`.
+          description: The list of managed tokens. Returned only to a token with the `peer` scope.
         groups_down:
           type: array
           items: {type: string}
-          description: In a sharded store, the groups in which this node finds no healthy node.
+          description: In a sharded store, the groups in which this node can't find a healthy node.
         move_waits_for_backup:
           type: boolean
-          description: Present while this group's move of slots waits for a continuous backup.
+          description: Present while this group's slot move is waiting for a continuous backup.
         lost_map:
           type: string
           description: >-
@@ -3035,10 +3064,10 @@ components:
         is_child: {type: boolean, description: Whether this node runs its own etcd.}
         cluster_id:
           type: string
-          description: The id of the etcd cluster. It is omitted while the node belongs to none.
+          description: The etcd cluster's ID. Omitted while the node doesn't belong to one.
         member_id:
           type: string
-          description: The id of this node's own etcd member, or else of the nearest one.
+          description: The ID of this node's own etcd member, or else of the nearest one.
         has_quorum: {type: boolean}
         members:
           type: array
@@ -3053,11 +3082,12 @@ components:
               votes: {type: boolean}
               release:
                 type: string
-                description: The member's version of etcd. It is empty if that is not known.
+                description: The member's etcd version, or an empty string if unknown.
               reached_ms_ago:
                 type: integer
                 format: int64
-                description: When this node last reached the member. It is omitted if it never has.
+                description: |
+                  Milliseconds since this node last reached the member. Omitted if it never has.
             additionalProperties: false
         alarm: {enum: [NOSPACE, CORRUPT]}
         foreign_url:
@@ -3070,7 +3100,7 @@ components:
       required: [groups, slots]
       properties:
         groups:
-          description: The nodes of each group, by the name of the group.
+          description: Each group's nodes, keyed by group name.
           type: object
           minProperties: 1
           maxProperties: 32
@@ -3090,7 +3120,7 @@ components:
               additionalProperties: false
         slots:
           description: |
-            Ranges of slots, each as [first, last, group]. Every slot is in exactly one range.
+            Slot ranges, each written as [first, last, group]. Every slot is in exactly one range.
           type: array
           maxItems: 1024
           items:
@@ -3101,25 +3131,26 @@ components:
         unconfirmed:
           description: |
             The slots that this group claims because of a restored map, such as `0-99,200-299`. The
-            group does not serve them until it knows that no other group owns them.
+            group doesn't serve them until it knows that no other group owns them.
           type: string
         handovers:
           description: |
-            The last commits in which this group has given or taken slots. Only for a token with
-            the scope `peer`, and in a `physical` feed. The server ignores it in a request.
+            The most recent commits in which this group gave up or took over slots. Included only if
+            the token has the `peer` scope or the map is part of a `physical` feed. The server
+            ignores this field in a request.
           type: object
         move:
-          description: The slot move in which this group takes part, if any.
+          description: The slot move that this group is taking part in, if any.
           type: object
           required: [id, slots, from, to, phase]
           properties:
             progress:
               description: |
-                The progress of the move. The node of this group that does the work writes it.
+                The move's progress, written by the node in this group that is doing the work.
               type: object
               required: [driver, keys, bytes]
               properties:
-                driver: {type: string, description: The name of the node that does the work.}
+                driver: {type: string, description: The name of the node that is doing the work.}
                 keys:
                   type: integer
                   format: int64
@@ -3133,11 +3164,11 @@ components:
                 problem: {type: string, description: Why the move is stuck.}
                 waits_for_backup:
                   type: boolean
-                  description: Only for a token with the scope `peer`.
+                  description: Returned only to a token with the `peer` scope.
                 resume:
                   description: |
-                    The point from which another node can continue the move. Only for a token with
-                    the scope `peer`.
+                    The point from which another node can continue the move. Returned only to a
+                    token with the `peer` scope.
                   type: object
                   properties:
                     position: {type: string}
@@ -3148,8 +3179,8 @@ components:
             to: {type: string}
             phase:
               description: |
-                The target group has the phase `importing`. The source group goes through the other
-                phases.
+                The target group is in the `importing` phase. The source group goes through the
+                other phases.
               enum: [copying, frozen, given, importing]
             above:
               type: integer
@@ -3162,7 +3193,7 @@ components:
       required: [id, files]
       properties:
         id: {type: string}
-        path: {type: string, description: The directory on the server. Only a backup has one.}
+        path: {type: string, description: The directory on the server. Present only for a backup.}
         files:
           type: array
           items:
@@ -3191,8 +3222,8 @@ components:
           type: boolean
           default: false
           description: |
-            Allows a backup of a store with damaged tables, whose readable parts are copied. Without
-            it, such a store gives a 500 (`corruption`).
+            Allows backing up a store with damaged tables by copying their readable parts. Without
+            this field, backing up such a store fails with a 500 (`corruption`).
       additionalProperties: false
     Backup:
       type: object
@@ -3204,7 +3235,7 @@ components:
           type: integer
           format: int64
           minimum: 0
-          description: The backup has all commits up to this revision, and no later ones.
+          description: The backup contains all commits up to this revision and no later ones.
         files: {type: integer, format: int64, minimum: 1}
         bytes: {type: integer, format: int64, minimum: 1}
         tables_damaged:
@@ -3217,7 +3248,7 @@ components:
         note:
           type: string
           description: |
-            Present if the backup is a full copy, and says why it cannot share the store's files.
+            Present if the backup is a full copy. Explains why it can't share the store's files.
       additionalProperties: false
     Backups:
       type: object
@@ -3240,7 +3271,7 @@ components:
               unreadable:
                 const: true
                 description: |
-                  The backup cannot be read, so the other members are omitted. The server log says
+                  The backup can't be read, so the other fields are omitted. The server log says
                   why.
     Losses:
       type: object
@@ -3274,7 +3305,7 @@ components:
           type: integer
           format: int64
           minimum: 0
-          description: The number of keys between the bounds whose older values are deleted too.
+          description: The number of keys between the bounds whose older values are also deleted.
       additionalProperties: false
     Token:
       type: object
@@ -3282,13 +3313,13 @@ components:
       properties:
         name:
           type: string
-          description: The token's name, as in the token file and the server log.
+          description: The token's name, as it appears in the token file and the server log.
         scopes: {type: array, items: {enum: [read, write, admin, backup, metrics, peer]}}
         prefix64:
           $ref: '#/components/schemas/Base64UrlOrEmpty'
           description: |
-            The token can only access keys that begin with this prefix. If it is empty, it can
-            access all keys.
+            The token can access only keys that begin with this prefix. If the prefix is empty, it
+            can access all keys.
         expires_at_ms:
           type: integer
           format: int64
@@ -3301,7 +3332,7 @@ components:
         version:
           type: integer
           format: int64
-          description: A number that grows with each change to the managed tokens.
+          description: A number that increases with each change to the managed tokens.
         tokens:
           type: array
           items:
@@ -3315,7 +3346,7 @@ components:
               fingerprint:
                 type: string
                 pattern: '^[0-9a-f]{8}$'
-                description: Tells two tokens of one name apart.
+                description: Distinguishes two tokens with the same name.
               expires_at_ms:
                 type: integer
                 format: int64
@@ -3323,17 +3354,18 @@ components:
               expired:
                 type: boolean
                 description: |
-                  Whether that time has passed. An expired token stays listed until it is revoked,
-                  or a new token needs its name or its place.
+                  Whether the expiry time has passed. An expired token stays in the list until it's
+                  revoked or a new token needs its name or its place in the list.
               shadowed:
                 type: boolean
                 description: |
-                  True for a managed token that is not in use, because `token_file` has its name or
-                  its digest. It works again when that line is deleted.
+                  True for a managed token that isn't in use because `token_file` contains the same
+                  name or digest. The token works again once that line is deleted.
               groups:
                 type: array
                 items: {type: string}
-                description: In a sharded store, the groups that have the token, unless all do.
+                description: |
+                  In a sharded store, the groups that have the token. Omitted if all of them do.
             additionalProperties: false
       additionalProperties: false
     NewToken:
@@ -3350,8 +3382,8 @@ components:
           type: string
           minLength: 1
           description: |
-            Limits the token to keys with this prefix, of at most 256 bytes. Cannot be combined with
-            `prefix64`, or with other scopes than `read` and `write`.
+            Limits the token to keys with this prefix, which can be up to 256 bytes long. Cannot be
+            combined with `prefix64` or with scopes other than `read` and `write`.
         prefix64: {$ref: '#/components/schemas/Base64Url'}
         ttl:
           type: integer
@@ -3364,7 +3396,7 @@ components:
           format: int64
           minimum: 1
           maximum: 315360000000
-          description: The same in milliseconds. Cannot be combined with `ttl`.
+          description: The time to live in milliseconds. Cannot be combined with `ttl`.
       additionalProperties: false
     TokenChange:
       type: object
@@ -3378,12 +3410,12 @@ components:
         added:
           type: array
           items: {type: string}
-          description: After an import, the names of the tokens that were new.
+          description: After an import, the names of the new tokens.
         unconfirmed:
           type: array
           items: {type: string}
           description: |
-            The nodes that have not confirmed the change. Each gets it before its next write.
+            The nodes that haven't confirmed the change. Each one receives it before its next write.
       additionalProperties: false
     Version:
       type: object
@@ -3397,8 +3429,8 @@ components:
     Stats:
       type: object
       description: |
-        The statistics of the server. Those of the store are omitted during recovery. `GET /metrics`
-        has the same numbers, each with an explanation. Members that are not listed here are
+        The server's statistics. Store statistics are omitted during recovery. `GET /metrics`
+        returns the same numbers, each with an explanation. Fields that aren't listed here are
         numbers.
       required: [server, config, ops]
       properties:
@@ -3415,29 +3447,29 @@ components:
             waiting:
               type: object
               description: |
-                The current number of watchers and waiting reads, and the number that were refused
+                The current number of watchers and waiting reads, and the number that were rejected
                 or lost.
               additionalProperties: {type: integer, format: int64}
             scans:
               type: object
               description: |
-                The current number of scans of a whole range, and the number that were aborted, by
+                The current number of whole-range scans, and the number that were aborted, by
                 reason.
               additionalProperties: {type: integer, format: int64}
           additionalProperties: true
         config:
           type: object
           description: |
-            The settings in use, by name. One that is `auto` shows the value that the server has
-            chosen.
+            The settings in use, by name. A setting that is `auto` shows the value that the server
+            chose.
           additionalProperties: {type: string}
         ops:
           type: object
-          description: The number and latency of HTTP requests for data, by operation.
+          description: The count and latency of HTTP data requests, by operation.
           additionalProperties: {$ref: '#/components/schemas/Latency'}
         store:
           type: object
-          description: The state of the store, and counters of its operations.
+          description: The store's state and operation counters.
           required: [state, revision, history]
           properties:
             state: {enum: [ok, read_only, no_space]}
@@ -3445,15 +3477,15 @@ components:
               type: string
               pattern: ^[0-9a-f]{16}$
               description: |
-                A random id, which changes when a store is created or restored from a backup.
+                A random ID that changes when a store is created or restored from a backup.
                 Revisions can be compared as long as it stays the same.
             clock_offset_seconds:
               type: number
               format: double
               description: |
-                How far the clock that decides expiry is ahead of the wall clock. It is positive
-                after the wall clock was set back, and negative after it was set ahead. In both
-                cases, keys keep their remaining lifetime.
+                How far the expiry clock is ahead of the wall clock. It's positive after the wall
+                clock is set back and negative after it's set forward. In both cases, keys keep
+                their remaining lifetime.
           additionalProperties: true
         recovery:
           type: object
@@ -3461,17 +3493,16 @@ components:
           additionalProperties: {type: number, format: double}
         memory:
           type: object
-          description: The memory budget, and its use by category.
+          description: The memory budget and its use by category.
           required: [budget_bytes, used_bytes]
           additionalProperties: {type: number, format: double}
         cluster:
           type: object
-          description: This node's work on the replicated log. Only in a cluster.
+          description: This node's work on the replicated log. Present only in a cluster.
           additionalProperties: {type: number, format: double}
         memtable:
           type: object
-          description: |
-            The recent writes, which are in memory and in the WAL, but not yet in table files.
+          description: Recent writes that are in memory and in the WAL but not yet in table files.
           additionalProperties: {type: number, format: double}
         wal:
           type: object
@@ -3496,8 +3527,7 @@ components:
             by_reason:
               type: array
               description: |
-                Compactions by output level and reason. Those that only moved tables are not
-                counted.
+                Compactions by output level and reason, excluding those that only moved tables.
               items:
                 type: object
                 required: [level, reason, count, bytes_read, bytes_written, seconds]
@@ -3513,20 +3543,20 @@ components:
         amplification:
           type: object
           description: |
-            Write, read and space amplification:
+            Write, read, and space amplification:
 
-            - `write` and `write_with_wal`: the bytes written to disk for each byte received,
-              without and with the WAL.
+            - `write` and `write_with_wal`: bytes written to disk per byte received, excluding and
+              including the WAL.
             - `read`: the blocks that a get or a seek reads from files.
-            - `runs_per_get` and `blocks_per_get`: the sorted runs and the data blocks that a get
+            - `runs_per_get` and `blocks_per_get`: the sorted runs and data blocks that a get
               searches.
-            - `live_bytes_estimate`: the size that the tables would have after a full compaction,
-              estimated from a sample. Deletes and expiry show after about 20 seconds.
-            - `space`: the size of all tables, divided by that estimate.
+            - `live_bytes_estimate`: the size that the tables would be after a full compaction,
+              estimated from a sample. It reflects deletes and expiry after about 20 seconds.
+            - `space`: the total size of all tables divided by that estimate.
           additionalProperties: {type: number, format: double}
         bloom:
           type: object
-          description: The Bloom filters of the table files.
+          description: The table files' Bloom filters.
           additionalProperties: {type: number, format: double}
         index:
           type: object
@@ -3549,7 +3579,7 @@ components:
           additionalProperties: {type: number, format: double}
     Latency:
       type: object
-      description: A count of operations, and percentiles of their latency in microseconds.
+      description: An operation count and latency percentiles in microseconds.
       required: [count, p50_us, p95_us, p99_us, p999_us, max_us]
       additionalProperties: {type: integer, format: int64, minimum: 0}
     Problem:
@@ -3626,7 +3656,7 @@ components:
         limit:
           type: integer
           format: int64
-          description: The limit that was exceeded. It is present in a 413, a 414 and some 400s.
+          description: The limit that was exceeded. Present in a 413, a 414, and some 400s.
         actual:
           type: integer
           format: int64
@@ -3639,19 +3669,17 @@ components:
           format: int32
           minimum: 0
           maximum: 16383
-          description: In a 421 for a key, the slot of that key.
+          description: In a 421 for a key, that key's slot.
         committed:
-          description: |
-            If a range deletion has reached only some groups, the groups that have committed it.
+          description: If a range deletion reached only some groups, the groups that committed it.
           type: array
           items: {type: string}
         group:
           type: string
           description: |
-            In a 421, the group to which to send the request. With `needs_group`, the responding
-            group.
+            In a 421, the group to send the request to. With `needs_group`, the responding group.
         urls:
-          description: In a 421, the nodes of the right group, with the healthy ones first.
+          description: In a 421, the correct group's nodes, with the healthy ones first.
           type: array
           items: {type: string}
         current_revision:
@@ -3666,7 +3694,7 @@ components:
           description: In a 410, the oldest revision from which the feed can resume.
         failed_ops:
           type: array
-          description: In a 412 for a batch, the operations whose conditions have failed.
+          description: In a 412 for a batch, the operations whose conditions failed.
           items:
             type: object
             required: [index, current_revision]
@@ -3675,7 +3703,7 @@ components:
                 type: integer
                 format: int64
                 minimum: 0
-                description: The position of the operation in `ops`, counted from 0.
+                description: The operation's zero-based index in `ops`.
               current_revision: {type: integer, format: int64, minimum: 0}
             additionalProperties: false
         errors:
@@ -3692,10 +3720,13 @@ components:
       additionalProperties: false
   responses:
     NotModified:
-      description: Nothing has changed. `If-None-Match` has the current ETag.
+      description: |
+        Nothing has changed: `If-None-Match` contains the current ETag.
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+        X-Varve-Modified-At-Ms: {$ref: '#/components/headers/ModifiedAt'}
+        X-Varve-Expires-At-Ms: {$ref: '#/components/headers/ExpiresAt'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
         Vary: {$ref: '#/components/headers/Vary'}
     BadRequest:
@@ -3719,7 +3750,7 @@ components:
                 type: /errors/cross-slot
                 title: The keys belong to several slots
                 status: 400
-                detail: give the keys one tag, as in {user1}/name, or add group=NAME
+                detail: use the same tag in all keys, as in {user1}/name, or add group=NAME
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: cross_slot
             needs_group:
@@ -3727,7 +3758,7 @@ components:
                 type: /errors/needs-group
                 title: The range spans several groups
                 status: 400
-                detail: use a prefix with a whole tag, or ask each group with group=NAME
+                detail: use a prefix that includes a complete tag, or query each group with group=NAME
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: needs_group
                 group: a
@@ -3798,7 +3829,7 @@ components:
                 code: digest_mismatch
     Unauthorized:
       description: |
-        The token is missing, unknown or expired. If the request has a body, the connection closes.
+        The token is missing, unknown, or expired. If the request has a body, the connection closes.
       headers:
         WWW-Authenticate: {$ref: '#/components/headers/Challenge'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3811,7 +3842,7 @@ components:
                 type: /errors/unauthorized
                 title: A token is needed
                 status: 401
-                detail: 'send Authorization: Bearer with a token, or Basic with it as the password'
+                detail: 'send a token in Authorization: Bearer, or as the password in Basic authentication'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: unauthorized
             invalid_token: &invalidToken
@@ -3824,8 +3855,8 @@ components:
                 code: invalid_token
     Forbidden:
       description: |
-        The token lacks the required scope, or is limited to another prefix. If the request has a
-        body, the connection closes, except after a batch.
+        The token doesn't have the required scope or is limited to a different prefix. If the
+        request has a body, the connection closes, except after a batch.
       headers:
         WWW-Authenticate: {$ref: '#/components/headers/Challenge'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3838,7 +3869,7 @@ components:
                 type: /errors/insufficient-scope
                 title: The token does not allow this
                 status: 403
-                detail: this needs a token with the scope write
+                detail: token must have the write scope
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: insufficient_scope
     NotFound:
@@ -3874,7 +3905,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_acceptable
     WrongMove:
-      description: The group's slot map has no move with this id.
+      description: The group's slot map has no move with this ID.
       x-sharded: true
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3887,13 +3918,13 @@ components:
                 type: /errors/wrong-move
                 title: The request is not part of this group's move
                 status: 409
-                detail: the group's map has no move with this id
+                detail: the group's map has no move with this ID
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: wrong_move
     WrongGroup:
       description: |
-        The slot belongs to another group, and the request was not forwarded because it has
-        `X-Varve-Forward: no` or names a group. Nothing was written.
+        The slot belongs to another group, and the request wasn't forwarded because it includes
+        `X-Varve-Forward: no` or specifies a group. Nothing was written.
       x-sharded: true
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3913,7 +3944,7 @@ components:
                 group: b
                 urls: ['https://b1.example:7070']
     ConditionRequired:
-      description: The request needs a condition that names the slot map which it replaces.
+      description: The request needs a condition that identifies the slot map it replaces.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3925,11 +3956,11 @@ components:
                 type: /errors/precondition-required
                 title: A condition is missing
                 status: 428
-                detail: 'send If-Match with the ETag of /cluster/slots, or for the first map If-None-Match: *'
+                detail: 'send If-Match with the ETag of /cluster/slots, or If-None-Match: * to create the first map'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: precondition_required
     LockNotHeld:
-      description: The key is not locked, or its lock has another ID.
+      description: The key isn't locked, or its lock has a different ID.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3939,7 +3970,7 @@ components:
             lock_not_held:
               value:
                 type: /errors/lock-not-held
-                title: The lock does not have this ID
+                title: The lock is not held with this ID
                 status: 409
                 detail: the key is not locked with this ID; nothing was written
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
@@ -3978,7 +4009,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_a_number
     NoBackup:
-      description: The backup does not exist, or has no such file.
+      description: The backup doesn't exist or doesn't contain this file.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3994,7 +4025,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_found
     BackupConflict:
-      description: The name is taken, the backup is in use, or the setting `backup_dir` is not set.
+      description: The name is taken, the backup is in use, or the `backup_dir` setting isn't set.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -4006,21 +4037,21 @@ components:
                 type: /errors/conflict
                 title: The resource already exists
                 status: 409
-                detail: a backup with this name exists
+                detail: a backup with this name already exists
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: conflict
             no_backup_dir:
               value:
                 type: /errors/no-backup-dir
-                title: No folder for backups is configured
+                title: No backup directory is configured
                 status: 409
                 detail: >-
-                  no folder for backups is configured: create one, and start varved with backup_dir
+                  no backup directory is configured: create one and start varved with backup_dir
                   set to it
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_backup_dir
     NoConsole:
-      description: The setting `console` is false, or the file does not exist.
+      description: The `console` setting is false, or the file doesn't exist.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -4032,12 +4063,12 @@ components:
                 type: /errors/no-such-path
                 title: There is no such path
                 status: 404
-                detail: the setting console is false
+                detail: the console is disabled (console = false)
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_such_path
     NotInCluster:
       description: |
-        The server is not part of a cluster, or the node, slot map, checkpoint or file does not
+        The server isn't part of a cluster, or the node, slot map, checkpoint, or file doesn't
         exist.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -4050,7 +4081,7 @@ components:
                 type: /errors/no-such-path
                 title: There is no such path
                 status: 404
-                detail: this server is a single node, and belongs to no cluster
+                detail: this is a single server that does not belong to a cluster
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_such_path
             not_found: *notFound
@@ -4067,13 +4098,13 @@ components:
                 type: /errors/conflict
                 title: The resource already exists
                 status: 409
-                detail: a node does not remove itself; ask another one that is ready
+                detail: a node cannot remove itself; send the request to another node that is ready
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: conflict
     TokensRefused:
       description: |
-        Nothing was changed, for one of these reasons: the server has no authentication, the name is
-        taken, the token is not a managed one, or the list of tokens is full.
+        Nothing was changed, for one of these reasons: the server doesn't use authentication, the
+        name is taken, the token isn't a managed token, or the token list is full.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -4085,14 +4116,14 @@ components:
                 type: /errors/conflict
                 title: The resource already exists
                 status: 409
-                detail: 'shop: a token of this name exists; choose another name'
+                detail: 'shop: a token with this name already exists; choose another name'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: conflict
     Gone:
       description: |
-        The feed cannot resume from this position. `history_gone` means that the server no longer
-        keeps those changes. `history_changed` means that the client has seen commits that this
-        store does not have, or that the slots of a sharded store have moved. Start again with
+        The feed can't resume from this position. `history_gone` means that the server no longer
+        retains those changes. `history_changed` means that the client has seen commits that this
+        store doesn't have, or that slots have moved in a sharded store. Start over with
         `initial=true`.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -4105,7 +4136,7 @@ components:
                 type: /errors/history-gone
                 title: These changes are no longer kept
                 status: 410
-                detail: the changes after this position cannot be sent; begin again with initial=true
+                detail: the changes after this position cannot be sent; start over with initial=true
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: history_gone
                 history: 9f3c2a51d0b7e846
@@ -4115,7 +4146,7 @@ components:
                 type: /errors/history-changed
                 title: The position belongs to another store
                 status: 410
-                detail: the changes after this position cannot be sent; begin again with initial=true
+                detail: the changes after this position cannot be sent; start over with initial=true
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: history_changed
                 history: 9f3c2a51d0b7e846
@@ -4137,7 +4168,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: length_required
     PreconditionFailed:
-      description: The condition has failed. Nothing was read or written.
+      description: The condition failed. Nothing was read or written.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -4154,7 +4185,7 @@ components:
                 code: precondition_failed
                 current_revision: 43
     ChecksFailed:
-      description: A check or a touch has failed. Nothing was applied.
+      description: A check or a touch failed. Nothing was applied.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -4172,7 +4203,7 @@ components:
                 failed_ops: [{index: 1, current_revision: 9}]
     BodyTooLarge:
       description: |
-        The request body exceeds the size limit. The limit also applies to operations that take no
+        The request body exceeds the size limit, which applies even to operations that don't take a
         body.
       headers:
         Connection: {$ref: '#/components/headers/Close'}
@@ -4213,7 +4244,7 @@ components:
                 actual: 16777217
     BatchTooLarge:
       description: |
-        The request body, a value, the batch or its response exceeds a limit. Nothing was applied.
+        The request body, a value, the batch, or its response exceeds a limit. Nothing was applied.
       headers:
         Connection: {$ref: '#/components/headers/Close'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -4314,8 +4345,7 @@ components:
                 limit: 16384
                 actual: 17000
     Failed:
-      description: |
-        The server or its disk has failed. Damaged data gives this error, and never a 404.
+      description: The server or its disk has failed. Damaged data produces this error, never a 404.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -4347,8 +4377,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: corruption
     TooManyConnections:
-      description: |
-        The server has reached its limit of connections, or the token has reached its share.
+      description: The server has reached its connection limit, or the token has used up its share.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         Connection: {$ref: '#/components/headers/Close'}
@@ -4393,9 +4422,9 @@ components:
             group_unavailable:
               value:
                 type: /errors/group-unavailable
-                title: A group does not serve its keys
+                title: A group is not serving its keys
                 status: 503
-                detail: this node knows no group that serves the slot; see /health
+                detail: this node does not know of a group that serves the slot; see /health
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: group_unavailable
             out_of_memory: &outOfMemory
@@ -4441,9 +4470,9 @@ components:
                 code: draining
     WriteUnavailable:
       description: |
-        The server cannot write at the moment. After `outcome_unknown`, the write may or may not
-        have happened. After any other code, nothing was written. Try again after the time in
-        `Retry-After`; only `read_only` and `outcome_unknown` do not have that header.
+        The server can't write right now. After `outcome_unknown`, the write may or may not have
+        happened. After any other code, nothing was written. Try again after the time in
+        `Retry-After`, which is sent with every code except `read_only` and `outcome_unknown`.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -4476,9 +4505,9 @@ components:
                 code: outcome_unknown
     BackupUnavailable:
       description: |
-        The server cannot create a backup at the moment. The codes are those of a write. In
-        addition, `backup_failed` means that the backup folder cannot be used; the server log says
-        why.
+        The server can't create a backup right now. The codes are the same as for a write, plus
+        `backup_failed`, which means that the backup directory can't be used. In that case, the
+        server log says why.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -4498,13 +4527,14 @@ components:
             backup_failed:
               value:
                 type: /errors/backup-failed
-                title: The backup could not be made
+                title: The backup could not be created
                 status: 503
-                detail: the folder for backups cannot be used; the server log says why
+                detail: the backup directory cannot be used; see the server log
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: backup_failed
     NoSpace:
-      description: The disk is full, or a cache has exceeded its size. Reads and deletes still work.
+      description: |
+        The disk is full, or a cache has exceeded its size limit. Reads and deletes still work.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -4516,6 +4546,6 @@ components:
                 type: /errors/no-space
                 title: There is no room for the write
                 status: 507
-                detail: the server is out of disk space; deletes still work, and /health says more
+                detail: the server is out of disk space; deletes still work; see /health for details
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_space

@@ -2,11 +2,16 @@
 
 The tests rely on this layout of the page:
 
-- Each operation has a section whose heading is its route, such as "### GET /kv/{key}".
+- Each operation has a section whose heading is its route, such as "### GET /kv/{key}", except
+  for variants and internal routes.
+- A "- Variants: ..." list item names operations that share the section's parameters, statuses, and
+  scope, apart from any statuses after the words "never returns". The variants on /kv also take the
+  parameters under "Keys in the query", and their examples are there too.
+- Each of INTERNAL_ROUTES has only a table row, with its route, scope, and purpose.
 - A parameter is a row of a table whose second column is query, header or body. The parameters of
   the path need no row, because the heading shows them.
 - A list item such as "- Statuses: ..." or "- Other parameters: ..." names statuses, or links to
-  the common parameters that it names, or says "as for" with a link to another operation.
+  the common parameters that it names, or says "same as" with a link to another operation.
 - In the response to an example, "..." stands for any text, and a long line may be wrapped.
 """
 
@@ -31,8 +36,17 @@ read_blocks = runpy.run_path(path_of("tests/install/guides/pages.py"))["read_blo
 RealKeys = runpy.run_path(path_of("tests/install/guides/real_keys.py"))["RealKeys"]
 DEFAULT_URL = "http://127.0.0.1:7070"
 ROUTE = re.compile(r"[A-Z]+ /\S*")
+QUERY_KEYS_HEADING = "Keys in the query"
+INTERNAL_HEADING = "Routes that varve calls itself"
+# The page leaves the details of these routes to OpenAPI. Don't add one that users call.
+INTERNAL_ROUTES = {
+    "GET /ui/{file}",
+    "POST /offsite",
+    "POST /admin/cluster/checkpoint",
+    "GET /admin/cluster/checkpoint/{id}/{file}",
+}
 # A reader copies these members from a response into a later command.
-COPIED_MEMBERS = ("next_cursor", "history", "id")
+COPIED_MEMBERS = ("next_cursor", "history")
 # The values of these members differ from run to run, or from release to release.
 VARYING_MEMBERS = (
     *COPIED_MEMBERS,
@@ -67,10 +81,31 @@ def quoted_names(text):
     return re.findall(r"`([^`]+)`", text)
 
 
+def anchor_of(heading):
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
 def list_items(section, label):
     """The list items of a section whose label, before the colon, contains `label`."""
     items = re.findall(r"^- ([\w ]+):(.*(?:\n  .*)*)", SECTIONS[section], re.M)
     return " ".join(text for name, text in items if label in name.lower())
+
+
+def variants_of(route):
+    return [name for name in quoted_names(list_items(route, "variants")) if ROUTE.fullmatch(name)]
+
+
+def takes_key_in_query(variant):
+    return variant.endswith(" /kv")
+
+
+# Maps each variant to the route whose section describes it.
+VARIANTS = {variant: route for route in ROUTES for variant in variants_of(route)}
+
+
+def internal_rows():
+    """Returns the route of each row that has both a scope and a purpose."""
+    return re.findall(r"^\| `([^`]+)` \| [^|]+ \| [^|]+ \|$", SECTIONS[INTERNAL_HEADING], re.M)
 
 
 def parameter_rows(section):
@@ -83,11 +118,15 @@ def status_rows(section):
 
 
 def routes_referred_to(text):
-    return re.findall(r"as for \[`([^`]+)`\]", text)
+    return re.findall(r"same as \[`([^`]+)`\]", text)
 
 
 def parameters_on_page(route):
     """A set of (name, place). A name that the table of common parameters lacks has no place."""
+    if route in VARIANTS:
+        key_parameters = parameter_rows(QUERY_KEYS_HEADING) if takes_key_in_query(route) else set()
+        return parameters_on_page(VARIANTS[route]) | key_parameters
+
     listed = list_items(route, "parameters")
     common_places = dict(parameter_rows("Parameters of some routes"))
     common_names = quoted_names("".join(re.findall(r"\[([^]]*)\]\(#common-parameters\)", listed)))
@@ -97,10 +136,17 @@ def parameters_on_page(route):
     return parameters.union(*map(parameters_on_page, routes_referred_to(listed)))
 
 
+def statuses_in(text):
+    return {int(status) for status in re.findall(r"\b\d{3}\b", text)}
+
+
 def statuses_on_page(route):
+    if route in VARIANTS:
+        excluded = list_items(VARIANTS[route], "variants").partition("never returns")[2]
+        return statuses_on_page(VARIANTS[route]) - statuses_in(excluded)
+
     listed = list_items(route, "statuses")
-    statuses = {int(status) for status in re.findall(r"\b\d{3}\b", listed)}
-    statuses |= status_rows("Statuses of every route")
+    statuses = statuses_in(listed) | status_rows("Statuses of every route")
     return statuses.union(*map(statuses_on_page, routes_referred_to(listed)))
 
 
@@ -108,6 +154,15 @@ def examples_in(section):
     """A list of (command, response), read in the same way as those of the guides."""
     blocks = read_blocks(SECTIONS[section])
     return [(block.text, block.answer) for block in blocks if block.language == "sh"]
+
+
+def routes_shown_in(section):
+    """Returns the routes that need an example in this section."""
+    if section == QUERY_KEYS_HEADING:
+        return set(filter(takes_key_in_query, VARIANTS))
+    if section in ROUTES:
+        return {section} | {name for name in variants_of(section) if not takes_key_in_query(name)}
+    return set()
 
 
 # What OpenAPI says
@@ -143,25 +198,36 @@ class PageAgainstOpenApi(unittest.TestCase):
             for operation in cls.api.operations()
         }
         # A route that only one of them has fails the first test, and the others pass over it.
-        cls.routes = [route for route in ROUTES if route in cls.operations]
+        cls.routes = [route for route in (*ROUTES, *VARIANTS) if route in cls.operations]
 
     def assert_same(self, on_page, in_openapi, subject):
         self.assertFalse(in_openapi - on_page, subject + ": the page lacks these")
         self.assertFalse(on_page - in_openapi, subject + ": OpenAPI lacks these")
 
-    def test_page_has_a_section_for_each_operation(self):
-        self.assert_same(set(ROUTES), set(self.operations), "sections")
+    def test_page_describes_each_operation_once(self):
+        variants = [variant for route in ROUTES for variant in variants_of(route)]
+
+        self.assertCountEqual(ROUTES + variants + internal_rows(), self.operations)
+
+    def test_only_internal_routes_omit_their_details(self):
+        self.assertCountEqual(internal_rows(), INTERNAL_ROUTES)
+
+    def test_variants_are_head_or_query_forms_of_their_route(self):
+        for variant, route in VARIANTS.items():
+            forms = {route, route.replace("GET ", "HEAD ")}
+            forms |= {form.replace(" /kv/{key}", " /kv") for form in forms}
+
+            self.assertIn(variant, forms)
 
     def test_table_of_contents_links_to_each_operation(self):
         contents = PAGE.partition("\n## ")[0]
 
         links = set(re.findall(r"\[`([^`]+)`\]\(#([^)]*)\)", contents))
 
-        anchors = {
-            (route, re.sub(r"[^\w -]", "", route.lower()).replace(" ", "-"))
-            for route in self.operations
-        }
-        self.assert_same(links, anchors, "table of contents")
+        anchors = {(route, anchor_of(route)) for route in ROUTES}
+        anchors.add(("?key=", anchor_of(QUERY_KEYS_HEADING)))
+        self.assertEqual(links, anchors)
+        self.assertIn("(#%s)" % anchor_of(INTERNAL_HEADING), contents)
 
     def test_each_operation_lists_its_parameters(self):
         for route in self.routes:
@@ -198,12 +264,14 @@ class PageAgainstOpenApi(unittest.TestCase):
         self.assertEqual([route for route in ROUTES if not list_items(route, "scope")], [])
 
     def test_each_operation_has_a_curl_example_with_its_response(self):
-        def has_example(route):
-            return any(
-                command.startswith("curl ") and response for command, response in examples_in(route)
+        """The Examples tests check which route each example requests."""
+        for section in SECTIONS:
+            count = sum(
+                bool(command.startswith("curl ") and response)
+                for command, response in examples_in(section)
             )
 
-        self.assertEqual([route for route in ROUTES if not has_example(route)], [])
+            self.assertGreaterEqual(count, len(routes_shown_in(section)), section)
 
 
 def copied_members(response):
@@ -248,8 +316,8 @@ def run_command(command, folder, variables):
 
 class Examples(unittest.TestCase):
     def run_examples(self, chapters, url, **variables):
-        """Runs the examples in the page's order. Each must send a request to the route of its
-        section, and print the response that the page shows."""
+        """Runs the examples in the page's order. Each must send a request to a route of its section
+        and print the response that the page shows, and each of those routes must get a request."""
         require_program("curl")
         folder = self.enterContext(tempfile.TemporaryDirectory())
         replacements = {DEFAULT_URL: url}
@@ -260,6 +328,8 @@ class Examples(unittest.TestCase):
             for section in (chapter, *split_at("###", CHAPTERS[chapter]))
         ]
         for section in sections:
+            routes = routes_shown_in(section)
+            requested = set()
             for command, shown in examples_in(section):
                 for on_page, real in replacements.items():
                     command = command.replace(on_page, real)
@@ -271,23 +341,26 @@ class Examples(unittest.TestCase):
                     section == "DELETE /admin/cluster/nodes/{name}" and attempts > 1
                 )
                 if is_repeated_removal and done.stdout.startswith("HTTP/1.1 404"):
+                    requested.add(section)
                     continue
                 self.assertEqual(done.returncode, 0, "%s: %s" % (section, done.stderr))
                 self.assertTrue(
                     is_shown_by(shown, done.stdout),
                     "%s shows\n%s\nbut gets\n%s" % (section, shown, done.stdout[:3000]),
                 )
-                if section in ROUTES:
+                if routes:
                     method, last_url = done.stderr.splitlines()[-1].split()
+                    matches = {route for route in routes if is_request_to(route, method, last_url)}
                     self.assertTrue(
-                        is_request_to(section, method, last_url),
-                        "%s: the example sends %s %s" % (section, method, last_url),
+                        matches, "%s: the example sends %s %s" % (section, method, last_url)
                     )
+                    requested |= matches
 
                 real_values = copied_members(done.stdout)
                 replacements |= {
                     value: real_values[name] for name, value in copied_members(shown).items()
                 }
+            self.assertEqual(requested, routes, section + ": a route has no example")
 
     def test_examples_work_on_an_empty_server(self):
         daemon = ordinary()

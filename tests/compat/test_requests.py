@@ -24,7 +24,15 @@ jsonschema = LazyModule("jsonschema")
 PROBLEM = "application/problem+json"
 NDJSON = "application/x-ndjson"  # the contentSchema of its schema describes each line
 # Response fields that may only occur where they are documented.
-OWN_FIELDS = ("ETag", "X-Varve-Revision", "Retry-After", "WWW-Authenticate", "Allow")
+OWN_FIELDS = (
+    "ETag",
+    "X-Varve-Revision",
+    "X-Varve-Modified-At-Ms",
+    "X-Varve-Expires-At-Ms",
+    "Retry-After",
+    "WWW-Authenticate",
+    "Allow",
+)
 STATUSES_OF_VALID_REQUESTS = {200, 202, 204, 304, 412}  # a condition may be false
 
 # Documented responses that no request here causes, with the reason.

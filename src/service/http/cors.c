@@ -14,7 +14,7 @@
 /* Response fields that a page may read, in addition to those that browsers always allow. */
 #define EXPOSED_HEADERS                                                                            \
     "ETag, X-Varve-Revision, X-Request-Id, Retry-After, WWW-Authenticate, Allow, Content-Range, "  \
-    "X-Varve-Slots, X-Varve-Group, Date"
+    "X-Varve-Slots, X-Varve-Group, Date, X-Varve-Modified-At-Ms, X-Varve-Expires-At-Ms"
 #define PREFLIGHT_METHODS "GET, HEAD, PUT, POST, DELETE"
 #define PREFLIGHT_MAX_AGE_S "600"
 

@@ -75,11 +75,11 @@ struct response {
     bool has_tag; /* send an ETag, built from tag_form and either revision or page_hash */
     enum entity_form tag_form;
     uint64_t page_hash;
-    uint64_t modified_at_ms; /* for Last-Modified; 0: the response has none */
-    bool is_stored;          /* the body is a value as it is, which no browser may run */
-    bool streams;            /* the body is produced while it is sent */
-    bool is_live;            /* a proxy must neither keep it nor hold it back */
-    unsigned retry_after_s;  /* 0: none */
+    struct varve_attributes times; /* of the key that was read, or zero */
+    bool is_stored;                /* the body is a value as it is, which no browser may run */
+    bool streams;                  /* the body is produced while it is sent */
+    bool is_live;                  /* a proxy must neither keep it nor hold it back */
+    unsigned retry_after_s;        /* 0: none */
     const struct response_field *fields; /* static, up to one without a name; may be NULL */
     /* Borrowed: the fields of another node's response, as in struct peer_call. They replace those
      * that the members above would give. */

@@ -51,7 +51,7 @@ enum exchange_outcome long_poll_refuse(struct exchange *exchange, enum problem_c
         (void)access_refuse_token(exchange->access.expires_at_ms, &exchange->problem);
     else
         (void)problem_set(&exchange->problem, code,
-                          "the wait has ended early, because this server cannot go on serving");
+                          "the wait ended early because this server can no longer serve requests");
     return exchange_refuse(exchange);
 }
 

@@ -251,11 +251,11 @@ enum varve_status request_body_end(struct exchange *exchange)
 
 static enum varve_status refuse_connection(struct exchange *exchange)
 {
-    return problem_set(&exchange->problem, PROBLEM_TOO_MANY_CONNECTIONS,
-                       "the limit of %zu connections is reached%s",
-                       exchange->loop->settings->config.max_connections,
-                       exchange->loop->settings->tokens != NULL ? ", or this token's share of it"
-                                                                : "");
+    return problem_set(
+        &exchange->problem, PROBLEM_TOO_MANY_CONNECTIONS,
+        "the limit of %zu connections is reached%s",
+        exchange->loop->settings->config.max_connections,
+        exchange->loop->settings->tokens != NULL ? ", or this token has used up its share" : "");
 }
 
 static bool is_read(const struct exchange *exchange)
@@ -327,7 +327,7 @@ static enum varve_status authenticate(struct exchange *exchange, struct varve_sl
         service_may_lack_tokens(exchange->loop->service, exchange->loop->settings)) {
         exchange->has_unknown_token = true;
         return problem_set(&exchange->problem, PROBLEM_RECOVERING,
-                           "this node is not ready, and does not know the token; see /health");
+                           "this node is not ready and does not recognize the token; see /health");
     }
     if (status != VARVE_OK)
         return status;
@@ -442,7 +442,7 @@ static enum varve_status read_routing(struct exchange *exchange)
     routing->may_forward = forward == NULL && routing->move.data == NULL;
     if (forward != NULL && !slice_is_any_case(slice_trim(forward->value), "no"))
         return problem_set(&exchange->problem, PROBLEM_INVALID_REQUEST,
-                           "X-Varve-Forward can only be no");
+                           "X-Varve-Forward must be \"no\"");
     return VARVE_OK;
 }
 

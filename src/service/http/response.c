@@ -15,6 +15,7 @@
 #include "service/http/request_log.h"
 #include "service/http/stream.h"
 #include "service/state/node.h"
+#include "json/item_attributes.h"
 
 /* Size of the blocks in which a stream is sent to HTTP/1.0 clients, because HTTP/1.0 has no
  * chunks. */
@@ -25,6 +26,13 @@
 static bool add_header(struct MHD_Response *out, const char *name, const char *value)
 {
     return MHD_add_response_header(out, name, value) == MHD_YES;
+}
+
+static bool add_number(struct MHD_Response *out, const char *name, uint64_t number)
+{
+    char text[DIGITS_MAX + 1];
+    text[digits_write(number, text)] = '\0';
+    return add_header(out, name, text);
 }
 
 static bool add_fields(struct MHD_Response *out, const struct response_field *field)
@@ -49,9 +57,17 @@ static bool add_revision_headers(struct MHD_Response *out, const struct response
         if (!add_header(out, "ETag", is_page ? tag : tag + 2))
             return false;
     }
-    char text[DIGITS_MAX + 1];
-    text[digits_write(response->revision, text)] = '\0';
-    return add_header(out, "X-Varve-Revision", text);
+    return add_number(out, "X-Varve-Revision", response->revision);
+}
+
+/* Adds the times that the item has in JSON, so that a client can read the raw value instead. The
+ * first header is sent even if it is 0: it tells the client that a missing expiry means "never",
+ * and not that the server is too old to state it. */
+static bool add_item_times(struct MHD_Response *out, const struct varve_attributes *times)
+{
+    return add_number(out, "X-Varve-Modified-At-Ms", times->modified_at_ms) &&
+           (times->expires_at_ms == 0 ||
+            add_number(out, "X-Varve-Expires-At-Ms", stated_expiry_ms(times->expires_at_ms)));
 }
 
 /* Adds a header with a time. An imported key may have one in the future, which RFC 9110 does not
@@ -71,11 +87,7 @@ static bool add_time(struct MHD_Response *out, const char *name, uint64_t time_m
 
 static bool add_retry_after(struct MHD_Response *out, unsigned seconds)
 {
-    if (seconds == 0)
-        return true;
-    char text[DIGITS_MAX + 1];
-    text[digits_write(seconds, text)] = '\0';
-    return add_header(out, "Retry-After", text);
+    return seconds == 0 || add_number(out, "Retry-After", seconds);
 }
 
 /* A NAT may forget an idle connection, and a client cannot repeat a write that fails on it. Node's
@@ -124,9 +136,12 @@ static bool add_content_range(struct MHD_Response *out, const struct byte_range 
  * browser must never run it. */
 static bool add_stored_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
-    return add_header(out, "Content-Security-Policy", "sandbox") &&
-           (exchange->target.kind != TARGET_RAW || !exchange->response.has_tag ||
-            add_header(out, "Accept-Ranges", "bytes"));
+    if (!add_header(out, "Content-Security-Policy", "sandbox"))
+        return false;
+    if (!exchange->response.has_tag) /* Terraform's lock, which is no item */
+        return true;
+    return exchange->target.kind == TARGET_RAW ? add_header(out, "Accept-Ranges", "bytes")
+                                               : add_item_times(out, &exchange->response.times);
 }
 
 /* Adds the fields that say which group has responded, and for a range which slots it has covered.
@@ -178,11 +193,12 @@ static bool add_cache_headers(struct MHD_Response *out, const struct exchange *e
 
     /* What a token has read, a shared cache must not show to others. */
     const bool is_private = exchange->access.name[0] != '\0' && !exchange->access.is_anonymous;
-    if (exchange->response.modified_at_ms == 0)
+    const uint64_t modified_at_ms = exchange->response.times.modified_at_ms;
+    if (exchange->target.kind != TARGET_RAW || modified_at_ms == 0)
         return !is_private || add_header(out, "Cache-Control", "private");
 
     /* A browser takes a date as permission to reuse the value for a while without asking. */
-    return add_time(out, "Last-Modified", exchange->response.modified_at_ms) &&
+    return add_time(out, "Last-Modified", modified_at_ms) &&
            add_header(out, "Cache-Control", is_private ? "private, no-cache" : "no-cache");
 }
 
@@ -481,7 +497,7 @@ static enum varve_status encode_problem(struct exchange *exchange)
     response->fields = NULL;
     response->is_length_only = false;
     response->is_stored = false;
-    response->modified_at_ms = 0;
+    response->times = (struct varve_attributes){0};
     if (exchange->problem.code != PROBLEM_RANGE_NOT_SATISFIABLE) /* only a 416 has Content-Range */
         response->range.kind = BYTES_WHOLE;
 

@@ -176,8 +176,8 @@ static enum exchange_outcome finish_discard(struct exchange *exchange, enum varv
     if (status != VARVE_CORRUPT)
         return finish_job(exchange, status);
     (void)problem_set(&exchange->problem, PROBLEM_CORRUPTION,
-                      "there is more damage than was known; try again in a moment. The store's "
-                      "folder lost/ has reports of what is discarded already");
+                      "more corruption was found; try again in a moment. The store's lost/ "
+                      "directory has reports of what has already been discarded");
     return exchange_refuse(exchange);
 }
 
@@ -185,7 +185,7 @@ static enum exchange_outcome handle_discard(struct exchange *exchange)
 {
     if (exchange->loop->service->cluster != NULL) {
         (void)problem_set(&exchange->problem, PROBLEM_INVALID_REQUEST,
-                          "a node of a cluster cannot discard damage; replace its store with "
+                          "a cluster node cannot discard damaged blocks; replace its store with "
                           "`varve-tool cluster join --again`");
         return exchange_refuse(exchange);
     }

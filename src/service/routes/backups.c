@@ -37,9 +37,9 @@ static enum varve_status require_folder(struct exchange *exchange)
 {
     if (exchange->loop->service->config->backup_dir[0] != '\0')
         return VARVE_OK;
-    return problem_set(&exchange->problem, PROBLEM_NO_BACKUP_DIR,
-                       "no folder for backups is configured: create one, and start varved "
-                       "with backup_dir set to it");
+    return problem_set(
+        &exchange->problem, PROBLEM_NO_BACKUP_DIR,
+        "no backup directory is configured: create one and start varved with backup_dir set to it");
 }
 
 /* Checks that the token may use the backup `name`. The scope `backup` is enough only for the
@@ -89,15 +89,15 @@ static enum exchange_outcome fail_backup(struct exchange *exchange, enum varve_s
     struct problem *problem = &exchange->problem;
     switch (status) {
     case VARVE_EXISTS:
-        (void)problem_set(problem, PROBLEM_CONFLICT, "a backup with this name exists");
+        (void)problem_set(problem, PROBLEM_CONFLICT, "a backup with this name already exists");
         break;
     case VARVE_LOCKED:
-        (void)problem_set(problem, PROBLEM_CONFLICT, "a backup with this name is being made");
+        (void)problem_set(problem, PROBLEM_CONFLICT, "a backup with this name is being created");
         break;
     case VARVE_NOT_FOUND:
     case VARVE_INVALID:
         (void)problem_set(problem, PROBLEM_BACKUP_FAILED,
-                          "the folder for backups cannot be used; the server log says why");
+                          "the backup directory cannot be used; see the server log");
         break;
     case VARVE_CORRUPT:
         (void)problem_set(problem, PROBLEM_CORRUPTION,
@@ -205,12 +205,12 @@ static enum exchange_outcome fail_folder_request(struct exchange *exchange,
     const bool is_node = config_is_node(config);
     if (status == VARVE_NOT_FOUND)
         (void)problem_set(problem, PROBLEM_NOT_FOUND, "there is no such %s%s%s%s",
-                          is_backup ? "backup" : "checkpoint", is_node ? " on the node " : "",
+                          is_backup ? "backup" : "checkpoint", is_node ? " on node " : "",
                           is_node ? config->node_name : "", is_download ? ", or no such file" : "");
     else if (status == VARVE_LOCKED || status == VARVE_EXISTS)
-        (void)problem_set(
-            problem, PROBLEM_CONFLICT,
-            "the backup is in use, or has files that are not its own; the server log says which");
+        (void)problem_set(problem, PROBLEM_CONFLICT,
+                          "the backup is in use or contains files that do not belong to it; the "
+                          "server log says which");
     else if (status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED)
         (void)problem_set(
             problem, PROBLEM_CORRUPTION,
@@ -296,7 +296,8 @@ static enum varve_status parse_backup_path(struct exchange *exchange)
     enum varve_status status =
         percent_decode(name, /* form */ false, &exchange->target.decoded, &name);
     if (status == VARVE_INVALID || (status == VARVE_OK && !backup_name_is_valid(name)))
-        return problem_set(&exchange->problem, PROBLEM_NOT_FOUND, "no backup can have this name");
+        return problem_set(&exchange->problem, PROBLEM_NOT_FOUND,
+                           "this is not a valid backup name");
 
     if (status == VARVE_OK)
         status = buf_append_format(&exchange->value, "%.*s%c", (int)name.size,
@@ -400,7 +401,7 @@ static enum varve_status parse_report(struct exchange *exchange, struct offsite_
     if (query_find(query, "history") == NULL ||
         (ret_report->age_ms == REPORT_ABSENT && ret_report->revision == REPORT_ABSENT))
         return problem_set(problem, PROBLEM_INVALID_PARAMETER,
-                           "\"history\" is needed, and \"age_ms\" or \"revision\"");
+                           "\"history\" is required, along with \"age_ms\" or \"revision\"");
     return VARVE_OK;
 }
 

@@ -188,7 +188,7 @@ static enum varve_status parse_batch(struct exchange *exchange, struct batch_req
 
     if (batch->traits.writes && exchange->work.reads_stale)
         return problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
-                           "consistency=stale is for batches without writes");
+                           "consistency=stale is only for batches without writes");
     return VARVE_OK;
 }
 

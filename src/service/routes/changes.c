@@ -64,8 +64,8 @@ static enum exchange_outcome fail_feed(struct exchange *exchange, enum varve_sta
     /* In a sharded store, a position also becomes invalid when slots move. */
     if (status == VARVE_HISTORY_CHANGED && exchange->work.routing.placement != NULL)
         (void)problem_set(problem, PROBLEM_HISTORY_CHANGED,
-                          "slots have moved since this position, or the group was restored; begin "
-                          "again with initial=true");
+                          "slots have moved since this position, or the group was restored; start "
+                          "over with initial=true");
 
     /* Tell a client whose position is refused which positions the store still has. */
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED) {

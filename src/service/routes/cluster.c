@@ -31,7 +31,7 @@ static enum varve_status require_cluster(struct exchange *exchange)
 {
     if (cluster_of(exchange) == NULL)
         return problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH,
-                           "this server is a single node, and belongs to no cluster");
+                           "this is a single server that does not belong to a cluster");
     return VARVE_OK;
 }
 
@@ -338,15 +338,16 @@ static enum varve_status check_map_tags(const struct entity_tags *match,
     const bool expects_no_map = !match->given && none_match->any;
     if (!expects_map && !expects_no_map)
         return problem_set(problem, PROBLEM_CONDITION_REQUIRED,
-                           "send If-Match with the ETag of /cluster/slots, or for the first map "
-                           "If-None-Match: *");
+                           "send If-Match with the ETag of /cluster/slots, or If-None-Match: * to "
+                           "create the first map");
     if (expects_no_map && revision == 0)
         return VARVE_OK;
     if (expects_map && revision != 0 && entity_tags_have(match, revision))
         return VARVE_OK;
 
-    const enum varve_status status = problem_set(problem, PROBLEM_PRECONDITION_FAILED,
-                                                 "the group has another map; nothing was written");
+    const enum varve_status status =
+        problem_set(problem, PROBLEM_PRECONDITION_FAILED,
+                    "the group's current map does not match the precondition; nothing was written");
     problem->has_current_revision = true;
     problem->current_revision = revision;
     return status;
@@ -553,7 +554,7 @@ static enum varve_status run_checkpoint(struct exchange *exchange)
     /* VARVE_BUSY is not worth a warning: a peer asks again and again until it is its turn. */
     if (status != VARVE_OK && status != VARVE_BUSY)
         logger_print(exchange->loop->service->logger, VARVE_LOG_WARNING,
-                     "cannot make a checkpoint for a peer: %s: %s %s", varve_status_text(status),
+                     "cannot create a checkpoint for a peer: %s: %s %s", varve_status_text(status),
                      error.path, error.text);
     return status;
 }

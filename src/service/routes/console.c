@@ -32,7 +32,8 @@ static enum exchange_outcome handle_file(struct exchange *exchange)
         file++;
     if (!is_on || file->path == NULL) {
         (void)problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH, "%s",
-                          is_on ? "the console has no such file" : "the setting console is false");
+                          is_on ? "the console has no such file"
+                                : "the console is disabled (console = false)");
         return exchange_refuse(exchange);
     }
 

@@ -56,9 +56,9 @@ static enum varve_status check_and_update_epoch(struct exchange *exchange,
     range->epoch = routing->group.data != NULL ? placement_slots_revision(routing->placement) : 0;
     if (cursor_epoch == 0 || range->epoch == 0 || cursor_epoch == range->epoch)
         return VARVE_OK;
-    return problem_set(&exchange->problem, PROBLEM_HISTORY_CHANGED,
-                       "the group's slots have moved since this cursor; begin again, or leave out "
-                       "\"group\"");
+    return problem_set(
+        &exchange->problem, PROBLEM_HISTORY_CHANGED,
+        "the group's slots have moved since this cursor was issued; start over, or omit \"group\"");
 }
 
 /* Creates the exchange's scan from the parameters, and checks that the request may read the range

@@ -24,8 +24,8 @@ static enum varve_status require_authentication(struct exchange *exchange)
     /* Anybody could plant a token here, which would be valid once the server is secured. */
     if (exchange->loop->settings->tokens == NULL)
         return problem_set(&exchange->problem, PROBLEM_CONFLICT,
-                           "this server has no authentication, so it manages no tokens; first run "
-                           "`sudo varve-tool secure`, or set secret_file");
+                           "this server has no authentication, so it cannot manage tokens; first "
+                           "run `sudo varve-tool secure`, or set secret_file");
     return VARVE_OK;
 }
 
@@ -350,7 +350,7 @@ static const char *read_expiry(const json_t *ttl, const json_t *ttl_ms, struct t
     if (ttl == NULL && ttl_ms == NULL)
         return NULL;
     if (ttl != NULL && ttl_ms != NULL)
-        return "give \"ttl\" or \"ttl_ms\", but not both";
+        return "specify \"ttl\" or \"ttl_ms\", but not both";
 
     const uint64_t unit_ms = ttl != NULL ? 1000 : 1;
     const json_int_t count = json_integer_value(ttl != NULL ? ttl : ttl_ms); /* 0 for other types */
@@ -378,8 +378,8 @@ static const char *generate_token(json_t *body, struct buf *decoded, struct chan
     if (json_unpack(body, "{s:s, s:o, s?s, s?s, s?o, s?o !}", "name", &name, "scopes", &scopes,
                     "prefix", &text, "prefix64", &text64, "ttl", &ttl, "ttl_ms", &ttl_ms) != 0 ||
         (text != NULL && text64 != NULL))
-        return "expected a JSON object with \"name\", \"scopes\", and perhaps \"prefix\" or "
-               "\"prefix64\", and \"ttl\" or \"ttl_ms\"";
+        return "expected a JSON object with \"name\" and \"scopes\", optionally \"prefix\" or "
+               "\"prefix64\", and optionally \"ttl\" or \"ttl_ms\"";
     if (read_scopes(scopes) == 0)
         return "the scopes must be one or more of read, write, admin, backup and metrics, each "
                "only once";

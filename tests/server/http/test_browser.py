@@ -318,6 +318,8 @@ class ListedOrigins(BrowserCase):
                     exposed = answer.header("Access-Control-Expose-Headers").split(", ")
                     for name in ("ETag", "X-Varve-Revision", "X-Request-Id", "Retry-After", "Date"):
                         self.assertIn(name, exposed)
+                    for name in ("X-Varve-Modified-At-Ms", "X-Varve-Expires-At-Ms"):
+                        self.assertIn(name, exposed)
 
     def test_the_preflight_of_a_listed_origin_allows_all_that_it_asks_for(self):
         wanted_fields = "authorization,content-type,if-match,x-trace"

@@ -531,7 +531,7 @@ class Starting(StartCase):
         process = self.start_with_inherited(listener, copies=2)
 
         self.assertEqual(process.wait(STOP_TIMEOUT_S), VarvedExit.BAD_SETTINGS)
-        self.assertIn("systemd has passed 2 sockets", process.stderr.read())
+        self.assertIn("systemd passed 2 sockets", process.stderr.read())
 
     def test_an_inherited_socket_on_all_addresses_needs_both_tls_and_tokens_or_insecure(self):
         for too_little in ((), self.tls_flags):

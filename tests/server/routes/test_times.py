@@ -43,6 +43,45 @@ class Times(CommandCase, RouteCase):
                 self.assertEqual(item["modified_at_ms"], commit_ms, (way, query))
             self.assertEqual(items["change"]["time_ms"], commit_ms)
 
+    def times_in_headers(self, method, target, headers=()):
+        answer = self.request(method, target, headers=headers)
+        return answer.header("X-Varve-Modified-At-Ms"), answer.header("X-Varve-Expires-At-Ms")
+
+    def test_raw_value_states_its_times_in_headers(self):
+        self.batch([self.put_op_with_time("k", LONG_AGO_MS) | {"ttl_ms": 1000123}])
+        item = self.get_item("k")
+        expires_at_ms = item.get("expires_at_ms", item["expires_at"] * 1000)
+        path = self.kv_path("k")
+
+        for method, target, headers in (
+            ("GET", path + "?raw", []),
+            ("GET", path, [("Accept", "application/octet-stream")]),
+            ("HEAD", path + "?raw", []),
+            ("GET", path + "?raw", [("If-None-Match", '"%d"' % item["revision"])]),
+        ):
+            self.assertEqual(
+                self.times_in_headers(method, target, headers),
+                (str(LONG_AGO_MS), str(expires_at_ms)),
+                (method, target, headers),
+            )
+
+    def test_raw_value_without_expiry_states_only_its_time_of_change(self):
+        self.batch([self.put_op_with_time("k", LONG_AGO_MS)])
+
+        times = self.times_in_headers("GET", self.kv_path("k") + "?raw")
+
+        self.assertEqual(times, (str(LONG_AGO_MS), None))
+
+    def test_json_and_errors_have_no_time_headers(self):
+        self.batch([self.put_op("k", b"v") | {"ttl": 1000}])
+
+        for target, headers in (
+            (self.kv_path("k"), []),
+            (self.kv_path("absent") + "?raw", []),
+            (self.kv_path("k") + "?raw", [("If-Match", '"0"')]),
+        ):
+            self.assertEqual(self.times_in_headers("GET", target, headers), (None, None), target)
+
     def test_each_change_has_the_time_of_its_commit_and_each_put_its_own_as_well(self):
         large = bytes(100000)  # such a line of the feed is written in parts
         revision = self.batch(
