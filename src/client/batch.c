@@ -1,24 +1,52 @@
 /*
  * Implements batches and range deletions. Operations are sent one per line, so that the server can
- * parse them one by one. A put with an absolute expiry time is sent in the format of an exported
- * item, without "op".
+ * parse them one by one. A put is sent in the format of an exported item, without "op". Only that
+ * format can carry an absolute expiry time, and it leaves the server less to parse.
  */
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/text/decimal.h"
-#include "client/item_json.h"
+#include "base/text/utf8.h"
+#include "client/item_reader.h"
 #include "client/shard_groups.h"
 #include "os/clock.h"
 #include "json/base64.h"
 #include "json/batch_operation.h"
 
-/* Appends an operation to `body` as one line of JSON, with the members that its type has. */
-static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)
+/* Below this size, the server takes longer to parse the field "encoding" than to decode base64. */
+#define TEXT_VALUE_BYTES_MIN 128u
+
+/* Returns whether a value is cheaper to send as text than as base64. With escapes it isn't, because
+ * the server then passes the whole string through jansson. */
+static bool is_cheaper_as_text(struct varve_slice value)
+{
+    if (value.size < TEXT_VALUE_BYTES_MIN)
+        return false;
+    const uint8_t *end = value.data + value.size;
+    return skip_plain_bytes(value.data, end, JSON_UNESCAPED_BYTES) == end && utf8_is_valid(value);
+}
+
+static void write_value(struct item_writer *writer, struct varve_slice value, bool is_base64)
+{
+    const bool is_text = !is_base64 && is_cheaper_as_text(value);
+    if (is_text)
+        writer_member_text(writer, "encoding", value_encoding_name(VALUE_UTF8));
+    writer_name(writer, "value");
+
+    /* Unicode's line breaks stay unescaped, or text could become longer than its base64. */
+    if (is_base64 || is_text)
+        writer_plain_string(writer, value);
+    else
+        writer_base64(writer, value);
+}
+
+/* Appends an operation to the client's body as one line of JSON, with the fields of its type. */
+static enum varve_status write_op(struct varve_client *client, const struct varve_client_op *op)
 {
     const struct operation_type *type = operation_type_of(op->kind);
-    /* Only the format of an exported item, which has no "op", can give an absolute expiry time. */
-    const bool is_item = (type->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0;
+    const bool is_item = op->kind == VARVE_CLIENT_PUT;
+    struct buf *body = &client->body;
     struct item_writer writer;
     writer_init(&writer, body);
     writer_object_begin(&writer);
@@ -34,10 +62,6 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
         item_write_key(&writer, "end", op->end);
     }
 
-    if (type->members & MEMBER_VALUE) {
-        writer_name(&writer, "value");
-        writer_base64(&writer, op->value);
-    }
     if (type->members & MEMBER_BY) {
         char by[DIGITS_MAX + 1];
         writer_name(&writer, "by");
@@ -48,44 +72,66 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
 
     if ((type->members & MEMBER_MODIFIED) && op->attributes.modified_at_ms != 0)
         writer_member_uint(&writer, "modified_at_ms", op->attributes.modified_at_ms);
-    if (is_item)
+    if (is_item && op->attributes.expires_at_ms != 0)
         writer_expiry(&writer, op->attributes.expires_at_ms);
     else if ((type->members & MEMBER_TTL) && op->ttl_ms != 0)
         writer_member_uint(&writer, "ttl_ms", op->ttl_ms);
 
+    /* The value comes last, where the server parses the least text around it. */
+    if (type->members & MEMBER_VALUE)
+        write_value(&writer, op->value, client->keeps_base64);
     writer_object_end(&writer);
     RETURN_UNLESS_OK(writer_status(&writer));
     return buf_append_byte(body, '\n');
 }
 
-/* Copies the value, revision and attributes from each of the `results` to its operation, if that is
- * a get or an add. The values are decoded into `bytes`. VARVE_INVALID: a result is malformed. */
-static enum varve_status read_values(struct buf *bytes, json_t *results,
-                                     struct varve_client_op *ops, size_t count)
+/* Copies the value, revision, and attributes from the result that `reader` has loaded to its get or
+ * add. Appends the value to `bytes`. Returns VARVE_INVALID if the result is malformed. */
+static enum varve_status read_result(struct item_reader *reader, struct buf *bytes,
+                                     struct varve_client_op *op)
 {
+    const size_t from = bytes->size;
+    struct varve_slice text = {0};
+    RETURN_UNLESS_OK(item_read_text(reader, ITEM_FIELD_VALUE, &text));
+    if (operation_type_of(op->kind)->result == RESULT_TEXT)
+        RETURN_UNLESS_OK(buf_append_slice(bytes, text));
+    else
+        RETURN_UNLESS_OK(base64_decode(text, bytes));
+    op->value = varve_slice_of(bytes->data + from, bytes->size - from);
+
+    op->revision = 0;
+    if (!item_read_number(reader, ITEM_FIELD_REVISION, &op->revision) ||
+        !item_read_attributes(reader, &op->attributes))
+        return status_raise(VARVE_INVALID);
+    return VARVE_OK;
+}
+
+/* Reads one result for each operation from the response. Returns VARVE_INVALID if it is malformed.
+ */
+static enum varve_status read_each_result(struct varve_client *client, struct item_reader *reader,
+                                          struct varve_client_op *ops, size_t count)
+{
+    struct scanner results;
+    if (!item_reader_load(reader, buf_slice(&client->response)) ||
+        !item_read_array(reader, ITEM_FIELD_RESULTS, &results))
+        return status_raise(VARVE_INVALID);
+
     /* Reserve room for all values first, so that earlier ones do not move. */
-    size_t size = 0;
-    for (size_t i = 0; i < count; i++)
-        size += json_string_length(json_object_get(json_array_get(results, i), "value"));
-    buf_clear(bytes);
-    RETURN_UNLESS_OK(buf_reserve(bytes, size + BASE64_DECODE_SLACK));
+    buf_clear(&client->bytes);
+    RETURN_UNLESS_OK(buf_reserve(&client->bytes, client->response.size + BASE64_DECODE_SLACK));
 
     for (size_t i = 0; i < count; i++) {
-        const enum operation_result_form form = operation_type_of(ops[i].kind)->result;
-        if (form == RESULT_NOTHING)
-            continue;
-        json_t *result = json_array_get(results, i), *value = json_object_get(result, "value");
-        const size_t from = bytes->size;
-        if (value != NULL && form == RESULT_TEXT)
-            RETURN_UNLESS_OK(buf_append_slice(bytes, tree_slice(value)));
-        else if (value != NULL)
-            RETURN_UNLESS_OK(base64_decode(tree_slice(value), bytes));
-        ops[i].value = varve_slice_of(bytes->data + from, bytes->size - from);
-        ops[i].revision = (uint64_t)json_integer_value(json_object_get(result, "revision"));
-        if (!item_read_attributes(result, &ops[i].attributes))
+        struct varve_slice skipped;
+        if (!scanner_find_element(&results))
+            return status_raise(VARVE_INVALID);
+        if (operation_type_of(ops[i].kind)->result == RESULT_NOTHING)
+            (void)scanner_take_value(&results, &skipped); /* the array is valid */
+        else if (item_reader_take(reader, &results))
+            RETURN_UNLESS_OK(read_result(reader, &client->bytes, &ops[i]));
+        else
             return status_raise(VARVE_INVALID);
     }
-    return VARVE_OK;
+    return scanner_find_element(&results) ? status_raise(VARVE_INVALID) : VARVE_OK;
 }
 
 /* Parses the response to a successful batch, and stores the results in `ops`. VARVE_CORRUPT: the
@@ -93,36 +139,35 @@ static enum varve_status read_values(struct buf *bytes, json_t *results,
 static enum varve_status read_results(struct varve_client *client, struct varve_client_op *ops,
                                       size_t count)
 {
-    json_t *response = request_parse_response(client, 0);
-    json_t *results = json_object_get(response, "results");
-    enum varve_status status = VARVE_CORRUPT;
-    if (json_is_array(results) && json_array_size(results) == count)
-        status = read_values(&client->bytes, results, ops, count);
-    json_decref(response);
+    struct item_reader reader = {0};
+    enum varve_status status = read_each_result(client, &reader, ops, count);
+    item_reader_deinit(&reader);
     if (status == VARVE_OK)
         return VARVE_OK;
-    return request_fail(client, status == VARVE_INVALID ? VARVE_CORRUPT : status,
-                        "cannot parse the server's response: %s", varve_status_text(status));
+    if (status == VARVE_INVALID)
+        status = VARVE_CORRUPT;
+    return request_fail(client, status, "cannot parse the server's response: %s",
+                        varve_status_text(status));
 }
 
 /* Copies the current revision of each failed check from the response to `ops`. */
 static void read_failed_checks(struct varve_client *client, struct varve_client_op *ops,
                                size_t count)
 {
-    size_t at = 0;
-    json_t *failed = NULL;
-    json_t *response = request_parse_response(client, 0);
-    json_array_foreach(json_object_get(response, "failed_ops"), at, failed)
-    {
-        json_int_t index = json_integer_value(json_object_get(failed, "index"));
-        json_int_t revision = json_integer_value(json_object_get(failed, "current_revision"));
-        if (index < 0 || (size_t)index >= count)
+    struct item_reader reader = {0}; /* numbers take no memory, so there is nothing to free */
+    struct scanner failed;
+    if (!item_reader_load(&reader, buf_slice(&client->response)) ||
+        !item_read_array(&reader, ITEM_FIELD_FAILED_OPS, &failed))
+        return;
+
+    while (scanner_find_element(&failed) && item_reader_take(&reader, &failed)) {
+        uint64_t index = count, revision = 0;
+        if (!item_read_number(&reader, ITEM_FIELD_INDEX, &index) || index >= count ||
+            !item_read_number(&reader, ITEM_FIELD_CURRENT_REVISION, &revision))
             continue;
         ops[index].failed = true;
-        ops[index].revision = (uint64_t)revision;
-        client->failure.revision = (uint64_t)revision;
+        ops[index].revision = client->failure.revision = revision;
     }
-    json_decref(response);
 }
 
 enum varve_status varve_client_batch(struct varve_client *client, struct varve_client_op *ops,
@@ -146,7 +191,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
                                 "operation %zu: a touch takes ttl_ms, not expires_at_ms", i);
         request.writes |= type->writes;
         ops[i].failed = false;
-        if (write_op(&client->body, &ops[i]) != VARVE_OK)
+        if (write_op(client, &ops[i]) != VARVE_OK)
             return request_no_memory(client);
     }
     RETURN_UNLESS_OK(target_add_sync(client, sync));

@@ -8,7 +8,8 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "client/item_json.h"
+#include "base/slice.h"
+#include "client/item_reader.h"
 #include "client/request.h"
 #include "os/clock.h"
 
@@ -27,7 +28,7 @@ struct subscription {
     char history[HISTORY_DIGITS + 1];
     char position[HISTORY_DIGITS + sizeof ".18446744073709551615"]; /* empty: none yet */
     uint64_t pause_ms;                                              /* before the next connection */
-    struct change_memory memory; /* of the line that was parsed last */
+    struct item_reader reader; /* holds the line that was parsed last */
     /* Of the present connection: */
     struct request_lines lines;
     struct buf held; /* the changes of a commit whose last one is missing; see hold_change */
@@ -35,10 +36,15 @@ struct subscription {
     char end_code[32]; /* of the line "end" */
 };
 
-static const char *text_of(json_t *object, const char *name)
+/* Copies a string field of the current line to `ret_text`, and truncates it to fit. */
+static enum varve_status copy_text(struct subscription *subscriber, enum item_field field,
+                                   char *ret_text, size_t capacity)
 {
-    const char *text = json_string_value(json_object_get(object, name));
-    return text != NULL ? text : "";
+    struct varve_slice text = {0};
+    RETURN_UNLESS_OK(item_read_text(&subscriber->reader, field, &text));
+    text.size = min_u64(text.size, capacity - 1);
+    *slice_copy((uint8_t *)ret_text, text) = '\0';
+    return VARVE_OK;
 }
 
 static enum varve_status call_subscriber(struct subscription *subscriber,
@@ -64,7 +70,8 @@ static enum varve_status deliver(struct subscription *subscriber,
 static enum varve_status handle_start(struct subscription *subscriber,
                                       struct varve_client_change *change)
 {
-    const char *history = text_of(subscriber->memory.envelope.tree, "history");
+    char history[2 * HISTORY_DIGITS]; /* with room to notice a longer one */
+    RETURN_UNLESS_OK(copy_text(subscriber, ITEM_FIELD_HISTORY, history, sizeof history));
     if (change->kind != VARVE_CLIENT_CHANGE_START || strlen(history) != HISTORY_DIGITS ||
         strspn(history, "0123456789abcdef") != HISTORY_DIGITS)
         return status_raise(VARVE_INVALID);
@@ -76,8 +83,8 @@ static enum varve_status handle_start(struct subscription *subscriber,
 }
 
 /* Appends a change to `held`: the struct, and then the bytes of its slices, because the next line
- * reuses their memory. Holding only the line would take less memory, but parsing it a second time
- * makes a backup slower than an import. */
+ * reuses their memory. Holding only the line would take less memory, but it would have to be parsed
+ * and decoded twice, and a backup must keep up with an import. */
 static enum varve_status hold_change(struct buf *held, const struct varve_client_change *change)
 {
     const struct varve_slice parts[] = {varve_slice_of(change, sizeof *change), change->json,
@@ -135,15 +142,12 @@ static enum varve_status on_feed_line(void *context, struct varve_slice line)
 {
     struct subscription *subscriber = context;
     struct varve_client_change change;
-    enum varve_status status = item_read_change(line, &subscriber->memory, &change);
+    enum varve_status status = item_read_change(&subscriber->reader, line, &change);
 
-    /* The line "end" is no change, so `status` does not apply to it. Its code says why the server
-     * is about to close the feed. */
-    json_t *object = subscriber->memory.envelope.tree;
-    if (strcmp(text_of(object, "op"), "end") == 0) {
-        snprintf(subscriber->end_code, sizeof subscriber->end_code, "%s", text_of(object, "code"));
-        return VARVE_OK;
-    }
+    /* The line "end" is no change. Its code says why the server is about to close the feed. */
+    if (status == VARVE_INVALID && item_field_is(&subscriber->reader, ITEM_FIELD_OP, "end"))
+        return copy_text(subscriber, ITEM_FIELD_CODE, subscriber->end_code,
+                         sizeof subscriber->end_code);
 
     if (status == VARVE_OK && change.kind == CHANGE_HANDOVER &&
         !subscriber->client->follows_physically)
@@ -241,7 +245,7 @@ enum varve_status varve_client_follow(struct varve_client *client,
 
     buf_deinit(&subscriber.lines.rest);
     buf_deinit(&subscriber.held);
-    change_memory_deinit(&subscriber.memory);
+    item_reader_deinit(&subscriber.reader);
     if (subscriber.stopped != VARVE_OK)
         return request_fail(client, subscriber.stopped, "%s",
                             varve_status_text(subscriber.stopped));

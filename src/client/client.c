@@ -10,10 +10,10 @@
 
 #include <varve/client.h>
 
-#include "client/item_json.h"
 #include "client/shard_groups.h"
 #include "os/process/fork_safety.h"
 #include "json/base64.h"
+#include "json/jansson_tree.h"
 
 #define URL_DEFAULT "http://127.0.0.1:7070"
 #define TIMEOUT_DEFAULT_MS 10000u

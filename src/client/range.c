@@ -6,7 +6,7 @@
 
 #include "base/key_bounds.h"
 #include "base/minmax.h"
-#include "client/item_json.h"
+#include "client/item_reader.h"
 #include "client/request.h"
 
 #define PAGE_ITEMS_MAX 1000u
@@ -18,13 +18,15 @@ struct range_reader {
     uint64_t count, limit; /* limit 0: none */
     bool has_end;          /* the stream's summary has arrived */
     struct item_end end;
+    struct item_reader reader;
 };
 
-/* Decodes an item, and passes it to the scan's callback. VARVE_CORRUPT: it is malformed. */
-static enum varve_status deliver_item(struct range_reader *scan, const struct envelope *envelope)
+/* Decodes the item that the scan's reader has loaded, and passes it to the scan's callback. Returns
+ * VARVE_CORRUPT if it is malformed. */
+static enum varve_status deliver_item(struct range_reader *scan)
 {
-    struct varve_client_item item = {0};
-    const enum varve_status status = item_read(envelope, &scan->client->bytes, &item);
+    struct varve_client_item item;
+    const enum varve_status status = item_read(&scan->reader, &item);
     if (status == VARVE_INVALID)
         return status_raise(VARVE_CORRUPT);
     if (status != VARVE_OK)
@@ -42,21 +44,10 @@ static enum varve_status deliver_item(struct range_reader *scan, const struct en
 static enum varve_status on_stream_line(void *context, struct varve_slice line)
 {
     struct range_reader *scan = context;
-    if (scan->has_end)
+    if (scan->has_end || !item_reader_load(&scan->reader, line))
         return status_raise(VARVE_CORRUPT);
-
-    struct envelope envelope = {0};
-    struct syntax_error error;
-    enum varve_status status = envelope_parse(&envelope, line, &error);
-    if (status == VARVE_OK) {
-        scan->has_end = item_read_end(envelope.tree, &scan->end);
-        if (!scan->has_end)
-            status = deliver_item(scan, &envelope);
-    } else if (status == VARVE_INVALID) {
-        status = status_raise(VARVE_CORRUPT);
-    }
-    envelope_deinit(&envelope);
-    return status;
+    scan->has_end = item_read_end(&scan->reader, &scan->end);
+    return scan->has_end ? VARVE_OK : deliver_item(scan);
 }
 
 /* Builds the target that requests up to `limit` items of the range, or all of them for 0. */
@@ -102,61 +93,61 @@ static enum varve_status read_stream(struct range_reader *scan,
     return VARVE_OK;
 }
 
-/* Parses the response as one page and passes its items to the scan's callback. The caller must
- * release `*ret_page`, even on failure. */
-static enum varve_status deliver_page(struct range_reader *scan, json_t **ret_page)
+/* Parses the response as one page and passes its items to the scan's callback. Replaces the content
+ * of `cursor` with the page's cursor. */
+static enum varve_status deliver_page(struct range_reader *scan, struct buf *cursor)
 {
-    size_t at = 0;
-    json_t *item = NULL;
-    json_t *page = request_parse_response(scan->client, JSON_ALLOW_NUL);
-    json_t *items = json_object_get(page, "items");
-    *ret_page = page;
+    struct varve_client *client = scan->client;
+    struct item_reader *reader = &scan->reader;
+    struct scanner items;
+    struct varve_slice next_cursor = {0};
+    if (!item_reader_load(reader, buf_slice(&client->response)) ||
+        !item_read_array(reader, ITEM_FIELD_ITEMS, &items) || !item_read_end(reader, &scan->end))
+        return request_unexpected_response(client);
+    if (item_read_text(reader, ITEM_FIELD_NEXT_CURSOR, &next_cursor) != VARVE_OK ||
+        buf_assign(cursor, next_cursor) != VARVE_OK)
+        return request_no_memory(client);
+    if (scan->end.truncated && cursor->size == 0)
+        return request_unexpected_response(client);
 
-    /* A page counts its items, and has a cursor if more of them follow. */
-    if (!json_is_array(items) || !item_read_end(page, &scan->end) ||
-        scan->end.count != json_array_size(items) ||
-        (scan->end.truncated && !json_is_string(json_object_get(page, "next_cursor"))))
-        return request_unexpected_response(scan->client);
-
-    json_array_foreach(items, at, item)
-    {
-        /* Pages are requested in base64, so no value needs its JSON text. */
-        const struct envelope borrowed = {.tree = item,
-                                          .string = tree_slice(json_object_get(item, "value"))};
-        enum varve_status status = deliver_item(scan, &borrowed);
+    uint64_t count = 0;
+    for (; scanner_find_element(&items); count++) {
+        if (count == scan->end.count || !item_reader_take(reader, &items))
+            return request_unexpected_response(client);
+        const enum varve_status status = deliver_item(scan);
         if (status != VARVE_OK)
-            return request_fail(scan->client, status, "%s", varve_status_text(status));
+            return request_fail(client, status, "%s", varve_status_text(status));
     }
-    return VARVE_OK;
+    return count == scan->end.count ? VARVE_OK : request_unexpected_response(client);
+}
+
+/* Reads the next page of the range. `cursor` is that of the previous page, or empty for the first
+ * one, and receives that of this page. */
+static enum varve_status read_page(struct range_reader *scan, struct varve_client_range range,
+                                   struct buf *cursor)
+{
+    struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    const uint64_t left = range.limit != 0 ? range.limit - scan->count : PAGE_ITEMS_MAX;
+    if (cursor->size > 0) /* it has the bounds, and with long keys there is no room for both */
+        range.prefix = range.start = range.end = (struct varve_slice){0};
+    RETURN_UNLESS_OK(target_begin_scan(scan->client, &range, min_u64(left, PAGE_ITEMS_MAX)));
+    RETURN_UNLESS_OK(target_add_bytes(scan->client, "cursor", buf_slice(cursor)));
+    RETURN_UNLESS_OK(request_perform(scan->client, &request));
+    return deliver_page(scan, cursor);
 }
 
 /* Reads the range page by page, up to its end or its limit, and passes each item to the scan's
- * callback. Each request but the first continues at the cursor of the page before it. */
+ * callback. */
 static enum varve_status read_pages(struct range_reader *scan,
                                     const struct varve_client_range *range)
 {
-    struct varve_client *client = scan->client;
-    struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
-    struct varve_client_range next = *range;
-    json_t *page = NULL;
-    enum varve_status status = VARVE_OK;
+    struct buf cursor = {0};
+    enum varve_status status;
     do {
-        uint64_t left = range->limit != 0 ? range->limit - scan->count : PAGE_ITEMS_MAX;
-        const char *cursor = json_string_value(json_object_get(page, "next_cursor"));
-        if (cursor != NULL) /* it has the bounds, and with long keys there is no room for both */
-            next.prefix = next.start = next.end = (struct varve_slice){0};
-        status = target_begin_scan(client, &next, min_u64(left, PAGE_ITEMS_MAX));
-        if (status == VARVE_OK && cursor != NULL)
-            status = target_add_bytes(client, "cursor", varve_slice_str(cursor));
-        json_decref(page);
-        page = NULL;
-        if (status == VARVE_OK)
-            status = request_perform(client, &request);
-        if (status == VARVE_OK)
-            status = deliver_page(scan, &page);
+        status = read_page(scan, *range, &cursor);
     } while (status == VARVE_OK && scan->end.truncated &&
              (range->limit == 0 || scan->count < range->limit));
-    json_decref(page);
+    buf_deinit(&cursor);
     return status;
 }
 
@@ -182,12 +173,15 @@ enum varve_status varve_client_range(struct varve_client *client,
                                      varve_client_item_fn each, void *context,
                                      uint64_t *ret_revision)
 {
-    struct range_reader scan = {
-        .client = client, .each = each, .context = context, .limit = range->limit};
-    if (range->paged)
-        RETURN_UNLESS_OK(read_pages(&scan, range));
-    else
-        RETURN_UNLESS_OK(read_stream(&scan, range));
+    struct range_reader scan = {.client = client,
+                                .each = each,
+                                .context = context,
+                                .limit = range->limit,
+                                .reader.keeps_base64 = client->keeps_base64};
+    const enum varve_status status =
+        range->paged ? read_pages(&scan, range) : read_stream(&scan, range);
+    item_reader_deinit(&scan.reader);
+    RETURN_UNLESS_OK(status);
 
     if (ret_revision != NULL)
         *ret_revision = scan.end.revision;
@@ -206,10 +200,8 @@ enum varve_status varve_client_count(struct varve_client *client,
     RETURN_UNLESS_OK(target_add_bytes(client, "count_only", varve_slice_str("true")));
     RETURN_UNLESS_OK(request_perform(client, &request));
 
-    json_t *response = request_parse_response(client, 0);
-    bool is_read = response != NULL && item_read_end(response, &end);
-    json_decref(response);
-    if (!is_read)
+    struct item_reader reader = {0}; /* numbers take no memory, so there is nothing to free */
+    if (!item_reader_load(&reader, buf_slice(&client->response)) || !item_read_end(&reader, &end))
         return request_unexpected_response(client);
     *ret_count = end.count;
     return VARVE_OK;

@@ -29,6 +29,7 @@
 
 #define CONNECTIONS_MAX 64L                  /* that stay open: there is one for each group */
 #define HEADER_BYTES_MAX ((size_t)300 << 10) /* of a response; libcurl 8.3 has the same limit */
+#define STREAM_BUFFER_BYTES (100L << 10)     /* libcurl's default takes a system call per 16 KiB */
 #define TOKEN_FILE_BYTES_MAX 4096u
 
 enum varve_status request_fail(struct varve_client *client, enum varve_status status,
@@ -173,6 +174,7 @@ static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int 
     struct http_attempt *attempt = context;
     (void)to_ip, (void)from_ip, (void)to_port, (void)from_port;
     attempt->request->begun = true;
+    attempt->request->sent_count++;
     if (attempt->begun_count++ == 0 || !attempt->request->writes)
         return CURL_PREREQFUNC_OK;
     snprintf(attempt->own_error, sizeof attempt->own_error, "the server closed the connection");
@@ -530,6 +532,8 @@ static bool set_options(struct http_attempt *attempt, struct curl_slist *headers
     curl_easy_setopt(curl, CURLOPT_HEADERDATA, attempt);
     curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
     curl_easy_setopt(curl, CURLOPT_WRITEDATA, attempt);
+    if (request->part != NULL)
+        curl_easy_setopt(curl, CURLOPT_BUFFERSIZE, STREAM_BUFFER_BYTES);
     if (request->has_body) {
         curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)client->body.size);
         curl_easy_setopt(curl, CURLOPT_POSTFIELDS,

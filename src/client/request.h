@@ -62,6 +62,9 @@ struct varve_client {
     const char *group;     /* if not NULL, each request names this group */
     bool needs_forwarding; /* it cannot reach all groups, so `named` gets all requests */
     bool follows_physically; /* varve_client_follow asks for a backup's feed, with handovers */
+    /* If true, the values of a range's items and of a batch's operations are valid base64 text, as
+     * on the wire. That saves a caller that only passes them on from decoding and encoding them. */
+    bool keeps_base64;
     char *ca_file;
     struct buf authorization; /* the header line with the token; empty: none */
     char *token_file;         /* owned: it is read again after a 401; NULL: the token is fixed */
@@ -116,8 +119,9 @@ struct request {
     request_part_fn part;                     /* NULL: the body is stored in client->response */
     void *context;
     /* request_perform sets the remaining members. */
-    bool begun;    /* the server may have received the request */
-    bool has_part; /* `part` has been called */
+    bool begun;          /* the server may have received the request */
+    bool has_part;       /* `part` has been called */
+    unsigned sent_count; /* how many attempts, with any node, a server may have received */
     uint64_t revision;
     enum varve_status part_status;
 };

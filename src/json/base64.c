@@ -106,6 +106,12 @@ static bool validate(struct varve_slice text, const struct alphabet *alphabet,
     return (base64_decode_value((char)last) & (rest == 2 ? 0xf : 0x3)) == 0;
 }
 
+bool base64_is_valid(struct varve_slice text)
+{
+    struct varve_slice digits = {0};
+    return validate(text, &standard, &digits);
+}
+
 /* Decodes `text` in this alphabet, and appends the bytes to `out`. VARVE_INVALID: it is not
  * canonical base64. That is checked first, because libb64 skips what it does not know. */
 static enum varve_status decode(struct varve_slice text, const struct alphabet *alphabet,

@@ -170,7 +170,7 @@ static bool is_stream_end(struct varve_slice line)
            slice_is(name, "\"count\"");
 }
 
-bool batch_is_trailer_member(const char *name)
+static bool is_trailer_member(const char *name)
 {
     static const char *const names[] = {"count", "revision", "truncated", "next_cursor", "damaged"};
     for (size_t i = 0; i < ARRAY_COUNT(names); i++) {
@@ -210,7 +210,7 @@ static enum varve_status check_stream_end(struct validator *validator, struct va
     for (void *at = json_object_iter(end); at != NULL && !validator->full;
          at = json_object_iter_next(end, at)) {
         const char *name = json_object_iter_key(at);
-        if (!batch_is_trailer_member(name))
+        if (!is_trailer_member(name))
             validator_report_unknown(validator, pointer, name, "");
     }
     json_decref(end);

@@ -39,7 +39,4 @@ MUST_CHECK enum varve_status batch_parse(struct varve_slice body, enum batch_for
                                          size_t value_bytes_max, struct batch_ops *ret_ops,
                                          struct body_refusal *ret_refusal);
 
-/* Returns whether the trailer of a stream can have a member of that name. */
-bool batch_is_trailer_member(const char *name);
-
 #endif

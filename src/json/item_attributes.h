@@ -11,13 +11,18 @@
 #include "json/item_writer.h"
 #include "json/limits.h"
 
+/* Returns the expiry as responses state it. The library takes later times, and setting the clock
+ * shifts them, but whatever a client reads must be accepted when it writes it back. */
+static inline uint64_t stated_expiry_ms(uint64_t expires_at_ms)
+{
+    return min_u64(expires_at_ms, LIMIT_EXPIRES_AT_S * 1000);
+}
+
 /* "expires_at" has the seconds, rounded up. If they are rounded, "expires_at_ms" follows. A key
  * that never expires has neither. */
 static inline void writer_expiry(struct item_writer *writer, uint64_t expires_at_ms)
 {
-    /* The library takes later times, and setting the clock shifts them. Whatever is written here
-     * must be accepted by an import. */
-    expires_at_ms = min_u64(expires_at_ms, LIMIT_EXPIRES_AT_S * 1000);
+    expires_at_ms = stated_expiry_ms(expires_at_ms);
 
     const bool is_rounded = expires_at_ms % 1000 != 0;
     if (expires_at_ms > 0)

@@ -1,11 +1,10 @@
-/* The scanner finds the first member, and jansson parses its string. */
+/* Only the first field is checked, so the cost does not depend on the size of the value. */
 #include "json/item_key.h"
 
 #include <varve/options.h>
 
 #include "base/slice.h"
 #include "json/base64.h"
-#include "json/jansson_tree.h"
 #include "json/scanner.h"
 
 enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bool *ret_is_prefix)
@@ -22,15 +21,16 @@ enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bo
     if (!is_base64 && !*ret_is_prefix && !slice_is(name, "\"key\""))
         return VARVE_NOT_FOUND;
 
-    json_t *key = NULL;
-    struct syntax_error error;
-    enum varve_status status = tree_parse(string, (struct varve_slice){0}, &key, &error);
+    if (scanner_find_error(string, /* depth */ 0) != NULL)
+        return status_raise(VARVE_CORRUPT);
+
+    struct buf unescaped = {0};
+    struct varve_slice key = {0};
+    enum varve_status status = scanner_unquote(string, &unescaped, &key);
     buf_clear(ret_key);
-    if (json_is_string(key) && is_base64)
-        status = base64url_decode(tree_slice(key), ret_key);
-    else if (json_is_string(key))
-        status = buf_append_slice(ret_key, tree_slice(key));
-    json_decref(key);
+    if (status == VARVE_OK)
+        status = is_base64 ? base64url_decode(key, ret_key) : buf_append_slice(ret_key, key);
+    buf_deinit(&unescaped);
 
     if (status == VARVE_NO_MEMORY)
         return status;

@@ -8,13 +8,12 @@
 #include <string.h>
 
 #include "base/slice.h"
+#include "base/text/byte_search.h"
 #include "base/text/decimal.h"
 #include "base/text/hex.h"
 #include "base/text/utf8.h"
 #include "json/base64.h"
 #include "json/jansson_tree.h"
-
-#define NAME_FRAME_BYTES 4u /* a comma, quotes and a colon */
 
 void writer_init(struct item_writer *writer, struct buf *out)
 {
@@ -92,26 +91,6 @@ void writer_array_end(struct item_writer *writer)
     end_level(writer, ']');
 }
 
-void writer_name(struct item_writer *writer, const char *name)
-{
-    size_t size = strlen(name);
-    struct buf *out = writer->out;
-    if (writer->status == VARVE_OK && out->capacity - out->size < size + NAME_FRAME_BYTES)
-        writer->status = buf_reserve(out, size + NAME_FRAME_BYTES);
-    if (writer->status != VARVE_OK)
-        return;
-    uint8_t *at = out->data + out->size;
-    if (writer->comma)
-        *at++ = ',';
-    *at++ = '"';
-    memcpy(at, name, size);
-    at += size;
-    *at++ = '"';
-    *at++ = ':';
-    out->size = (size_t)(at - out->data);
-    writer->comma = false;
-}
-
 /* The bytes that need an escape, and the first bytes of Unicode's line breaks. */
 static const bool may_need_escape[256] = {
     [0 ... 0x1f] = true, ['"'] = true, ['\\'] = true, [0xc2] = true, [0xe2] = true};
@@ -162,23 +141,29 @@ static void append_escape(struct item_writer *writer, unsigned code)
  * are copied at once. */
 static void append_escaped(struct item_writer *writer, struct varve_slice utf8)
 {
-    size_t from = 0;
-    for (size_t at = 0; at < utf8.size; at++) {
-        unsigned code = utf8.data[at];
-        if (!may_need_escape[code])
-            continue;
-        if (code >= 0x80) { /* beyond ASCII, only line breaks are escaped */
-            code = unicode_line_break(slice_skip(utf8, at));
-            if (code == 0)
-                continue;
-        }
+    if (utf8.size == 0) /* it may have no memory */
+        return;
 
-        append(writer, utf8.data + from, at - from);
+    const struct plain_bytes ascii = {' ', 0x7f, {'"', '\\'}};
+    const uint8_t *from = utf8.data, *end = from + utf8.size;
+    for (const uint8_t *at = from; at < end; at++) {
+        if (*at < 0x80)
+            at = skip_plain_bytes(at, end, ascii);
+        if (at == end)
+            break;
+        if (!may_need_escape[*at])
+            continue;
+
+        /* Beyond ASCII, only line breaks are escaped. */
+        const struct varve_slice rest = varve_slice_of(at, (size_t)(end - at));
+        const unsigned code = *at < 0x80 ? *at : unicode_line_break(rest);
+        if (*at >= 0x80 && code == 0)
+            continue;
+        append(writer, from, (size_t)(at - from));
         append_escape(writer, code);
-        from = at + utf8_char_size(slice_skip(utf8, at));
+        from = at + utf8_char_size(rest);
     }
-    if (from < utf8.size)
-        append(writer, utf8.data + from, utf8.size - from);
+    append(writer, from, (size_t)(end - from));
 }
 
 void writer_string_begin(struct item_writer *writer)
@@ -207,6 +192,13 @@ void writer_string(struct item_writer *writer, struct varve_slice utf8)
 {
     writer_string_begin(writer);
     writer_string_part(writer, utf8);
+    writer_string_end(writer);
+}
+
+void writer_plain_string(struct item_writer *writer, struct varve_slice text)
+{
+    writer_string_begin(writer);
+    append(writer, text.data, text.size);
     writer_string_end(writer);
 }
 

@@ -19,6 +19,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include <string.h>
 
 #include <varve/slice.h>
 
@@ -44,14 +45,38 @@ void writer_object_begin(struct item_writer *writer);
 void writer_object_end(struct item_writer *writer);
 void writer_array_begin(struct item_writer *writer);
 void writer_array_end(struct item_writer *writer);
-/* Writes a member's name, which must have no characters that need escaping. */
-void writer_name(struct item_writer *writer, const char *name);
+
+/* Writes a member's name, which must have no characters that need escaping. It is inline so that a
+ * constant name is copied without a call. */
+static inline void writer_name(struct item_writer *writer, const char *name)
+{
+    const size_t size = strlen(name);
+    struct buf *out = writer->out;
+    if (writer->status == VARVE_OK)
+        writer->status = buf_reserve(out, size + strlen(",\"\":"));
+    if (writer->status != VARVE_OK)
+        return;
+
+    uint8_t *at = out->data + out->size;
+    if (writer->comma)
+        *at++ = ',';
+    *at++ = '"';
+    memcpy(at, name, size);
+    at += size;
+    *at++ = '"';
+    *at++ = ':';
+    out->size = (size_t)(at - out->data);
+    writer->comma = false;
+}
+
 /* Writes a member's name, which may be any valid UTF-8. */
 void writer_escaped_name(struct item_writer *writer, struct varve_slice utf8);
 
 /* Writes a string. The text must be valid UTF-8 (utf8_is_valid). */
 void writer_string(struct item_writer *writer, struct varve_slice utf8);
 void writer_text(struct item_writer *writer, const char *utf8);
+/* Writes a string that is known to need no escapes, such as base64 text. */
+void writer_plain_string(struct item_writer *writer, struct varve_slice text);
 /* Writes arbitrary bytes as a string for people to read. Invalid UTF-8 becomes U+FFFD, and control
  * characters are escaped visibly. */
 void writer_bytes_lossy(struct item_writer *writer, struct varve_slice bytes);

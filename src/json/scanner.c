@@ -41,7 +41,9 @@ static const uint8_t *string_end(const uint8_t *at, const uint8_t *end)
 /* Returns the end of a value that is neither a string nor an array or object. */
 static const uint8_t *scalar_end(const uint8_t *at, const uint8_t *end)
 {
-    while (at < end && *at != 0 && strchr(" \t\r\n,]}", *at) == NULL)
+    static const bool ends_scalar[256] = {[0] = true,    [' '] = true, ['\t'] = true, ['\r'] = true,
+                                          ['\n'] = true, [','] = true, [']'] = true,  ['}'] = true};
+    while (at < end && !ends_scalar[*at])
         at++;
     return at;
 }
@@ -88,6 +90,9 @@ bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text)
 bool scanner_string_is(struct varve_slice quoted, struct varve_slice text)
 {
     const struct varve_slice content = scanner_string_content(quoted);
+    if (content.size < text.size) /* an escape is longer than its character */
+        return false;
+
     /* Compare directly if there are no escapes, or if even escapes cannot make `text` that long. */
     if (content.size > text.size * strlen("\\uNNNN") ||
         memchr(content.data, '\\', content.size) == NULL)
@@ -263,50 +268,55 @@ static bool skip_code_unit(struct scanner *scanner, int *ret_unit)
     return true;
 }
 
-/* Skips an escape in a string, beginning at its backslash. Returns false if it is invalid. */
-static bool skip_escape(struct scanner *scanner)
+/* Skips an escape in a string, beginning at its backslash, and sets `*ret_code` to the code point
+ * that it stands for. Returns false if it is invalid. */
+static bool skip_escape(struct scanner *scanner, int *ret_code)
 {
-    static const char letters[] = "\"\\/bfnrt";
-    if (scanner->end - scanner->at >= 2 &&
-        memchr(letters, scanner->at[1], sizeof letters - 1) != NULL) {
+    static const uint8_t by_letter[256] = {['"'] = '"',  ['\\'] = '\\', ['/'] = '/',  ['b'] = '\b',
+                                           ['f'] = '\f', ['n'] = '\n',  ['r'] = '\r', ['t'] = '\t'};
+    if (scanner->end - scanner->at >= 2 && by_letter[scanner->at[1]] != 0) {
+        *ret_code = by_letter[scanner->at[1]];
         scanner->at += 2;
         return true;
     }
 
-    int unit = 0;
-    if (!skip_code_unit(scanner, &unit))
+    if (!skip_code_unit(scanner, ret_code))
         return false;
-    if (unit < 0xd800 || unit > 0xdfff)
+    if (*ret_code < 0xd800 || *ret_code > 0xdfff)
         return true;
+
     /* Surrogates come in pairs: a high one, then a low one. */
-    return unit < 0xdc00 && skip_code_unit(scanner, &unit) && unit >= 0xdc00 && unit <= 0xdfff;
+    int low = 0;
+    if (*ret_code >= 0xdc00 || !skip_code_unit(scanner, &low) || low < 0xdc00 || low > 0xdfff)
+        return false;
+    *ret_code = 0x10000 + ((*ret_code - 0xd800) << 10) + (low - 0xdc00);
+    return true;
 }
 
 /* Skips the rest of a string, after its opening quote. Returns false if it is not closed, or has a
  * control character or an invalid escape. */
 static inline bool skip_string(struct scanner *scanner)
 {
-    for (;;) {
-        const uint8_t *at = scanner->at, *end = scanner->end;
-        while (at < end && *at != '"' && *at != '\\' && *at >= ' ')
-            at++;
-        scanner->at = at;
-
-        if (at == end || *at != '\\')
+    for (int code = 0;;) {
+        scanner->at = skip_plain_bytes(scanner->at, scanner->end, JSON_UNESCAPED_BYTES);
+        if (scanner->at == scanner->end || *scanner->at != '\\')
             return skip_byte(scanner, '"');
-        if (!skip_escape(scanner))
+        if (!skip_escape(scanner, &code))
             return false;
     }
 }
 
 /* Skips the name of a member, and appends its hash to `hashes`, an array of uint64_t that serves to
- * find duplicate names. Returns false if the name is invalid, or if there is no memory. */
+ * find duplicate names, unless that is NULL. Returns false if the name is invalid, or if there is
+ * no memory. */
 static bool skip_name(struct scanner *scanner, struct buf *hashes)
 {
     scanner_skip_blanks(scanner);
     const uint8_t *from = scanner->at;
     if (!skip_byte(scanner, '"') || !skip_string(scanner))
         return false;
+    if (hashes == NULL)
+        return true;
 
     /* Unescape the name, so that all its spellings have one hash. That also refuses \u0000. */
     const struct varve_slice quoted = varve_slice_of(from, (size_t)(scanner->at - from));
@@ -356,11 +366,11 @@ static bool skip_value(struct scanner *scanner, size_t depth, struct buf *hashes
 /* Skips at least one member, and the closing brace. */
 static bool skip_members(struct scanner *scanner, size_t depth, struct buf *hashes)
 {
-    const size_t from = hashes->size;
+    const size_t from = hashes != NULL ? hashes->size : 0;
     while (skip_name(scanner, hashes) && scanner_take(scanner, ':') &&
            skip_value(scanner, depth, hashes)) {
         if (!scanner_take(scanner, ','))
-            return pop_unique_hashes(hashes, from) && skip_byte(scanner, '}');
+            return (hashes == NULL || pop_unique_hashes(hashes, from)) && skip_byte(scanner, '}');
     }
     return false;
 }
@@ -377,7 +387,7 @@ static bool skip_elements(struct scanner *scanner, size_t depth, struct buf *has
 
 /* Skips one value of any type that lies inside `depth` levels. Returns false if it is invalid or
  * nested too deeply. To find duplicate names, `hashes` has the names so far of each open object,
- * the innermost last. */
+ * the innermost last. If it is NULL, duplicates are allowed. */
 static bool skip_value(struct scanner *scanner, size_t depth, struct buf *hashes)
 {
     if (scanner_is_at_end(scanner))
@@ -406,4 +416,91 @@ const uint8_t *scanner_find_error(struct varve_slice text, size_t depth)
     if (!is_value)
         return scanner.at;
     return utf8_is_valid(text) ? NULL : text.data;
+}
+
+/* Reading */
+
+/* Returns the index of the valid string `quoted` among the names, or else their number. */
+static size_t find_name(struct scanner_names wanted, struct varve_slice quoted)
+{
+    const struct varve_slice name = scanner_string_content(quoted);
+    for (size_t i = 0; i < wanted.count; i++) {
+        if (name.size == wanted.names[i].size && slice_begins(name, wanted.names[i]))
+            return i;
+    }
+
+    /* The name is unknown, or is spelled with escapes. */
+    size_t index = 0;
+    while (index < wanted.count && !scanner_string_is(quoted, wanted.names[index]))
+        index++;
+    return index;
+}
+
+/* Skips a field of the outermost object, and stores the text of its value if its name is wanted. */
+static bool take_field(struct scanner *scanner, struct scanner_names wanted,
+                       struct varve_slice *values)
+{
+    scanner_skip_blanks(scanner);
+    const uint8_t *name = scanner->at;
+    if (!skip_byte(scanner, '"') || !skip_string(scanner))
+        return false;
+    const size_t index = find_name(wanted, varve_slice_of(name, (size_t)(scanner->at - name)));
+    if (!scanner_take(scanner, ':'))
+        return false;
+
+    scanner_skip_blanks(scanner);
+    const uint8_t *value = scanner->at;
+    if (!skip_value(scanner, /* depth */ 1, /* hashes */ NULL))
+        return false;
+    if (index == wanted.count)
+        return true;
+    if (values[index].size > 0)
+        return false;
+    values[index] = varve_slice_of(value, (size_t)(scanner->at - value));
+    return true;
+}
+
+bool scanner_take_object(struct scanner *scanner, struct scanner_names wanted,
+                         struct varve_slice *ret_values, size_t *ret_count)
+{
+    const uint8_t *from = scanner->at;
+    memset(ret_values, 0, wanted.count * sizeof *ret_values);
+    if (!scanner_take(scanner, '{'))
+        return false;
+
+    for (*ret_count = 0; !scanner_take(scanner, '}'); ++*ret_count) {
+        if (*ret_count > 0 && !skip_byte(scanner, ','))
+            return false;
+        if (!take_field(scanner, wanted, ret_values))
+            return false;
+    }
+    return utf8_is_valid(varve_slice_of(from, (size_t)(scanner->at - from)));
+}
+
+enum varve_status scanner_unquote(struct varve_slice value, struct buf *memory,
+                                  struct varve_slice *ret_text)
+{
+    const struct varve_slice content = scanner_string_content(value);
+    const uint8_t *escape = memchr(content.data, '\\', content.size);
+    *ret_text = content;
+    if (escape == NULL)
+        return VARVE_OK;
+
+    buf_clear(memory);
+    RETURN_UNLESS_OK(buf_reserve(memory, content.size)); /* an escape is longer than its result */
+    uint8_t *to = memory->data;
+    struct scanner rest = scanner_of(content);
+    while (escape != NULL) {
+        int code = 0;
+        to = slice_copy(to, varve_slice_of(rest.at, (size_t)(escape - rest.at)));
+        rest.at = escape;
+        if (!skip_escape(&rest, &code))
+            return status_raise(VARVE_INVALID);
+        to += utf8_char_write((uint32_t)code, to);
+        escape = memchr(rest.at, '\\', (size_t)(rest.end - rest.at));
+    }
+    to = slice_copy(to, varve_slice_of(rest.at, (size_t)(rest.end - rest.at)));
+    memory->size = (size_t)(to - memory->data);
+    *ret_text = buf_slice(memory);
+    return VARVE_OK;
 }

@@ -1,6 +1,7 @@
 /*
  * json/scanner.h: finds where values begin and end in JSON text, counts them and checks their
- * syntax, without building a tree. Only scanner_find_error checks syntax. Thread safe.
+ * syntax, without building a tree. Only scanner_find_error and scanner_take_object check syntax.
+ * Thread safe.
  */
 #ifndef JSON_SCANNER_H
 #define JSON_SCANNER_H
@@ -11,6 +12,13 @@
 #include <string.h>
 
 #include <varve/slice.h>
+
+#include "base/buf.h"
+#include "base/status.h"
+#include "base/text/byte_search.h"
+
+/* The bytes that stand for themselves in a string. */
+#define JSON_UNESCAPED_BYTES ((struct plain_bytes){' ', 0xff, {'"', '\\'}})
 
 /* The unread part of a borrowed text. */
 struct scanner {
@@ -76,6 +84,31 @@ static inline bool scanner_take_member(struct scanner *scanner, struct varve_sli
            scanner_take_value(scanner, ret_value);
 }
 
+/* Moves to the next element of a valid array, past the bracket or comma before it. Returns false if
+ * there is none. The caller then takes the element. */
+static inline bool scanner_find_element(struct scanner *scanner)
+{
+    return (scanner_take(scanner, '[') || scanner_take(scanner, ',')) &&
+           !scanner_is_next(scanner, ']');
+}
+
+/* The names that scanner_take_object looks for. They must not need escapes. */
+struct scanner_names {
+    const struct varve_slice *names;
+    size_t count;
+};
+
+/*
+ * Moves past the next object and checks its syntax. Sets `ret_values[i]` to the text of the field
+ * with the i-th name, or to an empty slice if the object has no such field. Sets `*ret_count` to
+ * the number of fields, including those with other names.
+ *
+ * Returns false if no valid object comes next, if it is nested deeper than LIMIT_JSON_DEPTH, or if
+ * it has one of the names twice. Other duplicate names are allowed.
+ */
+bool scanner_take_object(struct scanner *scanner, struct scanner_names wanted,
+                         struct varve_slice *ret_values, size_t *ret_count);
+
 /* Returns the text of the member `name` of an object, or an empty slice. */
 struct varve_slice scanner_find_member(struct varve_slice object, const char *name);
 
@@ -96,6 +129,12 @@ static inline struct varve_slice scanner_string_content(struct varve_slice value
     return value.size > 2 && value.data[0] == '"' ? varve_slice_of(value.data + 1, value.size - 2)
                                                   : varve_slice_str("");
 }
+
+/* Sets `*ret_text` to the text that a valid string stands for. Any other value is empty. The result
+ * borrows from `value` if that has no escapes, and otherwise replaces the content of `memory`.
+ * Returns VARVE_INVALID for a malformed escape, or VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status scanner_unquote(struct varve_slice value, struct buf *memory,
+                                             struct varve_slice *ret_text);
 
 /* Adds the number of fields in all objects of the text to `count`. `depth` is the number of levels
  * that enclose the text. Returns false if the total depth exceeds LIMIT_JSON_DEPTH. */

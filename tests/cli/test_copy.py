@@ -22,7 +22,7 @@ from exit_status import VarveExit
 from lossy import LossyProxy
 from programs import varve_path
 
-PAGE_KEYS = 500  # as in cp_mv.c
+PAGE_KEYS = 2500  # of a copy, as in cp_mv.c; a move has smaller pages
 MOVE_ALL = ["mv", "--prefix", "a/", "b/"]
 
 

@@ -21,6 +21,7 @@ fuzz_targets = {
   'entry': 5000,
   'etcd': 5000,
   'headers': 20000,
+  'items': 5000,
   'live': 200000,
   'manifest': 5000,
   'move_page': 200000,

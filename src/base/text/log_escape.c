@@ -12,6 +12,8 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "base/minmax.h"
+#include "base/text/byte_search.h"
 #include "base/text/hex.h"
 #include "base/text/utf8.h"
 
@@ -86,8 +88,20 @@ static size_t escape_one(char ret_text[ESCAPED_BYTES_MAX + 1], struct varve_slic
 
 size_t escape_write(char *out, size_t size, struct varve_slice text, enum escape_form form)
 {
+    const struct plain_bytes ascii = {
+        form == ESCAPE_FIELD ? '!' : ' ', '~', {'\\', form == ESCAPE_JSON ? '"' : '\\'}};
     size_t written = 0;
     while (text.size > 0) {
+        /* Fast path for a run of ASCII characters that this form doesn't escape. */
+        const uint8_t *end = text.data + min_u64(text.size, size - written);
+        const size_t run_bytes = (size_t)(skip_plain_bytes(text.data, end, ascii) - text.data);
+        if (run_bytes > 0) {
+            memcpy(out + written, text.data, run_bytes);
+            written += run_bytes;
+            text = varve_slice_of(text.data + run_bytes, text.size - run_bytes);
+            continue;
+        }
+
         char escaped[ESCAPED_BYTES_MAX + 1];
         const char *output = (const char *)text.data;
         size_t input_bytes = escape_plain_size(text), output_bytes = input_bytes;

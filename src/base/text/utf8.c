@@ -53,6 +53,16 @@ size_t utf8_char_size(struct varve_slice bytes)
     return size;
 }
 
+size_t utf8_char_write(uint32_t code, uint8_t *out)
+{
+    static const uint8_t first_bits[] = {0, 0, 0xc0, 0xe0, 0xf0};
+    const size_t size = 1u + (code >= 0x80) + (code >= 0x800) + (code >= 0x10000);
+    for (size_t i = size - 1; i > 0; i--, code >>= 6)
+        out[i] = (uint8_t)(0x80 | (code & 0x3f));
+    out[0] = (uint8_t)(first_bits[size] | code);
+    return size;
+}
+
 bool utf8_is_valid(struct varve_slice bytes)
 {
     size_t at = 0;

@@ -7,6 +7,7 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 #include <varve/slice.h>
 
@@ -17,5 +18,8 @@ bool utf8_is_text(struct varve_slice bytes);
 
 /* The length of the character at the front of `bytes` (1 to 4); 0 if there is no valid one. */
 size_t utf8_char_size(struct varve_slice bytes);
+
+/* Writes a code point as UTF-8, and returns the number of bytes (1 to 4). */
+size_t utf8_char_write(uint32_t code, uint8_t *out);
 
 #endif

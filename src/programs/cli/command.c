@@ -8,6 +8,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "client/request.h"
 #include "client/server_clock.h"
 #include "programs/cli/output.h"
 #include "programs/common/local_server.h"
@@ -592,7 +593,17 @@ static enum varve_status put_without_batch(struct cli *cli, const struct varve_c
     /* A PUT takes only a time to live, and 0 would mean that the key never expires. */
     if (op->attributes.expires_at_ms != 0)
         how.ttl_ms = max_u64(left_of(op->attributes.expires_at_ms, now_ms), 1);
-    return STORE_CALL(cli->store, put, op->key, op->value, &how, NULL);
+    if (!store_keeps_base64(cli->store))
+        return STORE_CALL(cli->store, put, op->key, op->value, &how, NULL);
+
+    struct buf value = {0};
+    enum varve_status status = base64_decode(op->value, &value);
+    if (status == VARVE_OK)
+        status = varve_client_put(cli->store->client, op->key, buf_slice(&value), &how, NULL);
+    else
+        status = request_no_memory(cli->store->client); /* the text is valid */
+    buf_deinit(&value);
+    return status;
 }
 
 /* Returns how many of the operations fit into the next batch, and sets `ret_bytes` to their size.

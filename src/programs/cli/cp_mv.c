@@ -7,21 +7,30 @@
 #include <string.h>
 
 #include "base/hash_slot.h"
+#include "base/minmax.h"
 #include "base/text/log_escape.h"
 #include "programs/cli/command.h"
 #include "programs/common/key_successor.h"
 #include "programs/common/scratch_dir.h"
 
-/* A conflict makes the whole page be sent again, so pages are small. */
-#define PAGE_KEYS 500u
+/* A move skips the keys that change between the read and the write of their page, so its pages are
+ * small. A copy has no such race, and saves requests with larger ones. */
+#define MOVE_PAGE_KEYS 500u
+#define COPY_PAGE_KEYS 2500u
 #define PAGE_BYTES ((size_t)2 << 20)
-#define OPS_PER_KEY_MAX 4u
-#define SHOWN_KEYS 5u /* by a dry run */
+#define FILE_BUFFER_BYTES ((size_t)64 << 10)
+#define PAGE_OPS_MAX (2 * COPY_PAGE_KEYS) /* a copy takes up to two for each key, and a move four */
+#define SHOWN_KEYS 5u                     /* by a dry run */
+
+_Static_assert(4 * MOVE_PAGE_KEYS <= PAGE_OPS_MAX, "a page of a move must fit");
 
 struct copy_page {
-    struct varve_client_op ops[OPS_PER_KEY_MAX * PAGE_KEYS];
-    struct buf copies[PAGE_KEYS]; /* the old key, the new key and the value, for `ops` */
-    size_t op_count, key_count, bytes;
+    struct varve_client_op ops[PAGE_OPS_MAX];
+    size_t op_count, key_count;
+    /* These hold the old key, the new key, and the value of each item, for `ops`. `bytes` has a
+     * fixed capacity, so it never moves. An item that doesn't fit goes to `last`, which ends
+     * the page. */
+    struct buf bytes, last;
 };
 
 struct key_copy {
@@ -34,6 +43,11 @@ struct key_copy {
     uint64_t would_replace; /* by a dry run with --overwrite */
     struct cli_bulk bulk;
 };
+
+static size_t page_keys(const struct key_copy *copy)
+{
+    return copy->is_move ? MOVE_PAGE_KEYS : COPY_PAGE_KEYS;
+}
 
 static void report_skipped(struct key_copy *copy, struct varve_slice key, const char *reason)
 {
@@ -108,18 +122,23 @@ static enum varve_status add_item(void *context, const struct varve_client_item 
     key_bound_after(&copy->next, item->key);
     copy->read++;
 
-    struct buf *bytes = &page->copies[page->key_count++];
+    const size_t new_key_size = copy->to.size + suffix.size;
+    const size_t size = item->key.size + new_key_size + item->value.size;
+    const size_t room = PAGE_BYTES - page->bytes.size;
+    struct buf *bytes = size <= room ? &page->bytes : &page->last;
+    RETURN_UNLESS_OK(buf_reserve(bytes, max_u64(size, room)));
+    struct varve_client_item saved = *item;
+    saved.key.data = bytes->data + bytes->size;
+    const struct varve_slice new_key =
+        varve_slice_of(saved.key.data + item->key.size, new_key_size);
+    saved.value.data = new_key.data + new_key.size;
+
     RETURN_UNLESS_OK(buf_append_slice(bytes, item->key));
     RETURN_UNLESS_OK(buf_append_slice(bytes, copy->to));
     RETURN_UNLESS_OK(buf_append_slice(bytes, suffix));
     RETURN_UNLESS_OK(buf_append_slice(bytes, item->value));
-    page->bytes += bytes->size;
+    page->key_count++;
 
-    const struct varve_slice new_key =
-        varve_slice_of(bytes->data + item->key.size, copy->to.size + suffix.size);
-    struct varve_client_item saved = *item;
-    saved.key.data = bytes->data;
-    saved.value.data = new_key.data + new_key.size;
     if (GIVEN(copy->cli, dry_run) && copy->read <= SHOWN_KEYS) {
         char old_name[ESCAPE_SHORT_BYTES], new_name[ESCAPE_SHORT_BYTES];
         progress_clear_line();
@@ -130,14 +149,14 @@ static enum varve_status add_item(void *context, const struct varve_client_item 
         report_skipped(copy, item->key, "skipped: its new name would be too long");
     else
         add_ops(copy, &saved, new_key);
-    return page->key_count == PAGE_KEYS || page->bytes >= PAGE_BYTES ? VARVE_END : VARVE_OK;
+    return page->key_count == page_keys(copy) || page->last.size > 0 ? VARVE_END : VARVE_OK;
 }
 
 static void clear_page(struct copy_page *page)
 {
-    for (size_t i = 0; i < page->key_count; i++)
-        buf_deinit(&page->copies[i]);
-    page->op_count = page->key_count = page->bytes = 0;
+    buf_clear(&page->bytes);
+    buf_clear(&page->last);
+    page->op_count = page->key_count = 0;
 }
 
 static enum cli_exit write_page(struct key_copy *copy)
@@ -174,7 +193,7 @@ static enum cli_exit copy_pages(struct key_copy *copy, struct progress *progress
         const struct key_bound start = copy->next;
         const struct varve_client_range range = {.prefix = copy->from,
                                                  .start = key_bound_slice(&start),
-                                                 .limit = PAGE_KEYS,
+                                                 .limit = page_keys(copy),
                                                  .keys_only = GIVEN(cli, dry_run),
                                                  .paged = true};
         clear_page(&copy->page);
@@ -261,6 +280,8 @@ static enum cli_exit copy_snapshot(struct key_copy *copy, struct progress *progr
     FILE *file = scratch_file_open();
     if (file == NULL)
         return fail_temporary_file(status_of_errno(errno));
+    char buffer[FILE_BUFFER_BYTES];
+    setvbuf(file, buffer, _IOFBF, sizeof buffer);
     const enum cli_exit result = copy_through_file(copy, file, progress);
     (void)fclose(file); /* its content is no longer needed */
     return result;
@@ -274,8 +295,10 @@ static enum cli_exit copy_prefix(struct key_copy *copy)
     progress_begin(&progress, "keys", /* has_output */ false, /* total */ 0);
     /* A move needs no snapshot, because it checks the revision of each key when it writes. */
     const bool needs_snapshot = !copy->is_move && !GIVEN(cli, dry_run);
+    store_set_keeps_base64(cli->store, true); /* values are only passed on */
     const enum cli_exit result =
         needs_snapshot ? copy_snapshot(copy, &progress) : copy_pages(copy, &progress);
+    store_set_keeps_base64(cli->store, false);
     progress_end(&progress);
 
     /* A mistyped prefix must not pass for a copy. A move that is repeated finds no keys either. */
@@ -341,7 +364,8 @@ static enum cli_exit copy_or_move(struct cli *cli, char **operands, bool is_move
         .bulk = {.cli = cli, .on_skipped = on_skipped, .context = &copy},
     };
     enum cli_exit result = is_prefix ? copy_prefix(&copy) : copy_key(&copy);
-    clear_page(&copy.page);
+    buf_deinit(&copy.page.bytes);
+    buf_deinit(&copy.page.last);
     if (result == CLI_OK && copy.skipped > 0)
         result = CLI_CONDITION;
     return print_summary(&copy, result);

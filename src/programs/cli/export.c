@@ -15,6 +15,7 @@
 
 struct export_state {
     enum value_encoding encoding;
+    bool is_encoded; /* true if the values arrive as base64 text */
     struct buf line;
     uint64_t count;
     struct key_bound next; /* the first key after those that are printed */
@@ -25,7 +26,9 @@ struct export_state {
 static enum varve_status export_item(void *context, const struct varve_client_item *item)
 {
     struct export_state *export = context;
-    enum varve_status status = item_text_write(&export->line, item, export->encoding);
+    enum varve_status status = export->is_encoded
+                                   ? item_text_write_encoded(&export->line, item)
+                                   : item_text_write(&export->line, item, export->encoding);
     if (status == VARVE_OK)
         status = output_json(buf_slice(&export->line));
     key_bound_after(&export->next, item->key);
@@ -106,7 +109,10 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
 
     setvbuf(stdout, NULL, _IOFBF, OUTPUT_BYTES);
     progress_begin(&export.progress, "keys", /* has_output */ true, total);
+    store_set_keeps_base64(cli->store, export.encoding == VALUE_BASE64);
+    export.is_encoded = store_keeps_base64(cli->store);
     status = export_range(cli->store, range, &export, &end.revision);
+    store_set_keeps_base64(cli->store, false);
     progress_end(&export.progress);
 
     /* The operand is a prefix. If nothing matches, the user may have meant it as the output file,

@@ -24,6 +24,11 @@ static enum varve_status format_item(void *context, const struct varve_client_it
     return item_text_write(context, item, VALUE_BASE64);
 }
 
+static enum varve_status format_encoded_item(void *context, const struct varve_client_item *item)
+{
+    return item_text_write_encoded(context, item);
+}
+
 /* Passes the key's item to `each`, if there is one. It reads a range that holds only this key,
  * because a get does not return the attributes. */
 static enum varve_status read_item(struct cli *cli, struct varve_slice key, bool keys_only,
@@ -43,7 +48,12 @@ static enum varve_status read_item(struct cli *cli, struct varve_slice key, bool
 static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
 {
     struct buf line = {0};
-    const enum varve_status status = read_item(cli, key, /* keys_only */ false, format_item, &line);
+    store_set_keeps_base64(cli->store, true);
+    const varve_client_item_fn format =
+        store_keeps_base64(cli->store) ? format_encoded_item : format_item;
+    const enum varve_status status = read_item(cli, key, /* keys_only */ false, format, &line);
+    store_set_keeps_base64(cli->store, false);
+
     enum cli_exit result = CLI_OK;
     if (status != VARVE_OK)
         result = cli_fail_store(cli, status, &key);

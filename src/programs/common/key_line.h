@@ -19,13 +19,17 @@ static inline bool has_byte(struct varve_slice text, char byte)
  * NUL byte, and Python's splitlines ends a line at each of these characters. */
 static inline bool key_fits_line(struct varve_slice key)
 {
-    static const char *const breaks[] = {"\n",   "\v",   "\f",       "\r",     "\x1c",
-                                         "\x1d", "\x1e", "\xc2\x85", "\u2028", "\u2029"};
-    for (size_t i = 0; key.size > 0 && i < ARRAY_COUNT(breaks); i++) {
-        if (memmem(key.data, key.size, breaks[i], strlen(breaks[i])) != NULL)
+    static const char *const long_breaks[] = {"\xc2\x85", "\u2028", "\u2029"};
+    for (; key.size > 0; key = slice_skip(key, 1)) {
+        const uint8_t byte = key.data[0];
+        if (byte < ' ' && (byte == '\0' || strchr("\n\v\f\r\x1c\x1d\x1e", byte) != NULL))
             return false;
+        for (size_t i = 0; byte >= 0xc2 && i < ARRAY_COUNT(long_breaks); i++) {
+            if (slice_begins(key, varve_slice_str(long_breaks[i])))
+                return false;
+        }
     }
-    return !has_byte(key, '\0');
+    return true;
 }
 
 #endif

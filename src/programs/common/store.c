@@ -306,6 +306,17 @@ enum varve_status store_open(const struct varve_client_options *options,
     return status;
 }
 
+void store_set_keeps_base64(struct store *store, bool is_wanted)
+{
+    if (store != NULL && store->client != NULL)
+        store->client->keeps_base64 = is_wanted;
+}
+
+bool store_keeps_base64(const struct store *store)
+{
+    return store != NULL && store->client != NULL && store->client->keeps_base64;
+}
+
 enum varve_status store_share(struct store *store, struct store **ret_store)
 {
     struct store *other = calloc(1, sizeof *other);

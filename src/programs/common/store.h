@@ -39,6 +39,12 @@ MUST_CHECK enum varve_status store_open(const struct varve_client_options *optio
 MUST_CHECK enum varve_status store_read_variable(const char *name, const char **text,
                                                  struct varve_error *ret_error);
 
+/* Asks the store to exchange the values of ranges and batches as base64 text, or as bytes again.
+ * Only a server does that; see `keeps_base64` in client/request.h. A directory always uses bytes,
+ * and so does a NULL store, which a dry run may have. */
+void store_set_keeps_base64(struct store *store, bool is_wanted);
+bool store_keeps_base64(const struct store *store);
+
 /* Returns a new handle to the same store, for another thread. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status store_share(struct store *store, struct store **ret_store);
 /* Frees the handle. Fails like embedded_store_close. */

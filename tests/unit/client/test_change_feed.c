@@ -96,7 +96,7 @@ static size_t follow_and_check(const char *response, const char *expected)
     return json_allocations;
 }
 
-/* While a line is parsed, these lie in the line itself, in the parser's tree, or in a buffer. */
+/* While a line is parsed, these lie in the line itself or in one of the reader's buffers. */
 TEST(held_changes_keep_their_keys_values_and_bounds)
 {
     follow_and_check(
@@ -108,17 +108,13 @@ TEST(held_changes_keep_their_keys_values_and_bounds)
         "a=1..;b=2..;c=..;d=..e;f=..;");
 }
 
-TEST(commit_of_two_changes_is_parsed_no_more_than_two_commits_of_one)
+TEST(changes_are_read_without_building_trees)
 {
-    const size_t of_two_commits =
-        follow_and_check(HEAD "{\"op\":\"delete\",\"key\":\"a\",\"revision\":6,\"more\":false}\n"
-                              "{\"op\":\"delete\",\"key\":\"b\",\"revision\":7}\n" HEARTBEAT,
-                         "a=..;b=..;");
-    const size_t of_one_commit =
-        follow_and_check(HEAD "{\"op\":\"delete\",\"key\":\"a\",\"revision\":6,\"more\":true}\n"
-                              "{\"op\":\"delete\",\"key\":\"b\",\"revision\":6}\n" HEARTBEAT,
-                         "a=..;b=..;");
+    const size_t allocations = follow_and_check(
+        HEAD "{\"op\":\"put\",\"key\":\"a\",\"value\":\"\\\"\",\"encoding\":\"utf8\","
+             "\"revision\":6,\"more\":true}\n"
+             "{\"op\":\"delete\",\"key\":\"b\",\"revision\":6}\n" HEARTBEAT,
+        "a=\"..;b=..;");
 
-    ck_assert_uint_gt(of_one_commit, 0);
-    ck_assert_uint_le(of_one_commit, of_two_commits);
+    ck_assert_uint_eq(allocations, 0);
 }

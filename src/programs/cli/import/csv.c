@@ -4,6 +4,8 @@
  */
 #include "programs/cli/import/csv.h"
 
+#include "base/text/byte_search.h"
+
 #define COLUMNS_MAX 100000u /* bounds the memory for a row of empty cells */
 
 void csv_row_deinit(struct csv_row *row)
@@ -42,10 +44,15 @@ static bool is_line_end(const struct input *input, struct varve_slice text)
 static enum varve_status take_plain_cell(const struct input *input, struct varve_slice *rest,
                                          char delimiter, struct buf *out)
 {
+    const struct plain_bytes plain = {'\r' + 1, 0xff, {(uint8_t)delimiter, (uint8_t)delimiter}};
+    const uint8_t *end = rest->data + rest->size;
     size_t size = 0;
-    while (size < rest->size && rest->data[size] != (uint8_t)delimiter &&
-           (rest->data[size] > '\r' || !is_line_end(input, slice_skip(*rest, size))))
-        size++;
+    for (;; size++) { /* most control characters belong to the cell */
+        size = (size_t)(skip_plain_bytes(rest->data + size, end, plain) - rest->data);
+        if (size == rest->size || rest->data[size] == (uint8_t)delimiter ||
+            is_line_end(input, slice_skip(*rest, size)))
+            break;
+    }
     RETURN_UNLESS_OK(buf_append(out, rest->data, size));
     *rest = slice_skip(*rest, size);
     return VARVE_OK;

@@ -6,7 +6,6 @@
 
 #include "base/minmax.h"
 #include "client/size_gauge.h"
-#include "json/jansson_tree.h"
 #include "json/scanner.h"
 
 #define LIST_BYTES 600u /* of the names in a message */
@@ -167,12 +166,11 @@ static enum varve_status append_unquoted(struct records *records, struct buf *ou
     size_gauge_add(&gauge, field);
     RETURN_UNLESS_OK(input_check_value_size(records->input, size_gauge_bytes(&gauge)));
 
-    json_t *string =
-        json_loadb((const char *)field.data, field.size, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
-    if (string == NULL)
-        return status_raise(VARVE_NO_MEMORY);
-    const enum varve_status status = buf_append_slice(out, tree_slice(string));
-    json_decref(string);
+    struct buf unescaped = {0};
+    enum varve_status status = scanner_unquote(field, &unescaped, &field);
+    if (status == VARVE_OK)
+        status = buf_append_slice(out, field);
+    buf_deinit(&unescaped);
     return status;
 }
 

@@ -9,12 +9,12 @@
 
 #include "base/minmax.h"
 #include "base/text/shell_quote.h"
-#include "client/item_json.h"
 #include "client/size_gauge.h"
 #include "format/backup_list.h"
 #include "format/filename.h"
 #include "offsite/storage/object_format.h"
 #include "programs/cli/api_request.h"
+#include "programs/cli/import/export_line.h"
 #include "programs/cli/import/field_mapping.h"
 #include "programs/cli/import/loader.h"
 #include "programs/cli/store_limits.h"
@@ -54,6 +54,7 @@ struct import_pass {
     /* For exports. Several may follow each other, and each ends with a line that has its count. */
     uint64_t items; /* since the last such line */
     bool has_count; /* there was such a line */
+    struct item_reader reader;
 };
 
 static enum varve_status add_pair(struct import_pass *pass, struct varve_slice key,
@@ -164,31 +165,13 @@ static enum varve_status check_last_line(struct import_pass *pass, const struct 
     return VARVE_OK;
 }
 
-/* Returns whether `line` is the last line of an export. */
-static bool parse_last_line(struct varve_slice line, struct item_end *ret_end)
-{
-    json_t *object = NULL;
-    struct syntax_error error;
-    if (tree_parse(line, (struct varve_slice){0}, &object, &error) != VARVE_OK)
-        return false;
-    bool is_last = item_read_end(object, ret_end);
-
-    /* A filter such as jq adds members to this line as to any other. It is then recognized by
-     * "truncated". A page of /kv/range has that too, beside its items. */
-    const bool may_be_edited = has_member(line, "truncated") && !has_member(line, "items");
-    for (void *at = json_object_iter(object); at != NULL; at = json_object_iter_next(object, at))
-        is_last &= may_be_edited || batch_is_trailer_member(json_object_iter_key(at));
-    json_decref(object);
-    return is_last;
-}
-
 /* Handles a line that does not parse as an operation. It is either the last line of an export, or a
  * mistake, which gets the most helpful message. `refusal` says why the parser has refused it. */
 static enum varve_status import_other_line(struct import_pass *pass, struct varve_slice line,
                                            const struct body_refusal *refusal)
 {
     struct item_end end = {0};
-    if (parse_last_line(line, &end))
+    if (export_line_read_end(&pass->reader, line, &end))
         return check_last_line(pass, &end);
 
     const bool is_json = scanner_find_error(line, /* depth */ 0) == NULL;
@@ -212,13 +195,34 @@ static enum varve_status import_other_line(struct import_pass *pass, struct varv
     return ask_for_key(pass);
 }
 
-/* Imports one line of an export. It is parsed as a batch of one operation, so that it means the
- * same as in POST /kv/batch. */
+/* Imports a put of an export, whose value is in the form that the store keeps. */
+static enum varve_status add_item(struct import_pass *pass, struct varve_client_op put)
+{
+    pass->items++;
+    return loader_add(pass->loader, &pass->input, put);
+}
+
+/* Imports a put that batch_parse has decoded. */
+static enum varve_status add_decoded_item(struct import_pass *pass, struct varve_client_op put)
+{
+    if (pass->reader.keeps_base64) {
+        buf_clear(&pass->value);
+        RETURN_UNLESS_OK(base64_encode(put.value, &pass->value));
+        put.value = buf_slice(&pass->value);
+    }
+    return add_item(pass, put);
+}
+
+/* Imports one line of an export, which means the same as in POST /kv/batch. Unless it is an
+ * ordinary item, it is parsed as a batch of one operation, which also explains any mistake. */
 static enum varve_status import_line(struct import_pass *pass, struct varve_slice line)
 {
+    struct varve_client_op put;
     line = skip_byte_order_mark(line); /* each of several exports may have one */
     if (text_is_blank(line))
         return VARVE_OK;
+    if (export_line_read_put(&pass->reader, line, &put))
+        return add_item(pass, put);
 
     struct batch_ops parsed = {0};
     struct body_refusal refusal = {0};
@@ -227,8 +231,7 @@ static enum varve_status import_line(struct import_pass *pass, struct varve_slic
     if (status != VARVE_OK || parsed.count == 0) {
         status = import_other_line(pass, line, &refusal);
     } else if (parsed.ops[0].kind == VARVE_CLIENT_PUT) {
-        pass->items++;
-        status = loader_add(pass->loader, &pass->input, parsed.ops[0]);
+        status = add_decoded_item(pass, parsed.ops[0]);
     } else {
         status = input_fail(&pass->input,
                             "import takes only puts; for other operations use varve batch");
@@ -308,9 +311,13 @@ static enum varve_status import_stream(struct import_pass *pass)
             records_check_header(&pass->records, &pass->import->key_template, TEXT_OF(cli, value)));
         return import_all(pass, import_record);
     }
-    if (pass->records.format == RECORDS_JSON_LINES)
-        return import_all(pass, import_next_line);
-    return ask_for_key(pass);
+    if (pass->records.format != RECORDS_JSON_LINES)
+        return ask_for_key(pass);
+
+    /* An export's values can go to a server as they are. run_pass resets this after the writes. */
+    store_set_keeps_base64(cli->store, true);
+    pass->reader.keeps_base64 = store_keeps_base64(cli->store);
+    return import_all(pass, import_next_line);
 }
 
 /* Directories */
@@ -460,6 +467,7 @@ static enum cli_exit run_pass(const struct import *import)
     const enum varve_status status =
         import->is_directory ? import_directory(&pass) : import_stream(&pass);
     enum cli_exit result = loader_finish(pass.loader, /* is_complete */ status == VARVE_OK);
+    store_set_keeps_base64(import->cli->store, false);
     progress_end(&pass.progress);
 
     /* A failed batch takes precedence: its records came earlier, and its outcome may be unknown. */
@@ -471,6 +479,7 @@ static enum cli_exit run_pass(const struct import *import)
     loader_free(pass.loader);
     buf_deinit(&pass.key);
     buf_deinit(&pass.value);
+    item_reader_deinit(&pass.reader);
     records_deinit(&pass.records);
     input_deinit(&pass.input);
     return result;

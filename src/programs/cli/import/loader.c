@@ -13,10 +13,13 @@
 #include "os/mutex.h"
 #include "os/thread.h"
 #include "programs/cli/store_limits.h"
+#include "json/base64.h"
 
 #define BATCH_KEYS 5000u /* with --if-absent each key takes two operations */
 #define BATCH_BYTES ((size_t)4 << 20)
-#define HASH_SLOTS (1u << 23)
+#define HASH_SLOTS_MIN ((size_t)1 << 11)
+#define HASH_SLOTS_MAX ((size_t)1 << 23)
+#define HASH_GROWTH 4u
 #define HASHES_MAX 7000000u /* leaves a sixth of the slots free, so that searches stay short */
 
 struct import_batch {
@@ -40,7 +43,8 @@ struct batch_sender {
 
 /* The hashes of the keys so far, with linear probing. */
 struct key_set {
-    uint64_t slots[HASH_SLOTS]; /* 0: free */
+    uint64_t *slots; /* owned; a free slot is 0 */
+    size_t capacity; /* a power of two, or 0 before the first key */
     size_t count;
     bool has_overflowed;
 };
@@ -77,12 +81,13 @@ void loader_free(struct loader *loader)
 {
     buf_deinit(&loader->batches[0].bytes);
     buf_deinit(&loader->batches[1].bytes);
+    free(loader->seen.slots);
     free(loader);
 }
 
 /* Writing */
 
-/* Writes the sender's batch, and counts it. A pass that does not write only counts. */
+/* Writes the sender's batch, and counts it. In a pass that does not write, it has no puts. */
 static void *send_batch(void *context)
 {
     struct loader *loader = context;
@@ -90,8 +95,6 @@ static void *send_batch(void *context)
     struct import_batch *batch = sender->batch;
     if (loader->options.writes)
         sender->result = cli_write_bulk(&sender->bulk, batch->ops, batch->count);
-    else
-        sender->bulk.written += batch->count / ops_per_key(loader);
 
     if (sender->result == CLI_OK) {
         sender->duplicates += batch->duplicates;
@@ -159,21 +162,51 @@ enum cli_exit loader_finish(struct loader *loader, bool is_complete)
 
 /* Checking */
 
-/* Adds the key to the set, unless that is full. Returns false if the set had it already. */
+/* Returns the slot that holds `hash`, or else the free slot where it belongs. */
+static uint64_t *key_set_find(const struct key_set *set, uint64_t hash)
+{
+    const size_t mask = set->capacity - 1;
+    size_t at = hash & mask;
+    while (set->slots[at] != 0 && set->slots[at] != hash)
+        at = (at + 1) & mask;
+    return &set->slots[at];
+}
+
+/* Makes room for another key, unless the set has its largest size. The set starts small because
+ * hashes land on random pages, so even a short input would fault in all of a large table. */
+static enum varve_status key_set_reserve(struct key_set *set)
+{
+    if (set->count < set->capacity / 6 * 5 || set->capacity == HASH_SLOTS_MAX)
+        return VARVE_OK;
+
+    const struct key_set old = *set;
+    const size_t capacity = max_u64(old.capacity * HASH_GROWTH, HASH_SLOTS_MIN);
+    uint64_t *slots = calloc(capacity, sizeof *slots);
+    if (slots == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    *set = (struct key_set){.slots = slots, .capacity = capacity, .count = old.count};
+    for (size_t i = 0; i < old.capacity; i++) {
+        if (old.slots[i] != 0)
+            *key_set_find(set, old.slots[i]) = old.slots[i];
+    }
+    free(old.slots);
+    return VARVE_OK;
+}
+
+/* Adds the key to the set, unless that is full. Returns false if the set had it already. Call
+ * key_set_reserve first. */
 static bool key_set_add(struct key_set *set, struct varve_slice key)
 {
     const uint64_t hash = max_u64(hash_for_table(key), 1);
-    size_t at = hash % HASH_SLOTS;
-    for (; set->slots[at] != 0; at = (at + 1) % HASH_SLOTS) {
-        if (set->slots[at] == hash)
-            return false;
-    }
+    uint64_t *slot = key_set_find(set, hash);
+    if (*slot == hash)
+        return false;
 
     if (set->count == HASHES_MAX) {
         set->has_overflowed = true;
         return true;
     }
-    set->slots[at] = hash;
+    *slot = hash;
     set->count++;
     return true;
 }
@@ -184,6 +217,7 @@ static enum varve_status track_key(struct loader *loader, struct input *input,
 {
     if (loader->options.duplicates == DUPLICATES_UNCHECKED)
         return VARVE_OK;
+    RETURN_UNLESS_OK(key_set_reserve(&loader->seen));
     const bool is_new = key_set_add(&loader->seen, key);
     if (is_new)
         return VARVE_OK;
@@ -218,7 +252,8 @@ static enum varve_status check_put(const struct loader_options *options, struct 
         return input_fail(input, "the key is empty after --strip removes its prefix");
     if (key_size > VARVE_KEY_BYTES_MAX)
         return input_fail(input, "the key is longer than %u bytes", VARVE_KEY_BYTES_MAX);
-    if (put->value.size > options->value_bytes_max)
+    const bool is_encoded = store_keeps_base64(options->cli->store);
+    if ((is_encoded ? base64_decoded_size(put->value) : put->value.size) > options->value_bytes_max)
         return input_fail(input, VALUE_TOO_LARGE, options->value_bytes_max);
 
     const struct varve_slice stripped = slice_skip(put->key, options->strip.size);
@@ -271,6 +306,10 @@ enum varve_status loader_add(struct loader *loader, struct input *input, struct 
         return VARVE_OK;
     }
     RETURN_UNLESS_OK(track_key(loader, input, put.key));
+    if (!options->writes) { /* such a pass starts no sender before loader_finish */
+        loader->sender.bulk.written++;
+        return VARVE_OK;
+    }
 
     put.key = slice_skip(put.key, options->strip.size);
     RETURN_UNLESS_OK(buf_append_slice(&batch->bytes, options->add));

@@ -27,8 +27,9 @@ struct loader_options {
  * nobody else may use the store. */
 struct loader *loader_create(const struct loader_options *options);
 
-/* Checks and copies a put, which comes from the current record of `input`. Fails as input.h
- * describes, or with VARVE_CANCELLED after Ctrl-C or a failed batch, which has been reported.
+/* Checks and copies a put, which comes from the current record of `input`. Its value is base64
+ * text if the store keeps that. Fails as input.h describes, or with VARVE_CANCELLED after Ctrl-C or
+ * a failed batch, which has been reported.
  * VARVE_DENIED: the key lies outside the token's prefix, and `input` describes that too. */
 MUST_CHECK enum varve_status loader_add(struct loader *loader, struct input *input,
                                         struct varve_client_op put);
