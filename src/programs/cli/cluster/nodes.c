@@ -232,18 +232,17 @@ void view_print(json_t *view, const char *kind)
 
 /* Changes of the cluster */
 
-/* Sends a request that changes the cluster. Each such change is idempotent, so the request is not
+/* Returns a request that changes the cluster. Each such change is idempotent, so the request is not
  * marked as a write, and the client may send it again. */
-static enum varve_status send_change(struct varve_client *client, const char *method,
-                                     const char *path)
+static struct request change_request(const char *method)
 {
-    struct request request = {.method = method, .headers = {"Accept: application/json"}};
-    return api_request(client, path, &request);
+    return (struct request){.method = method, .headers = {"Accept: application/json"}};
 }
 
 enum varve_status cli_cluster_init(struct varve_client *client)
 {
-    RETURN_UNLESS_OK(send_change(client, "POST", "/admin/cluster/init"));
+    struct request request = change_request("POST");
+    RETURN_UNLESS_OK(api_request(client, "/admin/cluster/init", &request));
     json_t *response = api_parse(buf_slice(&client->response));
     if (json_is_true(json_object_get(response, "created")))
         puts("created the cluster; its other hosts now join it");
@@ -255,7 +254,8 @@ enum varve_status cli_cluster_init(struct varve_client *client)
 
 enum varve_status cli_cluster_raise_format(struct varve_client *client)
 {
-    RETURN_UNLESS_OK(send_change(client, "POST", "/admin/cluster/format"));
+    struct request request = change_request("POST");
+    RETURN_UNLESS_OK(api_request(client, "/admin/cluster/format", &request));
     json_t *response = api_parse(buf_slice(&client->response));
     printf("the cluster writes the format %" PRIu64 "\n", member_uint(response, "format"));
     json_decref(response);
@@ -271,10 +271,18 @@ enum varve_status cli_cluster_remove_node(struct varve_client *client, const cha
         return request_fail(client, VARVE_INVALID, "a node's name may only contain a-z, 0-9 and -");
 
     /* A node refuses to remove itself, with 409. Then ask the next node in --url. */
-    enum varve_status status = send_change(client, "DELETE", path);
+    struct request request = change_request("DELETE");
+    enum varve_status status = api_request(client, path, &request);
     if (status != VARVE_OK && client->failure.http_status == 409 && client->named.count > 1) {
         nodes_advance(&client->named);
-        status = send_change(client, "DELETE", path);
+        status = api_request(client, path, &request);
+    }
+
+    /* A removal can take effect without being confirmed, especially that of etcd's leader. */
+    if (status == VARVE_NOT_FOUND && request.sent_count > 1) {
+        print_line(stdout, "node %s is not in the cluster; an earlier attempt may have removed it",
+                   name);
+        return VARVE_OK;
     }
     if (status == VARVE_OK)
         print_line(stdout, "removed the node %s", name);
