@@ -22,7 +22,7 @@ esac
 # shellcheck disable=SC2086 # lists of names
 install_tools() {
     if ! install_packages $build_packages check python3-pytest curl openssl \
-        python3-urllib3 python3-aiohttp; then
+        python3-httptools; then
         # A second command for apt would only confuse, but say which essentials are still missing.
         install_packages $build_packages check 2>/dev/null ||
             require_package_contents $build_packages check || return 1

@@ -29,7 +29,7 @@ jobs:
           libmicrohttpd-devel gnutls-devel nettle-devel gmp-devel jansson-devel libb64-devel
           expat-devel libnghttp2-devel protobuf-c-devel protobuf-c-compiler systemd-devel
           xxhash-devel lz4-devel libzstd-devel libcurl-devel libedit-devel check-devel
-          python3-pyyaml python3-pytest python3-urllib3 python3-aiohttp
+          python3-pyyaml python3-pytest python3-httptools
           etcd openssl gawk diffutils procps-ng util-linux
       - uses: actions/checkout@v4
         with:

@@ -48,7 +48,7 @@ jobs:
           . config/packaging/dependencies.sh
           # shellcheck disable=SC2086,SC2154 # a list of names, from that file
           install_packages $build_packages check curl openssl iproute2 e2fsprogs procps \
-            python3-pytest python3-urllib3 python3-aiohttp python3-redis python3-matplotlib \
+            python3-pytest python3-httptools python3-redis python3-matplotlib \
             etcd-server etcd-client haproxy nginx-light nodejs npm ccache rclone wget wrk \
             clang libclang-rt-dev libleveldb-dev librocksdb-dev liblmdb-dev debootstrap runsc
       - run: sh tests/slow/run.sh ${{ matrix.scripts }}

@@ -65,7 +65,8 @@ const commands = {
   connect([urls], options) {
     ending?.abort();
     ending = new AbortController();
-    db = varve.connect(urls, translate(options));
+    const passed = globalThis.process?.env.PASS_FETCH ? { fetch } : {};
+    db = varve.connect(urls, { ...translate(options), ...passed });
   },
   begin_calls([count, name, ...args]) {
     calls = Promise.all(Array.from({ length: count }, () => call(name, args, {})));

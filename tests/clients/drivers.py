@@ -31,7 +31,7 @@ from harness import (
     until,
 )
 
-varve = LazyModule("varve", needs=["urllib3"])
+varve = LazyModule("varve", needs=["httptools"])
 
 HERE = pathlib.Path(__file__).parent
 ALL_BYTES = bytes(range(256)).decode("latin-1")
@@ -418,7 +418,7 @@ class Blocking:
 
 class AsyncioDriver(PythonDriver):
     def __init__(self, ca_file=None):
-        require_module("aiohttp")
+        require_module("httptools")
         require_module("varve.aio")
         super().__init__(ca_file)
         self.loop = asyncio.new_event_loop()
@@ -474,6 +474,13 @@ class NodeDriver(JavaScriptDriver):
         return self.process.stdout.readline()
 
 
+class NodeFetchDriver(NodeDriver):
+    """Passes `fetch` to the client, which then doesn't use node:http."""
+
+    def __init__(self, ca_file=None, **variables):
+        super().__init__(ca_file, PASS_FETCH="1", **variables)
+
+
 class DenoDriver(NodeDriver):
     COMMAND = ["deno", "run", "--allow-all"]
     CA_VARIABLE = "DENO_CERT"
@@ -501,8 +508,10 @@ class WebSite(http.server.ThreadingHTTPServer):
 
 
 class ChromiumDriver(JavaScriptDriver):
-    def __init__(self):
+    def __init__(self, ca_file=None):
         self.browser, self.site = Browser(), WebSite(TOP)
+        if ca_file:  # Chromium takes no CA from a file
+            self.browser.call("Security.setIgnoreCertificateErrors", ignore=True)
         self.tab = Tab(self.browser)
         self.tab.open("%s/%s/" % (self.site.origin, HERE.relative_to(TOP)))
 

@@ -4,7 +4,6 @@ import asyncio
 import gc
 import math
 import random
-import unittest.mock
 import weakref
 
 import pytest
@@ -18,8 +17,7 @@ pytestmark = pytest.mark.integration
 
 class Tasks(Case):
     def connect(self, url=None, timeout=WAIT_TIMEOUT_S):
-        require_module("urllib3")
-        require_module("aiohttp")
+        require_module("httptools")
         return require_module("varve.aio").connect(url or self.daemon.url, timeout=timeout)
 
     def run_and_assert_no_key_is_left(self, scenario, url=None):
@@ -199,9 +197,11 @@ class Tasks(Case):
 
         async def scenario(db):
             async def hang_in_turn(name):
-                async with db._network.turns().take(["k"], math.inf, lapses_after=0.05):
+                async def hang():
                     holders.put_nowait(name)
                     await asyncio.Event().wait()
+
+                await db._network.turns().take(["k"], math.inf, hang, lapses_after=0.05)
 
             holders = asyncio.Queue()
             tasks = {name: asyncio.create_task(hang_in_turn(name)) for name in "abcd"}
@@ -218,17 +218,18 @@ class Tasks(Case):
 
         async def main():
             async with aio.connect(self.daemon.url, max_connections=1) as db:
-                async with db._network.connection_slot():
-                    early, late, last = [asyncio.create_task(db.get(self.prefix)) for _ in range(3)]
-                    await asyncio.sleep(0)
-                    early.cancel()
+                await db._network.slots().acquire("test")
+                early, late, last = [asyncio.create_task(db.count(self.prefix)) for _ in range(3)]
+                await asyncio.sleep(0)
+                early.cancel()
+                db._network.slots().release("test")
                 late.cancel()
 
-                self.assertIsNone(await last)
+                self.assertEqual(await last, 0)
                 self.assertIsNone(await db.get(self.prefix))
                 self.assertTrue(early.cancelled() and late.cancelled())
 
-        require_module("aiohttp")
+        require_module("httptools")
         aio = require_module("varve.aio")
         asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT_S))
 
@@ -395,8 +396,6 @@ class Tasks(Case):
             async with db:
                 await read()
 
-        # aiohttp logs the unclosed session, and pytest would keep it alive through that record.
-        self.enterContext(unittest.mock.patch.object(asyncio.log.logger, "disabled", True))
         db = self.connect()
 
         first_loop = asyncio.run(read())  # a weak reference
@@ -406,7 +405,7 @@ class Tasks(Case):
         self.assertIsNone(first_loop())
 
     def test_closing_the_client_ends_a_read_whose_response_has_stalled(self):
-        """aiohttp drops its own timeout when it is closed, so nothing else would end the read."""
+        """Otherwise the read would wait for its whole timeout."""
         first_half = bytes(32 * MIB)  # more than the buffers of a connection hold
 
         async def main():

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import unittest
+import warnings
 
 import pytest
 
@@ -62,6 +63,16 @@ class PythonObjects(BlockingCase):
         )
 
         self.assertEqual((done.returncode, done.stderr), (0, b""))
+
+    def test_unclosed_client_causes_no_resource_warning(self):
+        gc.collect()  # other tests' garbage may warn
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+
+            varve.connect(self.url, timeout=WAIT_TIMEOUT_S).get("k")
+            gc.collect()
+
+        self.assertEqual(caught, [])
 
     def test_a_mirror_logs_the_exceptions_of_its_callback_and_can_be_closed_by_it(self):
         def on_change(mirror):
@@ -121,9 +132,8 @@ class PythonFork(BlockingCase):
     def address_of_connection(self):
         """Makes a request, and returns the local address of the client's only connection."""
         self.assertEqual(self.db.get("k").text, "v")
-        [pool] = self.db._network._state.pools.values()
-        [connection] = filter(None, pool.pool.queue)
-        return connection.sock.getsockname()
+        [(_, connection)] = self.db._network._state.pool._idle[self.url]
+        return connection.socket._socket.getsockname()
 
     def test_a_child_neither_uses_nor_closes_the_connection_of_its_parent(self):
         parents = self.address_of_connection()

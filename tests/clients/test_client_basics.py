@@ -24,7 +24,7 @@ class Basics(ProcessCase):
         self.url = self.daemon.url
 
     def test_the_blocking_client_writes_under_a_lock_releases_it_and_reads_a_range(self):
-        require_module("urllib3")
+        require_module("httptools")
         varve = require_module("varve")
         self.put("user/1", b"Ada")
 
@@ -37,8 +37,7 @@ class Basics(ProcessCase):
         self.assertIsNone(self.get("lock"))
 
     def test_the_asyncio_client_writes_under_a_lock_releases_it_and_reads_a_range(self):
-        require_module("urllib3")
-        require_module("aiohttp")
+        require_module("httptools")
         aio = require_module("varve.aio")
         self.put("user/1", b"Ada")
 

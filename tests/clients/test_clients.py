@@ -81,7 +81,7 @@ class Scenarios(KeyScenarios, TransactionScenarios, FeedScenarios, LockScenarios
         self.call("await_calls")
 
     def test_put_and_delete_are_not_repeated(self):
-        """HTTP allows that on a connection that was used before, and aiohttp would do it."""
+        """HTTP allows that on a connection that was used before, and some libraries would do it."""
         key = self.prefix + "k"
         for request, call in ((b"PUT /kv", ("put", key, "v")), (b"DELETE /kv", ("delete", key))):
             with self.subTest(request):
@@ -364,6 +364,10 @@ class OnSite(Scenarios):
     """A subclass has `start_store`, which starts clusters."""
 
     @classmethod
+    def settings(cls):
+        return {"http_threads": 1, **LONG_TIMEOUTS}
+
+    @classmethod
     def setUpClass(cls):
         cls.site = open_site(cls)
         cls.token, cls.driver = cls.site.token, cls.Driver(cls.site.ca_file)
@@ -378,10 +382,12 @@ class OnSite(Scenarios):
 class Cluster(OnSite):
     """The first node that the client knows is down, except in the test of faults."""
 
+    sends_add_to_paused_node = True
+
     @classmethod
     def start_store(cls):
         # The first of the group has etcd's leader, so it comes last here, which saves an election.
-        cls.nodes = cls.site.group("n", http_threads=1, **LONG_TIMEOUTS).start().nodes[::-1]
+        cls.nodes = cls.site.group("n", **cls.settings()).start().nodes[::-1]
         cls.nodes[0].kill()
         cls.urls, cls.owner = [node.address_url for node in cls.nodes], cls.nodes[1]
 
@@ -433,7 +439,8 @@ class Cluster(OnSite):
 
         # Each add has taken effect at most once. One that the paused node got has no response.
         self.assertEqual(sums, sorted(set(sums)))
-        self.assertGreater(unknown, 0)
+        if self.sends_add_to_paused_node:
+            self.assertGreater(unknown, 0)
         self.assertLessEqual(sums[-1], len(sums) + unknown)
 
         # The watch yields each value exactly once, and the mirror reaches the last one.
@@ -448,12 +455,7 @@ class Shards(OnSite):
 
     @classmethod
     def start_store(cls):
-        start_groups(
-            [
-                cls.site.group(name, nodes=1, http_threads=1, **LONG_TIMEOUTS)
-                for name in ("low", "high")
-            ]
-        )
+        start_groups([cls.site.group(name, nodes=1, **cls.settings()) for name in ("low", "high")])
         cls.low, cls.high = cls.site.nodes
         shard(low=cls.low, high=cls.high)
 
@@ -644,3 +646,21 @@ class ChromiumOneNode(OneNode, unittest.TestCase):
         self.assertEqual(sent.count(b"OPTIONS /kv"), 3)  # the URLs of the key, a batch and a range
         self.assertEqual(sent.count(b"GET /kv"), 3 * rounds)
         self.assertNotIn(b"if-none-match", sent.lower())
+
+
+class InChromium:
+    Driver = ChromiumDriver
+
+    @classmethod
+    def settings(cls):
+        return {**super().settings(), "cors_origins": cls.driver.site.origin}
+
+
+class ChromiumCluster(InChromium, Cluster, unittest.TestCase):
+    # A browser reads the counter before each add, and that read moves on to another node.
+    # test_browser_resends.py covers an add whose response is lost.
+    sends_add_to_paused_node = False
+
+
+class ChromiumShards(InChromium, Shards, unittest.TestCase):
+    pass

@@ -102,6 +102,19 @@ class JavaScript(Case):
 
         self.assertEqual(parsed, json.loads(EXACT_DOCUMENT))
 
+    def test_json_finds_inexact_number_in_any_position(self):
+        for document in "%s", "[%s]", "[1,\n-%s ]", '{"a":%s}', '["\\" %s ", %%s]' % ("7" * 20):
+            self.store((document % "9007199254740993").encode())
+
+            self.assert_throws_and_writes_nothing("(await db.get(key)).json()")
+
+    def test_json_ignores_long_numbers_in_strings(self):
+        self.store(b'[ "ids: 9007199254740993, 1e400]" ]')
+
+        parsed = self.evaluate("return (await db.get(key)).json()")
+
+        self.assertEqual(parsed, ["ids: 9007199254740993, 1e400]"])
+
     def test_update_does_not_replace_bytes_that_are_not_utf8(self):
         self.store(b'"caf\xe9"')
 
@@ -184,6 +197,14 @@ class Python(Case):
 
         self.assertIsNone(self.db.get(self.name))
 
+    def test_put_json_tells_converted_dict_keys_from_strings(self):
+        for name in -1, 1.5, 1e100, -1e-100, True, False, None:
+            with self.subTest(name):
+                self.assertRaises(TypeError, self.db.put_json, self.name, {"a": 1, name: 2})
+
+                self.db.put_json(self.name, lookalike := {json.dumps(name): 2})
+                self.assertEqual(self.db.get(self.name).json(), lookalike)
+
     def test_json_does_not_round_numbers(self):
         for number in INEXACT_FRACTIONS:
             self.db.put(self.name, "[%s]" % number)
@@ -221,7 +242,7 @@ class Python(Case):
         self.assertEqual((proxy.lost, self.db.get(self.name).text), (1, "100"))
 
     def test_batch_in_flight_rejects_a_second_commit(self):
-        require_module("aiohttp")
+        require_module("httptools")
         aio = require_module("varve.aio")
 
         async def commit_twice_at_once():

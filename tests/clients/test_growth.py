@@ -100,7 +100,7 @@ class Python(Growth, unittest.TestCase):
     Driver = PythonDriver
 
     def test_waiting_updates_sleep(self) -> None:
-        require_module("aiohttp")
+        require_module("httptools")
         aio = require_module("varve.aio")
 
         async def count_timers_while_waiting() -> int:
@@ -119,7 +119,7 @@ class Python(Growth, unittest.TestCase):
                 await asyncio.wait(updates)
             return call_at.call_count
 
-        self.assertLess(asyncio.run(count_timers_while_waiting()), 10)  # the sleep's, and aiohttp's
+        self.assertLess(asyncio.run(count_timers_while_waiting()), 10)  # the sleep has one
 
 
 @pytest.mark.gate
@@ -146,17 +146,24 @@ class LongQueues(unittest.TestCase):
     """These use the queues directly, because requests would hide their cost."""
 
     def test_cancelling_in_asyncio_does_not_visit_other_callers(self) -> None:
-        require_module("aiohttp")
+        require_module("httptools")
         aio = require_module("varve.aio")
 
         async def cost_of_cancelling_last(queue: str, size: int) -> float:
             async with aio.connect("http://127.0.0.1:%d" % free_port()) as db:
-                turns, slot = db._network.turns(), db._network.connection_slot()
+                turns, slots = db._network.turns(), db._network.slots()
 
-                async def wait() -> None:
-                    async with slot if queue == "slot" else turns.take(["k"], math.inf):
+                async def wait_for_turn() -> None:
+                    await turns.take(["k"], math.inf, asyncio.Event().wait)
+
+                async def wait_for_slot() -> None:
+                    try:
+                        await slots.acquire(ticket := object())
                         await asyncio.Event().wait()
+                    finally:
+                        slots.release(ticket)
 
+                wait = wait_for_slot if queue == "slot" else wait_for_turn
                 tasks = [asyncio.create_task(wait()) for _ in range(size)]
                 await asyncio.sleep(0)
                 costs = []

@@ -14,6 +14,7 @@ from drivers import (
     ChromiumDriver,
     DenoDriver,
     NodeDriver,
+    NodeFetchDriver,
     PythonDriver,
     op,
 )
@@ -171,6 +172,10 @@ class Asyncio(ResponseLimits, unittest.TestCase):
 @pytest.mark.gate
 class Node(ResponseLimits, unittest.TestCase):
     Driver = NodeDriver
+
+
+class NodeFetch(ResponseLimits, unittest.TestCase):
+    Driver = NodeFetchDriver
 
 
 class Deno(ResponseLimits, unittest.TestCase):

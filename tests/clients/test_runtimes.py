@@ -10,7 +10,16 @@ import unittest.mock
 
 import pytest
 
-from drivers import QUIET_RUNTIMES, TOP, BunDriver, DenoDriver, Failure, NodeDriver, op
+from drivers import (
+    QUIET_RUNTIMES,
+    TOP,
+    BunDriver,
+    DenoDriver,
+    Failure,
+    NodeDriver,
+    NodeFetchDriver,
+    op,
+)
 from harness import WAIT_TIMEOUT_S, Case, b64, clean_env, until, url64
 from lossy import LossyProxy
 from scenario import ENDLESS_S, EVERY_TRY, LONG_TTL_S
@@ -106,6 +115,49 @@ class Differences:
         # This is less than the ten seconds after which Node gives up connecting by itself.
         self.assert_write_passes_over("http://%s:%d" % silent.getsockname(), timeout=6)
 
+    def test_items_have_plain_arrays_with_their_own_buffers(self):
+        """Small instances of `Buffer` share a pool, and the items of a page arrive together."""
+        self.call("connect", self.url, timeout=WAIT_TIMEOUT_S)
+        script = """
+            const prefix = %s;
+            const keys = [0, 10, 100, 100_000].map((size) => `${prefix}\u00e9${size}`);
+            for (const key of keys) await db.put(key, "v".repeat(key.split("\u00e9")[1]));
+            const twice = (from) => Promise.all([...keys, ...keys].map((key) => from.get(key)));
+            const items = [...(await twice(db)), ...(await db.transaction(twice))];
+            items.push(...(await db.getMany([...keys, ...keys])));
+            for (const key of keys) items.push(await db.get(new TextEncoder().encode(key)));
+            for await (const item of db.range({ prefix })) items.push(item);
+
+            const arrays = items.flatMap((item) => Object.values({ ...item }))
+              .filter((field) => field instanceof Uint8Array);
+            const isOwn = (one) =>
+              one.constructor === Uint8Array && one.buffer.byteLength === one.length;
+            return [items.length, new Set(arrays.filter(isOwn).map((one) => one.buffer)).size];"""
+
+        items, buffers = self.call("evaluate", script % json.dumps(self.prefix))
+
+        self.assertEqual(buffers, 2 * items)  # a key and a value
+
+    def test_listing_behaves_like_any_async_generator(self):
+        """Calls of `next` may overlap, and both `return` and an error end it within a page."""
+        self.call("connect", self.url, timeout=WAIT_TIMEOUT_S)
+        self.call("batch", [op("put", self.prefix + name, "") for name in (*"abcd", "e\xff", "f")])
+        script = """
+            const prefix = %s;
+            const step = (keys) => keys.next().then(
+              ({ done, value }) => (done ? "done" : value.at(-1)), (error) => error.name);
+            const [failing, closed] = [db.keys({ prefix }), db.keys({ prefix })];
+            const first = step(failing);
+            const steps = await Promise.all([first, step(failing), step(failing)]);
+            for (let count = 0; count < 3; count++) steps.push(await step(failing));
+            await closed.next();
+            await closed.return();
+            return [steps, await step(closed)];"""
+
+        steps, after_return = self.call("evaluate", script % json.dumps(self.prefix))
+
+        self.assertEqual((steps, after_return), ([*"abcd", "TypeError", "done"], "done"))
+
     def test_a_transaction_that_leaves_work_for_later_writes_nothing(self):
         """Its commit would lack the writes of code that has not run yet."""
         key = self.prefix
@@ -160,6 +212,11 @@ class NodeDifferences(Differences, Case):
 
 
 @pytest.mark.gate
+class NodeFetchDifferences(Differences, Case):
+    Driver = NodeFetchDriver
+
+
+@pytest.mark.gate
 class DenoDifferences(Differences, Case):
     Driver = DenoDriver
 
@@ -199,7 +256,7 @@ class RuntimeOneNode(OneNodeWithTls):
         )
 
     def test_varve_cacert_alone_is_an_error_that_names_the_runtimes_own_variable(self):
-        """`fetch` cannot be given a CA, so the client must not ignore that variable in silence."""
+        """The client doesn't use that variable, and must not ignore it in silence."""
         self.start_runtime_with_variables(ca_file=None)
 
         failure = self.assert_fails("UsageError", "connect", None)
@@ -354,6 +411,18 @@ class NodeShards(Shards, unittest.TestCase):
     Driver = NodeDriver
 
 
+class NodeFetchOneNode(OneNodeWithTls, unittest.TestCase):
+    Driver = NodeFetchDriver
+
+
+class NodeFetchCluster(Cluster, unittest.TestCase):
+    Driver = NodeFetchDriver
+
+
+class NodeFetchShards(Shards, unittest.TestCase):
+    Driver = NodeFetchDriver
+
+
 class DenoOneNode(RuntimeOneNode, unittest.TestCase):
     Driver = DenoDriver
 
@@ -362,9 +431,17 @@ class DenoCluster(Cluster, unittest.TestCase):
     Driver = DenoDriver
 
 
+class DenoShards(Shards, unittest.TestCase):
+    Driver = DenoDriver
+
+
 class BunOneNode(RuntimeOneNode, unittest.TestCase):
     Driver = BunDriver
 
 
 class BunCluster(Cluster, unittest.TestCase):
+    Driver = BunDriver
+
+
+class BunShards(Shards, unittest.TestCase):
     Driver = BunDriver

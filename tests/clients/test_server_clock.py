@@ -38,6 +38,7 @@ class ClockProxy(LossyProxy):
 
         data = re.sub(rb"(?<=\r\nDate: )[^\r]+", shift_date, data)
         data = re.sub(rb'("(?:expires_at|modified_at|time)(_ms)?": ?)(\d+)', shift_field, data)
+        data = re.sub(rb"(\r\nX-Varve-(?:Expires|Modified)-At(-Ms): )(\d+)", shift_field, data)
         super()._send(to, data)
 
 

@@ -96,14 +96,13 @@ class TokenFile:
 
 class Blocking(TokenFile, AccessCase):
     def command(self):
-        require_module("urllib3")
+        require_module("httptools")
         return [sys.executable, "-Bu", "-c", BLOCKING]
 
 
 class Asyncio(TokenFile, AccessCase):
     def command(self):
-        require_module("urllib3")
-        require_module("aiohttp")
+        require_module("httptools")
         return [sys.executable, "-Bu", "-c", ASYNCIO]
 
 

@@ -51,7 +51,7 @@ class Bank(unittest.TestCase):
     def open_bank_and_start_workers(self, db, variables):
         """Writes the opening balances, and starts the workers with these variables."""
         require_program("node")
-        require_module("aiohttp")
+        require_module("httptools")
         self.open_bank(db)
 
         self.journal = pathlib.Path(self.enterContext(tempfile.NamedTemporaryFile()).name)
@@ -206,6 +206,7 @@ class InChromium(Bank):
 
 
 class ThreeNodes(Bank):
+    @pytest.mark.races_timer  # on a crowded machine, most audits exceed the workers' timeout
     def test_transfers_are_serializable_through_kills_of_the_leader(self):
         """Workers in all three clients move money between accounts. The total never changes, no
         transfer overdraws, and each has happened as often as its client has said."""

@@ -70,10 +70,10 @@ class Packages(Case):
         require(
             succeeds(
                 lambda: subprocess.check_call(
-                    [PYTHON, "-c", "import setuptools, build.env, pip, wheel, urllib3, aiohttp"]
+                    [PYTHON, "-c", "import setuptools, build.env, pip, wheel, httptools"]
                 )
             ),
-            "Python lacks one of build, pip, setuptools, wheel, urllib3 and aiohttp",
+            "Python lacks one of build, pip, setuptools, wheel and httptools",
         )
         self.copy_client("python")
         self.save_readme_examples("python", ending="py")

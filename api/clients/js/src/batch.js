@@ -186,19 +186,30 @@ function encodeOp(op) {
  * @returns {Request}
  */
 export function batchRequest(ops, sync) {
+  return requestOfLines(ops.map(encodeOp), sync);
+}
+
+/**
+ * @param {string[]} lines
+ * @param {boolean} [sync]
+ * @returns {Request}
+ */
+function requestOfLines(lines, sync) {
   const headers = { "Content-Type": "application/x-ndjson" };
-  const body = ops.map(encodeOp).join("\n");
-  return { method: "POST", path: "/kv/batch", params: { sync }, headers, body };
+  return { method: "POST", path: "/kv/batch", params: { sync }, headers, body: lines.join("\n") };
 }
 
 /**
  * Reads the keys in one batch. Resolves to the document of each, or null if it is absent.
  * @param {Transport} transport
  * @param {string[]} keys In base64url.
- * @param {Pick<Request, "deadline" | "signal">} limits
+ * @param {Pick<Request, "deadline" | "signal" | "isTriedOnce" | "wantedBytesMax">} limits
  */
 export async function readSnapshot(transport, keys, limits) {
-  const request = batchRequest(keys.map((key64) => ({ op: "get", key64 })));
+  // This is faster than `JSON.stringify`, and base64url needs no escapes.
+  const request = requestOfLines(keys.map((key64) => `{"op":"get","key64":"${key64}"}`));
   const { results } = (await transport.send({ ...request, isReadOnly: true, ...limits })).document;
-  return keys.map((key64, at) => (results[at].found ? { key64, ...results[at] } : null));
+  return keys.map((key64, at) =>
+    results[at].found ? Object.assign(results[at], { key64 }) : null,
+  );
 }

@@ -13,9 +13,12 @@ const DOCUMENT_BYTES_MAX = 96 * MIB;
 const PROBLEM_BYTES_MAX = 4 * MIB;
 const NEWLINE = 10;
 
+const decoder = new TextDecoder();
+
 /**
- * Resolves to the next bytes of a body, or to undefined at its end.
- * @typedef {() => Promise<Uint8Array | undefined>} ReadChunk
+ * Passes the next chunks of a body to `take`, until that returns false. Resolves to true if the
+ * body has ended instead.
+ * @typedef {(take: (chunk: Uint8Array) => boolean) => Promise<boolean>} ReadBody
  */
 
 /**
@@ -26,66 +29,92 @@ class Bytes {
   size = 0;
   /** @type {Uint8Array[]} */
   #fullBlocks = [];
-  #block = new Uint8Array();
+  #block;
   #used = 0;
+
+  constructor(expectedSize = 0) {
+    this.#block = new Uint8Array(expectedSize);
+  }
 
   /** @param {Uint8Array} chunk */
   append(chunk) {
-    const fitting = chunk.subarray(0, this.#block.length - this.#used);
-    this.#block.set(fitting, this.#used);
-    this.#used += fitting.length;
-
-    const rest = chunk.subarray(fitting.length);
-    if (rest.length > 0) {
+    const room = this.#block.length - this.#used;
+    if (chunk.length <= room) {
+      this.#block.set(chunk, this.#used);
+      this.#used += chunk.length;
+    } else {
+      this.#block.set(chunk.subarray(0, room), this.#used);
       this.#fullBlocks.push(this.#block);
-      this.#block = new Uint8Array(Math.max(rest.length, Math.min(this.size, MIB)));
-      this.#block.set(rest);
-      this.#used = rest.length;
+      this.#used = chunk.length - room;
+      this.#block = new Uint8Array(Math.max(this.#used, Math.min(this.size, MIB)));
+      this.#block.set(chunk.subarray(room));
     }
     this.size += chunk.length;
   }
 
-  toText() {
-    const decoder = new TextDecoder();
-    const parts = this.#fullBlocks.map((block) => decoder.decode(block, { stream: true }));
-    return parts.join("") + decoder.decode(this.#block.subarray(0, this.#used));
+  /** Returns an array whose buffer contains nothing else. */
+  join() {
+    if (this.#used === this.size && this.#used === this.#block.length) return this.#block;
+
+    const whole = new Bytes(this.size);
+    for (const block of this.#fullBlocks) whole.append(block);
+    whole.append(this.#block.subarray(0, this.#used));
+    return whole.#block;
   }
 }
 
 /**
- * Resolves to the text of a body, or to undefined if it is too large. The caller must then close
- * the connection.
- * @param {{ status: number, headers: Pick<Headers, "get"> }} response
- * @param {ReadChunk} read
+ * Resolves to a whole body, or to undefined if it is too large. The caller must then close the
+ * connection.
+ * @param {import("./transport.js").Head} head
+ * @param {ReadBody} read
+ * @param {number} [wantedBytesMax] For a successful response.
  */
-export async function readText({ status, headers }, read) {
+export async function readBytes({ status, headers }, read, wantedBytesMax = DOCUMENT_BYTES_MAX) {
   // A proxy's own errors are not JSON, so only their status counts.
-  const isProblem = headers.get("Content-Type") === "application/problem+json";
-  const bytesMax = status < 300 ? DOCUMENT_BYTES_MAX : isProblem ? PROBLEM_BYTES_MAX : 0;
-  if (Number(headers.get("Content-Length")) > bytesMax) return undefined;
+  const isProblem = headers.get("content-type") === "application/problem+json";
+  const bytesMax = status < 300 ? wantedBytesMax : isProblem ? PROBLEM_BYTES_MAX : 0;
+  const announced = Number(headers.get("content-length"));
+  if (announced > bytesMax) return undefined;
 
-  const body = new Bytes();
-  for (let chunk = await read(); chunk; chunk = await read()) {
-    if (body.size + chunk.length > bytesMax) return undefined;
-    body.append(chunk);
-  }
-  return body.toText();
+  // The size is only a hint, because `fetch` inflates a body that a proxy has compressed.
+  const body = new Bytes(announced);
+  const hasEnded = await read((chunk) => {
+    const fits = body.size + chunk.length <= bytesMax;
+    if (fits) body.append(chunk);
+    return fits;
+  });
+  return hasEnded ? body.join() : undefined;
 }
 
 /**
- * Yields the parsed lines of a stream. Throws a `RefusedError` at a line that is too large.
+ * Returns undefined for an empty body.
+ * @param {Uint8Array} bytes
+ */
+export function parseDocument(bytes) {
+  return bytes.length > 0 ? JSON.parse(decoder.decode(bytes)) : undefined;
+}
+
+/**
+ * Yields the parsed lines of a stream, in an array for each chunk. Throws a `RefusedError` at a
+ * line that is too large.
  * @param {string} url
- * @param {ReadChunk} read
+ * @param {ReadBody} read
  */
 export async function* readLines(url, read) {
   let begun = new Bytes();
-  for (let chunk = await read(); chunk; chunk = await read()) {
+  let chunk = /** @type {Uint8Array} */ (new Uint8Array());
+  const takeOne = (/** @type {Uint8Array} */ next) => {
+    chunk = next;
+    return false;
+  };
+  while (!(await read(takeOne))) {
     const end = chunk.lastIndexOf(NEWLINE);
     if (end >= 0) {
       begun.append(chunk.subarray(0, end));
-      const lines = begun.toText().split("\n");
+      const lines = decoder.decode(begun.join()).split("\n");
       begun = new Bytes();
-      for (const line of lines) yield JSON.parse(line);
+      yield lines.map((line) => JSON.parse(line));
     }
 
     begun.append(chunk.subarray(end + 1));

@@ -15,10 +15,12 @@ import {
 } from "./encoding.js";
 import { checkToken, env, findToken, IS_BROWSER, requireUsableCa } from "./environment.js";
 import { RefusedError } from "./errors.js";
+import { Gets } from "./gets.js";
 import { Folder, Item } from "./item.js";
 import { stringifyJson } from "./json.js";
 import { acquire, hold } from "./lock.js";
 import { Mirror } from "./mirror.js";
+import { flatten } from "./pages.js";
 import { runTransaction } from "./transaction.js";
 import { Transport } from "./transport.js";
 import { Turns } from "./turns.js";
@@ -43,7 +45,8 @@ import { watch } from "./watch.js";
  * @property {boolean} [insecure] Allow the token to go to another machine over http://.
  * @property {number} [maxConnections] Further calls wait; the default is 32. Watches, mirrors,
  *   waits for a lock and renewals do not count, and never wait.
- * @property {typeof fetch} [fetch] In place of the global one.
+ * @property {typeof fetch} [fetch] Sends the requests, in place of `node:http` in Node, and of the
+ *   global `fetch` elsewhere.
  * @property {string} [receiptPrefix] Each `update`, and each `transaction` that writes, also
  *   creates a key with this prefix, which expires after ten minutes. It shows that a commit was
  *   applied although its response was lost. It also tells a commit that a browser has sent twice
@@ -124,6 +127,7 @@ export function connect(urls, options = {}) {
  */
 export class Client {
   #transport;
+  #gets;
   #updateTurns = new Turns();
   #retryTurns = new Turns();
   #commitOptions;
@@ -134,6 +138,7 @@ export class Client {
    */
   constructor(transport, receiptPrefix) {
     this.#transport = transport;
+    this.#gets = new Gets(transport);
     this.#commitOptions = { turns: new Turns(), receiptPrefix };
   }
 
@@ -144,8 +149,8 @@ export class Client {
    */
   async get(key, options = {}) {
     const { signal } = checkOptions(options, "signal");
-    const document = await this.#transport.readKey(encodeKey(key), { signal });
-    return document ? new Item(document) : null;
+    const document = await this.#gets.read(encodeKey(key), signal);
+    return itemOf(key, document);
   }
 
   /**
@@ -158,17 +163,17 @@ export class Client {
   async getMany(keys, options = {}) {
     const { signal } = checkOptions(options, "signal");
     if (!Array.isArray(keys)) throw new TypeError("Expected an array of keys");
-    const keys64 = keys.map(encodeKey);
+    const given = [...keys]; // the caller may change its array
+    const keys64 = given.map(encodeKey);
 
     // Only the server knows how many keys fit into a batch. The size that has worked carries over
     // to the next part, and grows slowly in case a few large values made it small.
-    /** @type {(Item | null)[]} */
-    const items = [];
+    const documents = [];
     let size = BATCH_OPS_MAX;
-    while (items.length < keys64.length) {
-      const part = keys64.slice(items.length, items.length + size);
+    while (documents.length < keys64.length) {
+      const part = keys64.slice(documents.length, documents.length + size);
       try {
-        items.push(...(await this.#getPart(part, signal)));
+        documents.push(...(await this.#getPart(part, signal)));
         size = Math.min(size + Math.ceil(size / 8), BATCH_OPS_MAX);
       } catch (error) {
         if (!(error instanceof RefusedError && error.status === 413 && part.length > 1))
@@ -176,7 +181,7 @@ export class Client {
         size = part.length >> 1;
       }
     }
-    return items;
+    return documents.map((document, at) => itemOf(given[at], document));
   }
 
   /**
@@ -367,21 +372,21 @@ export class Client {
    * @returns {AsyncGenerator<Item | Folder, void, undefined>}
    */
   /** @param {ListOptions} [options] */
-  async *range(options = {}) {
-    for await (const document of this.#scan(options, false)) {
-      yield "value" in document ? new Item(document) : new Folder(decodeListedKey(document));
-    }
+  range(options = {}) {
+    return flatten(this.#scan(options, false), (document) =>
+      "value" in document ? new Item(document) : new Folder(decodeListedKey(document)),
+    );
   }
 
   /**
    * Like `range`, without fetching the values. A folder is its `key`. Throws a `TypeError` at a key
    * that is not UTF-8.
    * @param {ListOptions} [options]
+   * @returns {AsyncGenerator<string, void, undefined>}
    */
-  async *keys(options = {}) {
-    for await (const document of this.#scan(options, true)) {
-      yield toExactText(decodeListedKey(document));
-    }
+  keys(options = {}) {
+    const pages = this.#scan(options, true);
+    return flatten(pages, (document) => document.key ?? toExactText(decodeListedKey(document)));
   }
 
   /**
@@ -471,7 +476,7 @@ export class Client {
    * @param {string[]} keys In base64url.
    * @param {AbortSignal} [signal]
    */
-  async #getPart(keys, signal) {
+  #getPart(keys, signal) {
     const readEach = () => Promise.all(keys.map((key) => this.#transport.readKey(key, { signal })));
     const readTogether = () =>
       readSnapshot(this.#transport, keys, { signal }).catch((error) => {
@@ -479,8 +484,7 @@ export class Client {
         throw error;
       });
 
-    const documents = await (keys.length === 1 ? readEach() : readTogether());
-    return documents.map((document) => (document ? new Item(document) : null));
+    return keys.length === 1 ? readEach() : readTogether();
   }
 
   /**
@@ -512,9 +516,10 @@ export class Client {
   }
 
   /**
+   * Yields the documents of each page.
    * @param {ListOptions} options
    * @param {boolean} keysOnly
-   * @returns {AsyncGenerator<Record<string, any>, void, undefined>}
+   * @returns {AsyncGenerator<Record<string, any>[], void, undefined>}
    */
   async *#scan(options, keysOnly) {
     checkOptions(options, ...BOUNDS, "after", "delimiter", "reverse", "limit", "signal");
@@ -534,7 +539,7 @@ export class Client {
         params,
         signal,
       });
-      yield* page.items;
+      yield page.items;
       if (!page.next_cursor) return;
       left -= page.items.length;
 
@@ -548,6 +553,16 @@ export class Client {
       }
     }
   }
+}
+
+/**
+ * @param {Data} key
+ * @param {Record<string, any> | null} document
+ */
+function itemOf(key, document) {
+  if (!document) return null;
+  if (typeof key === "string") document.key = key; // which is faster than decoding `key64`
+  return new Item(document);
 }
 
 /**

@@ -1,5 +1,5 @@
 // Elapsed time, and the server's time. This machine's wall clock may be wrong, or be set at any
-// moment, so it decides neither. api/clients/README.md explains the design.
+// moment, so it decides neither. api/clients/DESIGN.md explains the design.
 
 import { encodeKey } from "./encoding.js";
 import { systemUptimeMs } from "./environment.js";

@@ -1,7 +1,7 @@
 // Sends transactions and batches, and finds out whether a conflict is real.
 //
 // A browser resends a request whose connection has broken, and does not say so. A write with a
-// condition then conflicts with itself, and an `add` would count twice. api/clients/README.md
+// condition then conflicts with itself, and an `add` would count twice. api/clients/DESIGN.md
 // explains the design.
 
 import { batchRequest, readSnapshot } from "./batch.js";
@@ -9,6 +9,7 @@ import { startStopwatch } from "./clock.js";
 import { encodeKey, encodeValue } from "./encoding.js";
 import { IS_BROWSER, randomId } from "./environment.js";
 import { ConflictError, OutcomeUnknownError, RefusedError } from "./errors.js";
+import { Item } from "./item.js";
 import { Turns } from "./turns.js";
 
 /** @import { Committed, Op } from "./batch.js" */
@@ -207,7 +208,7 @@ export class Committer {
 
       const isListComplete = failures.some(({ index }) => ops[index]?.revision !== undefined);
       const receipt = isListComplete && !listed ? null : await this.#readReceipt(key64);
-      if (receipt?.value === value) return { revision: receipt.revision };
+      if (receipt && encodeValue(receipt.value) === value) return { revision: receipt.revision };
 
       // An absent receipt proves nothing if the commit may still be on its way, or if the receipt
       // may have expired. One with another value is from a delayed copy of an earlier attempt.
@@ -217,12 +218,12 @@ export class Committer {
   }
 
   /**
-   * Resolves to the receipt's document, to null if it is absent, or to undefined if it cannot be
-   * read.
+   * Resolves to the receipt, to null if it is absent, or to undefined if it cannot be read.
    * @param {string} key64
    */
-  #readReceipt(key64) {
-    return this.#transport.readKey(key64, this.#limits).catch(() => undefined);
+  async #readReceipt(key64) {
+    const document = await this.#transport.readKey(key64, this.#limits).catch(() => undefined);
+    return document && new Item(document);
   }
 
   /**

@@ -1,5 +1,7 @@
 // How keys and values look on the wire.
 
+import { Buffer } from "./environment.js";
+
 /**
  * A key or a value. A string stands for its UTF-8, so it must not contain a lone surrogate.
  * @typedef {string | Uint8Array} Data
@@ -18,23 +20,55 @@ const exactDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
 /** The most arguments that one call of `String.fromCharCode` gets. */
 const CHUNK_BYTES = 8192;
 
+/** Up to this length, a loop copies ASCII faster than a call of `TextEncoder`. */
+const SHORT_TEXT = 64;
+
 /**
  * @param {Data} data
  * @returns {Uint8Array}
  */
 export function toBytes(data) {
+  checkData(data);
+  return typeof data === "string" ? encodeText(data) : data;
+}
+
+/** @param {Data} data */
+function checkData(data) {
   if (data instanceof Uint8Array) return data;
   if (typeof data !== "string") {
     throw new TypeError("A key or value must be a string or a Uint8Array");
   }
 
-  // `TextEncoder` would write the same replacement character for each lone surrogate.
+  // UTF-8 would have the same replacement character for each lone surrogate.
   if (!isWellFormed(data)) {
     throw new TypeError(
       "A key or value must not contain a lone surrogate; for a key that is not UTF-8, use keyBytes",
     );
   }
-  return encoder.encode(data);
+  return data;
+}
+
+/** @param {string} text */
+function encodeText(text) {
+  if (text.length > SHORT_TEXT) return encoder.encode(text);
+
+  const bytes = new Uint8Array(text.length);
+  for (let at = 0; at < text.length; at++) {
+    const code = text.charCodeAt(at);
+    if (code > 0x7f) return Buffer ? ownBytes(Buffer.from(text)) : encoder.encode(text);
+    bytes[at] = code;
+  }
+  return bytes;
+}
+
+/**
+ * Returns a `Buffer` as a plain array. One that is part of the shared pool is copied, because its
+ * `buffer` would expose the other parts and keep them alive.
+ * @param {Uint8Array} bytes
+ */
+function ownBytes(bytes) {
+  const buffer = /** @type {ArrayBuffer} */ (bytes.buffer);
+  return buffer.byteLength === bytes.length ? new Uint8Array(buffer) : new Uint8Array(bytes);
 }
 
 /** @param {string & { isWellFormed?: () => boolean }} text */
@@ -98,18 +132,23 @@ export function toBinary(data) {
   return binary;
 }
 
-/** @param {Data} data */
+/**
+ * @param {Data} data
+ * @returns {string}
+ */
 export function encodeValue(data) {
-  return btoa(toBinary(data));
+  return Buffer ? Buffer.from(checkData(data)).toString("base64") : btoa(toBinary(data));
 }
 
 /**
  * The result's type is inferred, because a plain `Uint8Array` may be in shared memory, and so
  * TypeScript would not accept it as the body of a `Response`.
- * @param {string} base64
+ * @param {string} base64 Or base64url.
  */
 export function decodeValue(base64) {
-  const binary = atob(base64);
+  if (Buffer) return ownBytes(Buffer.from(base64, "base64"));
+
+  const binary = atob(base64.replaceAll("-", "+").replaceAll("_", "/"));
   const bytes = new Uint8Array(binary.length);
   for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
   return bytes;
@@ -118,8 +157,10 @@ export function decodeValue(base64) {
 /**
  * Keys are sent in base64url, which carries any bytes.
  * @param {Data} key
+ * @returns {string}
  */
 export function encodeKey(key) {
+  if (Buffer) return Buffer.from(checkData(key)).toString("base64url");
   return encodeValue(key).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }
 
@@ -144,8 +185,8 @@ export function encodeBounds(bounds) {
  * @param {Record<string, any>} document
  */
 export function decodeKey(document, name = "key") {
-  if (name in document) return encoder.encode(document[name]);
-  return decodeValue((document[`${name}64`] ?? "").replaceAll("-", "+").replaceAll("_", "/"));
+  if (name in document) return encodeText(document[name]);
+  return decodeValue(document[`${name}64`] ?? "");
 }
 
 /**
@@ -163,13 +204,14 @@ export function decodeListedKey(document) {
 export function encodeQuery(params) {
   // URLSearchParams takes only text, but a delimiter may be any bytes.
   const escapeByte = (/** @type {number} */ byte) => `%${byte.toString(16).padStart(2, "0")}`;
-  return Object.entries(params)
-    .flatMap(([name, value]) => {
-      if (value === undefined) return [];
-      if (value instanceof Uint8Array) return `${name}=${Array.from(value, escapeByte).join("")}`;
-      return `${name}=${encodeURIComponent(value)}`;
-    })
-    .join("&");
+  const pairs = [];
+  for (const [name, value] of Object.entries(params)) {
+    if (value === undefined) continue;
+    const isBytes = value instanceof Uint8Array;
+    const text = isBytes ? Array.from(value, escapeByte).join("") : encodeURIComponent(value);
+    pairs.push(`${name}=${text}`);
+  }
+  return pairs.join("&");
 }
 
 /**

@@ -1,13 +1,15 @@
 // What the client takes from Node, Deno or Bun. It imports none of their modules, so that a page
 // can load it.
 
-import { toBytes } from "./encoding.js";
-
 const process = Reflect.get(globalThis, "process");
-const Deno = Reflect.get(globalThis, "Deno");
-const Bun = Reflect.get(globalThis, "Bun");
+export const Deno = Reflect.get(globalThis, "Deno");
+export const Bun = Reflect.get(globalThis, "Bun");
 
 export const IS_BROWSER = process?.versions?.node === undefined;
+export const IS_NODE = !IS_BROWSER && !Deno && !Bun;
+
+/** Its base64 is many times faster than `btoa` and `atob`. A page has at most a slow imitation. */
+export const Buffer = IS_BROWSER ? undefined : Reflect.get(globalThis, "Buffer");
 
 /** @type {Record<string, string | undefined>} */
 export const env = process?.env ?? {};
@@ -53,62 +55,20 @@ export function checkToken(token) {
   throw new TypeError("The token is empty, or contains spaces or non-ASCII characters");
 }
 
-/** `fetch` takes a CA only from this variable, and only if it is set when the program starts. */
+/** The runtime trusts the CA in this variable, but only if it is set when the program starts. */
 export const CA_VARIABLE = Deno ? "DENO_CERT" : "NODE_EXTRA_CA_CERTS";
 
 export function requireUsableCa() {
   if (readOptional("VARVE_CACERT") !== undefined && !env[CA_VARIABLE]) {
     throw new TypeError(
-      `fetch cannot use VARVE_CACERT. Start the program with ${CA_VARIABLE} set to that file, ` +
-        "which keeps the public CAs too, or pass a fetch that trusts only your CA",
+      `This client does not use VARVE_CACERT. Start the program with ${CA_VARIABLE} set to that ` +
+        "file, which keeps the public CAs too, or pass a fetch that trusts only your CA",
     );
   }
 }
 
 /** An older connection is not used again, because a NAT may have forgotten it. */
 export const IDLE_MS = 4000;
-
-// Node and Bun take such a limit from the server's header Keep-Alive, but Deno does not.
-const denoClient = Deno?.createHttpClient?.({ poolIdleTimeout: IDLE_MS });
-
-/** @type {typeof fetch} */
-export const defaultFetch = (url, init) =>
-  fetch(url, { ...init, ...(denoClient && { client: denoClient }) });
-
-/**
- * Returns the options with which `fetch` sends these headers, and takes no response from a cache.
- * @param {string} method
- * @param {Record<string, string>} headers
- */
-export function bypassCache(method, headers) {
-  const needsPreflight = IS_BROWSER && (method !== "GET" || Object.keys(headers).length > 0);
-  if (!needsPreflight) return { headers, cache: "no-store" };
-
-  // With the option `cache`, Chromium would also repeat the CORS preflight before each request.
-  // The header does not have that effect, but would itself need a preflight in a plain GET.
-  return { headers: { ...headers, "Cache-Control": "no-cache, no-store" } };
-}
-
-/**
- * Returns the options with which `fetch` sends a write at most once. In Deno and Bun, it would
- * otherwise repeat a request whose connection breaks, and not say so. A browser cannot be kept from
- * that.
- * @param {string | Uint8Array} [body]
- */
-export function sendOnce(body = "") {
-  // Older versions of Bun repeat even a stream, but nothing on a new connection.
-  if (Bun && Bun.semver.order(Bun.version, "1.5.0") < 0) return { keepalive: false };
-  if (!Bun && !Deno) return {};
-
-  // A stream can be read only once. If it had its bytes before `pull`, Bun would copy them.
-  const bytes = toBytes(body);
-  /** @param {ReadableStreamDefaultController} controller */
-  function pull(controller) {
-    if (bytes.length > 0) controller.enqueue(bytes);
-    controller.close();
-  }
-  return { body: new ReadableStream({ pull }, { highWaterMark: 0 }), duplex: "half" };
-}
 
 /**
  * Resolves when all promises that wait for no timer and no I/O have run. It uses a message, because
@@ -125,7 +85,7 @@ export async function nextTask() {
 
 /**
  * Returns how long the system has been up, including sleep. Returns undefined in a browser, in Node
- * before 20.16, and in Deno without the permission.
+ * without `process.getBuiltinModule` (added in 20.16 and 22.3), and in Deno without the permission.
  * @returns {number | undefined}
  */
 export function systemUptimeMs() {
@@ -134,15 +94,23 @@ export function systemUptimeMs() {
   return os && os.uptime() * 1000;
 }
 
+/**
+ * Resolves to one of the runtime's modules. Bundlers leave it alone, since its name is a variable.
+ * @param {string} name
+ * @returns {Promise<any>}
+ */
+export async function loadBuiltin(name) {
+  return (
+    process.getBuiltinModule?.(name) ?? import(/* webpackIgnore: true */ /* @vite-ignore */ name)
+  );
+}
+
 /** Returns host and process, for the value of a lock. */
 export async function describeProcess() {
   if (IS_BROWSER) return `${globalThis.location?.hostname}:browser`;
   if (!isPermitted({ name: "sys", kind: "hostname" })) return `deno:${process.pid}`;
 
-  const name = "node:os"; // in a variable, so that bundlers leave it alone
-  const os =
-    process.getBuiltinModule?.(name) ??
-    (await import(/* webpackIgnore: true */ /* @vite-ignore */ name));
+  const os = await loadBuiltin("node:os");
   return `${os.hostname()}:${process.pid}`;
 }
 

@@ -1,5 +1,5 @@
 /**
- * A client for varve, the ordered key-value store. It needs only `fetch`.
+ * A client for varve, the ordered key-value store. It has no dependencies.
  *
  * @example
  * import { connect } from "varve";

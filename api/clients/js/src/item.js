@@ -10,16 +10,23 @@ import { parseJson } from "./json.js";
 
 /** A key with its value. */
 export class Item {
-  /** @param {Record<string, any>} document The item as the server sends it. */
+  /**
+   * @param {Record<string, any>} document The item as the server sends it. If its value is bytes
+   *   instead of base64, the item takes them over.
+   */
   constructor(document) {
+    const { value } = document;
     const expiresAtMs = document.expires_at_ms ?? document.expires_at * 1000;
 
     /** The exact key, for keys that are not UTF-8. @readonly */
     this.keyBytes = decodeKey(document);
+    /** @readonly @type {string} */
+    this.key = document.key ?? keyToText(this.keyBytes);
     /** @readonly */
-    this.key = keyToText(this.keyBytes);
-    /** @readonly */
-    this.value = decodeValue(document.value);
+    this.value =
+      typeof value === "string"
+        ? decodeValue(value)
+        : /** @type {ReturnType<typeof decodeValue>} */ (value);
     /** That of the commit that wrote the key. @readonly @type {number} */
     this.revision = document.revision;
     /** By the server's clock. @readonly */

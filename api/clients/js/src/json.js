@@ -1,12 +1,15 @@
 // JSON that either keeps a value or throws. `JSON.stringify` and `JSON.parse` do neither.
 
-/**
- * A double keeps any number of up to 15 digits, unless its exponent is extreme. The digits are
- * spelled out because V8 searches ten times slower with `{16}`.
- */
-const LONG_NUMBER = new RegExp(`${"[\\d.]".repeat(16)}|\\d[eE][+-]?\\d\\d\\d`);
-/** It needs text from which the escapes have been removed. */
-const STRING_OR_NUMBER = /"[^"]*"|\d[\d.eE+-]*/g;
+/** They are spelled out because V8 searches ten times slower with `{16}`. */
+const SIXTEEN_DIGITS = "[\\d.]".repeat(16);
+/** A double keeps any number of up to 15 digits, unless its exponent is extreme. */
+const LONG_NUMBER = new RegExp(`${SIXTEEN_DIGITS}|\\d[eE][+-]?\\d\\d\\d`);
+/** Finds each such number as a whole, without its sign. It may also match inside a string. */
+const LONG_TOKEN = new RegExp(
+  String.raw`(?<![^\s:,[-])(?=${SIXTEEN_DIGITS}|[\d.]+[eE][+-]?\d\d\d)` + // a long one begins
+    String.raw`\d[\d.]*(?:[eE][+-]?\d+)?(?![^\s,\]}])`,
+  "g",
+);
 
 /** The prototypes whose instances have passed `isRecord`. @type {WeakSet<object>} */
 const recordPrototypes = new WeakSet();
@@ -30,6 +33,10 @@ function requireJson(original, name) {
   const type = typeof original;
   if (type === "string" || type === "boolean" || original === null) return;
   if (Number.isFinite(original)) return;
+
+  // Formatting a date a second time would take as long as all of `JSON.stringify`.
+  const isPlainDate = original instanceof Date && original.toJSON === Date.prototype.toJSON;
+  if (isPlainDate && Number.isFinite(original.getTime())) return;
 
   const value = typeof original?.toJSON === "function" ? original.toJSON(String(name)) : original;
   if (Array.isArray(value)) {
@@ -78,17 +85,25 @@ function isRecord(value) {
 export function parseJson(text) {
   const value = JSON.parse(text);
   if (!LONG_NUMBER.test(text) || JSON.stringify(value) === text) return value;
+  if (findRounded(text) === undefined) return value;
 
-  for (const token of text.replace(/\\./g, "").match(STRING_OR_NUMBER) ?? []) {
-    if (token[0] === '"' || !LONG_NUMBER.test(token)) continue;
+  // The number may be part of a string. Removing those takes time, so it comes last.
+  const token = findRounded(text.replace(/\\./g, "").replace(/"[^"]*"/g, '""'));
+  if (token === undefined) return value;
+  throw new RangeError(
+    `The number ${token} would become ${Number(token)}; store it as a string, or parse text()`,
+  );
+}
+
+/**
+ * Returns the first number that would change, without its sign.
+ * @param {string} text
+ */
+function findRounded(text) {
+  return text.match(LONG_TOKEN)?.find((token) => {
     const written = String(Number(token));
-    if (written !== token && normalize(written) !== normalize(token) && !isPrintedDouble(token)) {
-      throw new RangeError(
-        `The number ${token} would become ${written}; store it as a string, or parse text()`,
-      );
-    }
-  }
-  return value;
+    return written !== token && normalize(written) !== normalize(token) && !isPrintedDouble(token);
+  });
 }
 
 /**

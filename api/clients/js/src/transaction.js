@@ -4,7 +4,7 @@
 // all keys that were read still have their revisions, and applies the writes. So the function has
 // seen exactly what the store held at the time of that batch, which makes them serializable.
 //
-// After a conflict, those of one client take turns. api/clients/README.md explains the design.
+// After a conflict, those of one client take turns. api/clients/DESIGN.md explains the design.
 
 import { readSnapshot } from "./batch.js";
 import { checkOptions, decodeKey, encodeKey, encodeTtl, encodeValue } from "./encoding.js";
@@ -137,7 +137,9 @@ export class Attempt {
 
     if (!this.#fetches.has(key64)) this.#fetches.set(key64, this.#fetch(key64));
     const document = await this.#fetches.get(key64);
-    return document ? new Item(document) : null;
+
+    // Each item needs its own bytes, since the function may change them.
+    return document ? new Item({ ...document, value: document.value.slice() }) : null;
   }
 
   /** @param {Record<string, any>} op A line of a batch. */

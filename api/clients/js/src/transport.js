@@ -1,17 +1,10 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
 import { onAbort } from "./abort.js";
-import { readLines, readText, tooLargeError } from "./body.js";
+import { parseDocument, readBytes, readLines, tooLargeError } from "./body.js";
 import { ServerClock } from "./clock.js";
 import { decodeKey, encodeQuery, keyToText } from "./encoding.js";
-import {
-  bypassCache,
-  CA_VARIABLE,
-  defaultFetch,
-  IDLE_MS,
-  IS_BROWSER,
-  sendOnce,
-} from "./environment.js";
+import { CA_VARIABLE, IDLE_MS, IS_BROWSER, IS_NODE } from "./environment.js";
 import {
   ConflictError,
   OutcomeUnknownError,
@@ -19,6 +12,8 @@ import {
   UnavailableError,
   VarveError,
 } from "./errors.js";
+import { defaultFetch, FetchCall } from "./fetch-call.js";
+import { NodeCall } from "./node-call.js";
 import { Queue } from "./queue.js";
 
 /**
@@ -30,6 +25,9 @@ import { Queue } from "./queue.js";
  * @property {string | Uint8Array} [body]
  * @property {number} [timeoutMs] In place of the client's.
  * @property {number} [waitMs] For how much longer than the timeout the server may be silent.
+ * @property {number} [beganAt] By `performance.now`, if the timeout is already running.
+ * @property {number} [wantedBytesMax] A larger successful response is dropped unread.
+ * @property {boolean} [isTriedOnce] It gets only one round of the nodes.
  * @property {boolean} [isStream]
  * @property {boolean} [isReadOnly] Although it is no GET.
  * @property {boolean} [isUnlimited] It does not count against `maxConnections`.
@@ -42,8 +40,41 @@ import { Queue } from "./queue.js";
 /**
  * @typedef {object} Reply
  * @property {number} revision
- * @property {any} document The parsed body; of a stream, an async generator of its parsed lines.
+ * @property {any} document The parsed body; of a stream, an async generator of arrays of its parsed
+ *   lines; of a request with the parameter `raw`, the result of `rawItemOf`.
  * @property {ServerClock} clock
+ */
+
+/**
+ * @typedef {object} Server
+ * @property {string} url Without a slash at its end.
+ * @property {number} respondedAt By `performance.now`.
+ */
+
+/**
+ * @typedef {object} Outgoing
+ * @property {string} method
+ * @property {string} target The path and the query, to append to the server's URL.
+ * @property {Record<string, string>} headers
+ * @property {string | Uint8Array | undefined} body
+ * @property {boolean} isWrite
+ * @property {number} connectMs How long connecting may take, if the call can limit that.
+ */
+
+/**
+ * A response without its body. Headers are looked up by their names in lowercase.
+ * @typedef {{ status: number, headers: Pick<Headers, "get"> }} Head
+ */
+
+/**
+ * One request and its response, through `fetch` or `node:http`.
+ * @typedef {object} Call
+ * @property {(server: Server, outgoing: Outgoing) => Promise<Head>} send
+ * @property {import("./body.js").ReadBody} read
+ * @property {(reason: Error) => void} abort Makes `send` or `read` reject.
+ * @property {() => void} close Closes the connection, unless the exchange is complete.
+ * @property {(failure: Record<string, any>) => boolean} mayBeSent Returns false if the call has
+ *   certainly failed before it sent anything.
  */
 
 const MAX_CONNECTIONS = 32;
@@ -54,12 +85,6 @@ const TIMEOUT_MS = 15_000;
 /** @type {Request} */
 const PROBE = { method: "GET", path: "/health/live", params: {} };
 
-/** How `fetch` tells that it has failed before anything was sent. A browser tells no reason. */
-const NOT_SENT = [
-  /^(getaddrinfo|connect|ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT)$|before secure TLS/, // Node, Bun
-  /^ConnectionRefused$/, // older versions of Bun
-  /client error \(Connect\)/, // Deno
-];
 const UNTRUSTED_CODE = /CERT|^UNABLE_TO_VERIFY/; // Node, Bun
 const UNTRUSTED_MESSAGE = /invalid peer certificate/; // Deno
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
@@ -131,55 +156,72 @@ export class Semaphore {
   }
 }
 
-/** Aborts a request if the server is silent for too long, or if the caller's signal says so. */
+/** Aborts a call if the server is silent for too long, or if the caller's signal says so. */
 class Guard {
-  #controller = new AbortController();
-  #abort = () => this.#controller.abort(new DOMException("Timed out", "TimeoutError"));
+  #call;
+  #abort = () => this.#call.abort(new DOMException("Timed out", "TimeoutError"));
   #stopListening;
   #timeoutMs;
-  signal = this.#controller.signal;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #timer;
+  /** By `performance.now`. Moving it is cheaper than setting a timer for each chunk. */
+  #dueAt = 0;
 
   /**
+   * @param {Call} call
    * @param {number} timeoutMs
    * @param {AbortSignal} [outer]
    */
-  constructor(timeoutMs, outer) {
+  constructor(call, timeoutMs, outer) {
+    this.#call = call;
     this.#timeoutMs = timeoutMs;
     this.#stopListening = onAbort(outer, this.#abort);
   }
 
-  /**
-   * @template T
-   * @param {Promise<T>} step
-   */
-  async limit(step, extraMs = 0) {
-    const timer = setTimeout(this.#abort, this.#timeoutMs + extraMs);
-    return step.finally(() => clearTimeout(timer));
+  /** Starts the timeout, or starts it again. */
+  restart(extraMs = 0) {
+    this.#dueAt = performance.now() + this.#timeoutMs + extraMs;
+    this.#timer ??= setTimeout(this.#abortIfDue, this.#timeoutMs);
+  }
+
+  #abortIfDue = () => {
+    const leftMs = this.#dueAt - performance.now();
+    if (leftMs <= 0) this.#abort();
+    else this.#timer = setTimeout(this.#abortIfDue, Math.min(leftMs, this.#timeoutMs));
+  };
+
+  pause() {
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
   }
 
   /**
-   * Resolves to the next bytes of a body, or to undefined at its end.
-   * @param {ReadableStreamDefaultReader<Uint8Array>} [reader]
+   * Reads from the body for as long as bytes keep coming.
+   * @type {import("./body.js").ReadBody}
    */
-  async read(reader) {
-    return reader && (await this.limit(reader.read())).value;
-  }
+  read = (take) => {
+    this.restart();
+    return this.#call.read((chunk) => {
+      this.restart();
+      return take(chunk);
+    });
+  };
 
   release() {
+    this.pause();
     this.#stopListening();
+    this.#call.close();
   }
 }
 
 export class Transport {
-  #urls;
+  /** Sorted by their last failure, so the first has not failed for longest. */
+  #servers;
   #token;
   #rereadToken;
   #needsTls;
+  /** Undefined if `node:http` is used. */
   #fetch;
-  /** @type {Map<string, number>} */
-  #failedAt = new Map();
-  /** @type {Map<string, number>} */
-  #respondedAt = new Map();
   #servedAt = 0;
   #slots;
   /** From the latest response. */
@@ -191,8 +233,9 @@ export class Transport {
    * @param {() => string} [rereadToken] Returns what the token's file has now.
    */
   constructor(urls, options, rereadToken) {
-    const { token, timeoutMs = TIMEOUT_MS, insecure = false, fetch = defaultFetch } = options;
-    const { maxConnections = MAX_CONNECTIONS } = options;
+    const { token, timeoutMs = TIMEOUT_MS, insecure = false } = options;
+    const { maxConnections = MAX_CONNECTIONS, fetch = IS_NODE ? undefined : defaultFetch } =
+      options;
     if (!(Number.isFinite(timeoutMs) && timeoutMs > 0 && maxConnections >= 1)) {
       throw new RangeError("timeoutMs and maxConnections must be positive numbers");
     }
@@ -202,8 +245,8 @@ export class Transport {
     this.#token = token;
     this.#rereadToken = rereadToken;
     this.#needsTls = token !== undefined && !insecure;
-    this.#fetch = fetch.bind(globalThis);
-    this.#urls = urls.map((url) => this.#checkUrl(url));
+    this.#fetch = fetch?.bind(globalThis);
+    this.#servers = urls.map((url) => this.#parseUrl(url));
   }
 
   /**
@@ -212,7 +255,7 @@ export class Transport {
    */
   async send(request) {
     const timeoutMs = request.timeoutMs ?? this.timeoutMs;
-    const beganAt = performance.now();
+    const beganAt = request.beganAt ?? performance.now();
     if (request.isUnlimited) return this.#retry(request, timeoutMs, beganAt + timeoutMs);
 
     // Waiting behind requests that are being served does not use up the timeout.
@@ -229,18 +272,22 @@ export class Transport {
   }
 
   /**
-   * Resolves to the document of an item, or to null if there is no such key.
+   * Resolves to the document of an item, or to null if there is no such key. Its value is in base64
+   * or is the bytes themselves.
    * @param {string} key64
-   * @param {Pick<Request, "deadline" | "signal">} limits
+   * @param {Pick<Request, "beganAt" | "deadline" | "signal">} limits
    */
   async readKey(key64, limits) {
-    const reply = await this.send({
-      method: "GET",
-      path: "/kv",
-      params: { key64 },
-      ...limits,
-    }).catch(ignoreNotFound);
-    return reply && reply.document;
+    const read = (/** @type {Request["params"]} */ params) =>
+      this.send({ method: "GET", path: "/kv", params, ...limits });
+    try {
+      const document = (await read({ key64, raw: "" })).document;
+      if (!document) return (await read({ key64 })).document;
+      document.key64 = key64;
+      return document;
+    } catch (error) {
+      return ignoreNotFound(error);
+    }
   }
 
   /**
@@ -252,6 +299,10 @@ export class Transport {
   async readTime(since, limits) {
     if (this.#clock.readAt <= since) await this.send({ ...PROBE, ...limits }).catch(ignoreRefusal);
     return this.#clock.now();
+  }
+
+  get hasToken() {
+    return this.#token !== undefined;
   }
 
   /** Until a request has been served, a failure may well be a wrong URL. */
@@ -268,15 +319,16 @@ export class Transport {
     // A dead connection or node shows only by its silence. So the first round of a read leaves time
     // for a second one.
     const nextPauseMs = backoff();
-    let shareMs = timeoutMs / (this.#urls.length + 1);
+    let shareMs = timeoutMs / (this.#servers.length + 1);
     const { deadline: ownDeadline = Infinity } = request;
     while (true) {
       shareMs = Math.min(shareMs, Math.max(ownDeadline - performance.now(), LATE_SHARE_MS));
       try {
-        return await this.#tryTokens(request, timeoutMs, shareMs);
+        if (this.#rereadToken) return await this.#tryTokens(request, timeoutMs, shareMs);
+        return await this.#tryNodes(request, timeoutMs, shareMs);
       } catch (error) {
         const pauseMs = nextPauseMs();
-        if (!(error instanceof UnavailableError)) throw error;
+        if (!(error instanceof UnavailableError) || request.isTriedOnce) throw error;
         if (performance.now() + pauseMs >= Math.min(deadline, ownDeadline)) {
           if (!IS_BROWSER || !isWrite(request)) throw error;
 
@@ -286,12 +338,15 @@ export class Transport {
         }
         await sleep(pauseMs, request.signal);
       }
-      shareMs = Math.max(deadline - performance.now(), timeoutMs / 10) / this.#urls.length;
+      shareMs = Math.max(deadline - performance.now(), timeoutMs / 10) / this.#servers.length;
     }
   }
 
-  /** @param {string} text */
-  #checkUrl(text) {
+  /**
+   * @param {string} text
+   * @returns {Server}
+   */
+  #parseUrl(text) {
     const url = new URL(text, text.startsWith("/") ? globalThis.location?.href : undefined);
     if (url.username || url.password || url.search) {
       throw new TypeError("A server's URL must not contain a password or a query");
@@ -302,7 +357,7 @@ export class Transport {
     if (this.#needsTls && url.protocol === "http:" && !LOOPBACK.test(url.hostname)) {
       throw new TypeError(`${text} would get the token unencrypted; use https, or insecure: true`);
     }
-    return url.href.replace(/\/+$/, "");
+    return { url: url.href.replace(/\/+$/, ""), respondedAt: -Infinity };
   }
 
   /**
@@ -332,13 +387,12 @@ export class Transport {
    * @param {number} shareMs
    */
   async #tryNodes(request, timeoutMs, shareMs) {
-    const failedAt = (/** @type {string} */ url) => this.#failedAt.get(url) ?? 0;
     const errors = [];
-    for (const url of [...this.#urls].sort((a, b) => failedAt(a) - failedAt(b))) {
+    for (const server of this.#servers) {
       try {
-        if (!isWrite(request)) return await this.#exchange(url, request, shareMs);
-        await this.#probeIfQuiet(url, shareMs, request.signal);
-        return await this.#exchange(url, request, timeoutMs);
+        if (!isWrite(request)) return await this.#exchange(server, request, shareMs);
+        if (this.#fetch) await this.#probeIfQuiet(server, shareMs, request.signal);
+        return await this.#exchange(server, request, timeoutMs, shareMs);
       } catch (error) {
         if (!(error instanceof VarveError)) throw error;
 
@@ -348,9 +402,7 @@ export class Transport {
           error.code === "history_gone" ||
           error.code === "untrusted_certificate" ||
           error.code === "response_too_large";
-        if (mayGoOn || error instanceof OutcomeUnknownError) {
-          this.#failedAt.set(url, performance.now());
-        }
+        if (mayGoOn || error instanceof OutcomeUnknownError) this.#noteFailure(server);
         if (!mayGoOn) throw error;
         errors.push(error);
       }
@@ -366,110 +418,134 @@ export class Transport {
    *
    * When `fetch` times out, it does not tell whether it had a connection. So a write to a machine
    * that is off would have an unknown outcome, and could not go on to the next node.
-   * @param {string} url
+   * @param {Server} server
    * @param {number} timeoutMs
    * @param {AbortSignal} [signal]
    */
-  async #probeIfQuiet(url, timeoutMs, signal) {
+  async #probeIfQuiet(server, timeoutMs, signal) {
     // With one node there is none to go on to. In a page, each probe would need a preflight too.
-    if (this.#urls.length === 1 || IS_BROWSER) return;
-    if (performance.now() < (this.#respondedAt.get(url) ?? -Infinity) + IDLE_MS) return;
+    if (this.#servers.length === 1 || IS_BROWSER) return;
+    if (performance.now() < server.respondedAt + IDLE_MS) return;
 
-    await this.#exchange(url, { ...PROBE, signal }, timeoutMs).catch(ignoreRefusal);
+    await this.#exchange(server, { ...PROBE, signal }, timeoutMs).catch(ignoreRefusal);
   }
 
   /**
-   * @param {string} url
+   * @param {Server} server
    * @param {Request} request
    * @param {number} timeoutMs
    * @returns {Promise<Reply>}
    */
-  async #exchange(url, request, timeoutMs) {
+  async #exchange(server, request, timeoutMs, connectMs = timeoutMs) {
     request.signal?.throwIfAborted();
-    const query = encodeQuery(request.params);
-    const signal = request.isShielded ? undefined : request.signal;
-    const guard = new Guard(timeoutMs + (request.waitMs ?? 0), signal);
+    const { method, body } = request;
+    const target = `${request.path}?${encodeQuery(request.params)}`;
     const headers = { ...request.headers };
     if (this.#token !== undefined) headers.Authorization = `Bearer ${this.#token}`;
-    let response, text, document, clock;
-    try {
-      const init = /** @type {RequestInit} */ ({
-        method: request.method,
-        ...bypassCache(request.method, headers),
-        body: request.body,
-        redirect: "manual",
-        signal: guard.signal,
-        ...(isWrite(request) && sendOnce(request.body)),
-      });
+    const outgoing = { method, target, headers, body, isWrite: isWrite(request), connectMs };
 
-      // `fetch` shows no progress while a slow link carries the body.
-      const sendingMs = (request.body?.length ?? 0) / SLOW_LINK_BYTES_PER_MS;
-      response = await guard.limit(this.#fetch(`${url}${request.path}?${query}`, init), sendingMs);
-      this.#respondedAt.set(url, performance.now());
-      this.#clock = clock = new ServerClock(response.headers.get("Date"));
-      if (request.isStream && response.ok && response.body) {
-        this.#noteIfServed(response);
-        return { revision: 0, document: this.#readLines(url, response.body, guard), clock };
+    const signal = request.isShielded ? undefined : request.signal;
+    const call = this.#fetch ? new FetchCall(this.#fetch) : new NodeCall();
+    const guard = new Guard(call, timeoutMs + (request.waitMs ?? 0), signal);
+    let head, bytes, document, clock;
+    try {
+      // No progress shows while a slow link carries the body out of the system's buffers.
+      guard.restart((body?.length ?? 0) / SLOW_LINK_BYTES_PER_MS);
+      head = await call.send(server, outgoing);
+      this.#clock = clock = new ServerClock(head.headers.get("date"));
+      server.respondedAt = clock.readAt;
+      if (request.isStream && isSuccess(head)) {
+        guard.pause();
+        this.#noteIfServed(head);
+        return { revision: 0, document: this.#readLines(server, guard), clock };
       }
 
-      const reader = response.body?.getReader();
-      text = await readText(response, () => guard.read(reader));
-      if (text === undefined) stopReading(reader);
-      document = text ? JSON.parse(text) : undefined;
+      bytes = await readBytes(head, guard.read, request.wantedBytesMax);
+      const isRaw = "raw" in request.params && isSuccess(head);
+      document = bytes && (isRaw ? rawItemOf(head, bytes) : parseDocument(bytes));
     } catch (cause) {
       guard.release();
       signal?.throwIfAborted();
-      throw errorOfFetch(request, url, cause);
+      throw errorOfCall(request, server, call, cause);
     }
 
     guard.release();
 
     // An error's status is enough without its body, but a success is of no use.
-    if (response.ok && text === undefined) {
-      const tooLarge = tooLargeError(url);
+    if (isSuccess(head) && bytes === undefined) {
+      // The node is not to blame if the request has set a lower limit.
+      if (request.wantedBytesMax) throw new RefusedError("The response is larger than expected");
+      const tooLarge = tooLargeError(server.url);
       throw isWrite(request) ? new OutcomeUnknownError(tooLarge.message) : tooLarge;
     }
 
-    this.#noteIfServed(response);
-    if (!response.ok && response.status !== 304) throw errorOf(request, response, document);
-    const revision = Number(response.headers.get("X-Varve-Revision"));
-    return { revision, document, clock };
+    this.#noteIfServed(head);
+    if (!isSuccess(head) && head.status !== 304) throw errorOf(request, head, document);
+    return { revision: Number(head.headers.get("x-varve-revision")), document, clock };
   }
 
-  /** @param {Response} response */
+  /** @param {Head} head */
   #noteIfServed({ status, headers }) {
-    if (status < 500 && !headers.has("Retry-After")) this.#servedAt = performance.now();
+    if (status < 500 && headers.get("retry-after") === null) this.#servedAt = performance.now();
   }
 
   /**
-   * @param {string} url
-   * @param {ReadableStream} body
+   * Moves a server to the end of a new array, since other requests are iterating over the old one.
+   * @param {Server} server
+   */
+  #noteFailure(server) {
+    this.#servers = [...this.#servers.filter((other) => other !== server), server];
+  }
+
+  /**
+   * @param {Server} server
    * @param {Guard} guard
    */
-  async *#readLines(url, body, guard) {
-    const reader = body.getReader();
-    const read = () =>
-      guard.read(reader).catch((cause) => {
-        throw new UnavailableError(`The stream from ${url} was cut off`, { cause });
-      });
+  async *#readLines(server, guard) {
+    /** @type {import("./body.js").ReadBody} */
+    const read = async (take) => {
+      try {
+        return await guard.read(take);
+      } catch (cause) {
+        throw new UnavailableError(`The stream from ${server.url} was cut off`, { cause });
+      } finally {
+        guard.pause(); // the server is not to blame for a slow consumer
+      }
+    };
     try {
-      yield* readLines(url, read);
+      yield* readLines(server.url, read);
     } catch (error) {
-      this.#failedAt.set(url, performance.now());
+      this.#noteFailure(server);
       throw error;
     } finally {
       guard.release();
-      stopReading(reader);
     }
   }
 }
 
 /**
- * Closes the connection, unless the whole body has arrived.
- * @param {ReadableStreamDefaultReader} [reader]
+ * Returns the document of an item from a raw response, without the key. Returns undefined if the
+ * item has to be read as JSON instead.
+ * @param {Head} head
+ * @param {Uint8Array} value
  */
-function stopReading(reader) {
-  reader?.cancel().catch(() => {}); // it rejects if the stream has broken
+function rawItemOf({ headers }, value) {
+  // A 0.7.0 node doesn't send the times, so the key may expire although no header says so. And if a
+  // proxy has removed the length, a value that was cut off may look complete.
+  const modifiedAtMs = headers.get("x-varve-modified-at-ms");
+  if (modifiedAtMs === null || headers.get("content-length") === null) return undefined;
+
+  return {
+    value,
+    revision: Number(headers.get("x-varve-revision")),
+    modified_at_ms: Number(modifiedAtMs) || undefined, // JSON omits a time that is unknown
+    expires_at_ms: Number(headers.get("x-varve-expires-at-ms")),
+  };
+}
+
+/** @param {Head} head */
+function isSuccess({ status }) {
+  return status >= 200 && status < 300;
 }
 
 /**
@@ -497,11 +573,13 @@ function isWrite({ method, isReadOnly }) {
 
 /**
  * @param {Request} request
- * @param {string} url
- * @param {unknown} cause What `fetch` has thrown.
+ * @param {Server} server
+ * @param {Call} call
+ * @param {unknown} cause What the call has thrown.
  */
-function errorOfFetch(request, url, cause) {
-  const { syscall, code, message } = Object(Object(cause).cause ?? cause);
+function errorOfCall(request, { url, respondedAt }, call, cause) {
+  const failure = Object(Object(cause).cause ?? cause);
+  const { code, message } = failure;
   if (UNTRUSTED_CODE.test(code) || UNTRUSTED_MESSAGE.test(message)) {
     return new RefusedError(
       `The certificate of ${url} is not trusted; see ${CA_VARIABLE}, and the server's ` +
@@ -510,16 +588,17 @@ function errorOfFetch(request, url, cause) {
     );
   }
 
-  const isSent = !NOT_SENT.some((sign) => [syscall, code, message].some((one) => sign.test(one)));
+  const isSent = call.mayBeSent(failure);
   const Kind = isWrite(request) && isSent ? OutcomeUnknownError : UnavailableError;
   // A TLS port closes the connection when it receives plain HTTP.
-  const hint = isSent && url.startsWith("http:") ? "; if the server uses TLS, write https://" : "";
+  const mayBeTls = isSent && url.startsWith("http:") && respondedAt === -Infinity;
+  const hint = mayBeTls ? "; if the server uses TLS, write https://" : "";
   return new Kind(`No response from ${url}: ${message || code}${hint}`, { cause });
 }
 
 /**
  * @param {Request} request
- * @param {Response} response
+ * @param {Head} head
  * @param {Record<string, any>} [problem]
  */
 function errorOf(request, { status, headers }, problem = {}) {
@@ -529,7 +608,7 @@ function errorOf(request, { status, headers }, problem = {}) {
     Kind = isWrite(request) ? OutcomeUnknownError : UnavailableError;
   } else if (problem.code === "outcome_unknown") {
     Kind = OutcomeUnknownError;
-  } else if (headers.has("Retry-After")) {
+  } else if (headers.get("retry-after") !== null) {
     Kind = UnavailableError;
   } else if (status === 412) {
     return conflictOf(request, problem);

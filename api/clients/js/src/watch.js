@@ -72,11 +72,12 @@ export async function* watch(transport, prefix, options) {
  * @param {Data} prefix
  * @param {WatchOptions} options
  * @param {FeedClock} [feedClock] Learns the server's time from this connection.
+ * @returns {AsyncGenerator<Commit, never>}
  */
 export async function* subscribe(transport, prefix, { initial = false, since, signal }, feedClock) {
   const isNew = since === undefined;
   const prefix64 = encodeKey(prefix);
-  const { document: lines, clock } = await transport.send({
+  const { document: stream, clock } = await transport.send({
     method: "GET",
     path: "/changes",
     params: { prefix64, since, initial: initial && isNew, heartbeat: HEARTBEAT_S },
@@ -86,32 +87,26 @@ export async function* subscribe(transport, prefix, { initial = false, since, si
     signal,
   });
   if (feedClock) feedClock.clock = clock;
-  yield* gatherCommits(lines, isNew, feedClock);
-  throw new UnavailableError("The server has ended the stream");
-}
 
-/**
- * Yields a commit for each position. One that the stream ends in the middle of is dropped.
- * @param {AsyncIterable<any>} lines
- * @param {boolean} reset
- * @param {FeedClock} [feedClock]
- * @returns {AsyncGenerator<Commit>}
- */
-async function* gatherCommits(lines, reset, feedClock) {
+  // Each position ends a commit. One that the stream ends in the middle of is dropped.
   let history = "";
   let changes = [];
-  for await (const line of lines) {
-    feedClock?.observe(line);
-    if (line.op === "start") history = line.history;
-    const change = decodeChange(line);
-    if (change) changes.push(change);
+  let reset = isNew;
+  for await (const lines of stream) {
+    for (const line of lines) {
+      feedClock?.observe(line);
+      if (line.op === "start") history = line.history;
+      const change = decodeChange(line);
+      if (change) changes.push(change);
 
-    if ("revision" in line && !line.more) {
-      yield { changes, revision: line.revision, position: `${history}.${line.revision}`, reset };
-      changes = [];
-      reset = false;
+      if ("revision" in line && !line.more) {
+        yield { changes, revision: line.revision, position: `${history}.${line.revision}`, reset };
+        changes = [];
+        reset = false;
+      }
     }
   }
+  throw new UnavailableError("The server has ended the stream");
 }
 
 /**

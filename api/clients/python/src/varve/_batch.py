@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
@@ -14,9 +13,10 @@ from ._models import (
     Key,
     Value,
     encode_bounds,
-    encode_key,
     encode_ttl,
     encode_value,
+    to_base64url,
+    to_text,
 )
 from ._transport import Request, Response, Transport
 
@@ -53,7 +53,8 @@ class BatchBase:
 
     def put(self: B, key: Key, value: Value, *, ttl: Duration | None = None) -> B:
         """Write a key. Without `ttl` it never expires."""
-        return self._append("put", **encode_key(key), value=encode_value(value), **encode_ttl(ttl))
+        op: dict[str, Any] = {"op": "put", "key64": to_base64url(key), "value": encode_value(value)}
+        return self._append(op if ttl is None else op | encode_ttl(ttl))
 
     def put_json(self: B, key: Key, value: object, *, ttl: Duration | None = None) -> B:
         """Like `put`, with the value written as JSON."""
@@ -61,31 +62,33 @@ class BatchBase:
 
     def delete(self: B, key: Key) -> B:
         """Delete a key, if it is there."""
-        return self._append("delete", **encode_key(key))
+        return self._append({"op": "delete", "key64": to_base64url(key)})
 
     def delete_range(
         self: B, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
     ) -> B:
         """Delete all keys with `prefix`, or from `start` up to `end`. None of them may be empty."""
-        return self._append("delete_range", **encode_bounds(prefix, start, end))
+        return self._append({"op": "delete_range", **encode_bounds(prefix, start, end)})
 
     def add(self: B, key: Key, by: int = 1, *, ttl: Duration | None = None) -> B:
         """Add to a decimal value. An absent key counts as 0, and only then does `ttl` apply."""
         if type(by) is not int:
             raise TypeError(f"{by!r} is not an integer")
-        return self._append("add", **encode_key(key), by=by, **encode_ttl(ttl))
+        return self._append({"op": "add", "key64": to_base64url(key), "by": by, **encode_ttl(ttl)})
 
     def touch(self: B, key: Key, *, ttl: Duration | None) -> B:
         """Give a key a new time to live, or none. An absent key fails like a check."""
-        return self._append("touch", **encode_key(key), **encode_ttl(ttl))
+        return self._append({"op": "touch", "key64": to_base64url(key), **encode_ttl(ttl)})
 
     def check(self: B, key: Key, *, revision: int | None = None, value: Value | None = None) -> B:
         """Require that the key has this `revision` (0: is absent) or `value` before the batch."""
         if (revision is None) == (value is None):
             raise TypeError("check() takes either revision or value")
         if value is None:
-            return self._append("check", **encode_key(key), revision=revision)
-        return self._append("check", **encode_key(key), value=encode_value(value))
+            return self._append({"op": "check", "key64": to_base64url(key), "revision": revision})
+        return self._append(
+            {"op": "check", "key64": to_base64url(key), "value": encode_value(value)}
+        )
 
     async def _commit(self) -> BatchResult:
         self._require_open()
@@ -103,9 +106,9 @@ class BatchBase:
         self._result = BatchResult(response.revision, tuple(sums))
         return self._result
 
-    def _append(self: B, op: str, **members: object) -> B:
+    def _append(self: B, op: dict[str, Any]) -> B:
         self._require_open()
-        self._ops.append({"op": op, **members})
+        self._ops.append(op)
         return self
 
     def _require_open(self) -> None:
@@ -116,16 +119,19 @@ class BatchBase:
 def batch_request(
     ops: Sequence[Mapping[str, Any]], sync: bool | None = None, is_read_only: bool = False
 ) -> Request:
-    body = "".join(json.dumps(op) + "\n" for op in ops).encode()
+    # One call for all operations is several times faster. Keys and values have no braces in base64.
+    lines = json.dumps(ops, separators=(",", ":"))[1:-1].replace("},{", "}\n{")
+    body = (lines + "\n").encode()
     headers = {"Content-Type": "application/x-ndjson"}
     return Request("POST", "/kv/batch", {"sync": sync}, headers, body, is_read_only=is_read_only)
 
 
-async def read_snapshot(
-    transport: Transport, keys: Sequence[Key], deadline: float = math.inf
-) -> list[Any]:
-    """Reads the keys in one batch. Returns the document of each, or None if it is absent."""
-    ops = [{"op": "get", **encode_key(key)} for key in keys]
-    request = replace(batch_request(ops, is_read_only=True), deadline=deadline)
-    results = zip(ops, (await transport.send(request)).document["results"], strict=True)
-    return [op | result if result["found"] else None for op, result in results]
+async def read_snapshot(transport: Transport, keys: Sequence[Key], **limits: Any) -> list[Any]:
+    """Reads the keys in one batch. Returns the document of each, or None if it is absent. `limits`
+    are fields of the Request."""
+    ops = [{"op": "get", "key64": to_base64url(key)} for key in keys]
+    request = replace(batch_request(ops, is_read_only=True), **limits)
+    results = (await transport.send(request)).document["results"]
+    for key, result in zip(keys, results, strict=True):
+        result["key"] = to_text(key)
+    return [result if result["found"] else None for result in results]

@@ -3,7 +3,7 @@ of any size."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from typing import TypeAlias
 
 from ._errors import Refused
 
@@ -13,29 +13,23 @@ that max_value_bytes allows and takes 86 MiB in base64. A page may have 4 MiB of
 
 _PROBLEM_BYTES_MAX = 4 << 20  # the largest lists 10,000 failed operations, in under 1 MiB
 
+Headers: TypeAlias = dict[bytes, bytes]
+"""The headers of a response, by their names in lowercase."""
 
-class Body:
-    """Collects the body of a response. A Network appends to it until the body ends or `is_dropped`
-    is true. In the second case it must close the connection."""
 
-    def __init__(self, status: int, headers: Mapping[str, str]) -> None:
-        self.data = bytearray()
-        if status < 300:
-            self._bytes_max = DOCUMENT_BYTES_MAX
-        elif headers.get("Content-Type") == "application/problem+json":
-            self._bytes_max = _PROBLEM_BYTES_MAX
-        else:  # a proxy's own errors are not JSON, so only their status counts
-            self._bytes_max = 0
+def body_bytes_max(status: int, headers: Headers, wanted_bytes_max: int | None) -> int:
+    """Returns the size beyond which the client drops the body of this response."""
+    if status < 300:
+        return wanted_bytes_max or DOCUMENT_BYTES_MAX
+    # A proxy's own errors are not JSON, so only their status counts.
+    return _PROBLEM_BYTES_MAX if headers.get(b"content-type") == b"application/problem+json" else 0
 
-        length = headers.get("Content-Length", "")
-        self.is_dropped = length.isdecimal() and float(length) > self._bytes_max
 
-    def append(self, data: bytes) -> None:
-        if len(self.data) + len(data) > self._bytes_max:
-            self.is_dropped = True
-            self.data.clear()
-        else:
-            self.data += data
+def is_framed(headers: Headers) -> bool:
+    """Returns false if the body ends with the connection, so that a cut would go unnoticed."""
+    return (
+        b"content-length" in headers or b"chunked" in headers.get(b"transfer-encoding", b"").lower()
+    )
 
 
 def too_large_error(url: str) -> Refused:

@@ -1,4 +1,4 @@
-"""The blocking client. It runs the shared code on urllib3, and its background work in threads."""
+"""The blocking client. It runs the shared code on sockets, and its background work in threads."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Any, overload
 from weakref import WeakValueDictionary
 
 from ._batch import BatchBase, BatchResult
+from ._blocking import BlockingNetwork, run
 from ._errors import VarveError
 from ._json import to_json
 from ._lock import Lease, Waiter
@@ -33,7 +34,6 @@ from ._settings import Settings
 from ._store import NO_CONDITION, Scan, Store
 from ._transaction import TransactionBase
 from ._transport import T, Transport
-from ._urllib3 import BlockingNetwork, run
 from ._watch import Watch
 
 

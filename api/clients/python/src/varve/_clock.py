@@ -1,6 +1,6 @@
 """The server's time. This machine's wall clock may be wrong, or be set at any moment.
 
-api/clients/README.md explains the design.
+api/clients/DESIGN.md explains the design.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ RESOLUTION = 1
 class ServerClock:
     """The server's wall clock, as one response shows it. From then on it runs by elapsed time."""
 
-    def __init__(self, date: str) -> None:
+    def __init__(self, date: bytes) -> None:
         """`date` is the response's Date header, or empty if it has none."""
         self.read_at = uptime()
         self._date = date
@@ -35,7 +35,7 @@ class ServerClock:
     def _refine_date(self, local_time: float) -> float:
         """Returns the local time if that lies in the second that the header names, because it then
         supplies the missing fraction. It is also all there is if a proxy has removed the header."""
-        fields = parsedate_tz(self._date)
+        fields = parsedate_tz(self._date.decode("latin-1"))
         if fields is None:
             return local_time
         date = mktime_tz(fields)

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import json
+import re
 from decimal import Decimal
 from typing import Any
 
 _EXACT_FLOAT_DIGITS = 15  # a float keeps any number of this length, unless its exponent is extreme
 _CONTAINERS = (dict, list, tuple)
+# What json makes of a dict key that is a number, a bool, or None. A str can look the same.
+_CONVERTED_NAME = re.compile(r'"(?:[-0-9][-+.e0-9]*|true|false|null)":')
 _encoder = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
 
 
 def to_json(value: object) -> str:
     """Raises TypeError or ValueError if the text would lose or change a part of the value."""
     text = _encoder.encode(value)  # first, because it rejects cycles
+    if not _CONVERTED_NAME.search(text):
+        return text
 
     # json writes the key 1 as "1", where a lookup of 1 doesn't find it.
     containers: list[Any] = [[value]]

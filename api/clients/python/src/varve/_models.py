@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import base64
 import math
 import sys
 import time
+from binascii import a2b_base64, b2a_base64
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from datetime import datetime, timedelta, timezone
+from functools import lru_cache
 from typing import Any, TypeAlias
 
 from ._json import parse_json
@@ -23,7 +24,9 @@ Duration: TypeAlias = float | timedelta
 """A number is in seconds."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_MILLISECOND = timedelta(milliseconds=1)
 _LAST_MS = 253_402_300_799_999  # of the year 9999, where datetime ends
+_TO_BASE64URL, _FROM_BASE64URL = bytes.maketrans(b"+/", b"-_"), bytes.maketrans(b"-_", b"+/")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +50,13 @@ class Item:
     def json(self) -> Any:
         """The value, parsed as JSON. Raises ValueError if a float would round a number in it."""
         return parse_json(self.value)
+
+
+class _ItemDraft:
+    """Has the layout of Item, so it can become one. Setting the fields of a frozen dataclass takes
+    longer than the rest of decoding an item."""
+
+    __slots__ = tuple(field.name for field in fields(Item))
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +117,11 @@ def to_bytes(key: Key) -> bytes:
         return data
 
 
+def to_text(key: Key) -> str:
+    """Returns a valid key in the form in which it comes back from the server."""
+    return key if type(key) is str else to_bytes(key).decode(errors="surrogateescape")
+
+
 def value_to_bytes(value: Value) -> bytes:
     """Raises UnicodeEncodeError for a str with a lone surrogate, which UTF-8 cannot represent."""
     if isinstance(value, str):
@@ -137,12 +152,16 @@ def encode_ttl(ttl: Duration | None) -> dict[str, int]:
 
 
 def encode_value(value: Value) -> str:
-    return base64.b64encode(value_to_bytes(value)).decode()
+    return b2a_base64(value_to_bytes(value), newline=False).decode()
+
+
+def to_base64url(key: Key) -> str:
+    return b2a_base64(to_bytes(key)).translate(_TO_BASE64URL, b"=\n").decode()
 
 
 def encode_key(key: Key, name: str = "key") -> dict[str, str]:
     """Returns a query parameter or JSON member in base64url, which carries any bytes."""
-    return {f"{name}64": base64.urlsafe_b64encode(to_bytes(key)).rstrip(b"=").decode()}
+    return {f"{name}64": to_base64url(key)}
 
 
 def encode_bounds(
@@ -163,17 +182,18 @@ def decode_key(document: Mapping[str, Any], name: str = "key") -> str:
     """Returns an empty string if the document has no such member."""
     if name in document:
         return str(document[name])
-    encoded = document.get(f"{name}64", "")
-    return base64.urlsafe_b64decode(encoded + "==").decode(errors="surrogateescape")
+    encoded = document.get(f"{name}64", "").encode().translate(_FROM_BASE64URL)
+    return to_text(a2b_base64(encoded + b"=="))
 
 
 def decode_listed_key(document: Mapping[str, Any]) -> str:
     """Returns the key of an item or a folder in a page."""
-    return decode_key(document) or decode_key(document, "prefix")
+    return document.get("key") or decode_key(document) or decode_key(document, "prefix")
 
 
+@lru_cache(maxsize=256)  # keys that were written together have the same times
 def _decode_time(ms: int) -> datetime:
-    return _EPOCH + timedelta(milliseconds=min(ms, _LAST_MS))
+    return _EPOCH + _MILLISECOND * min(ms, _LAST_MS)
 
 
 def expiry_ms(document: Mapping[str, Any]) -> int:
@@ -182,16 +202,20 @@ def expiry_ms(document: Mapping[str, Any]) -> int:
 
 
 def decode_item(document: Mapping[str, Any]) -> Item:
-    expires_ms = expiry_ms(document)
-    return Item(
-        key=decode_key(document),
-        value=base64.b64decode(document["value"]),
-        revision=document["revision"],
-        modified_at=_decode_time(document["modified_at_ms"]),
-        expires_at=_decode_time(expires_ms) if expires_ms else None,
-    )
+    """The document's value is in base64, or is the bytes of a raw response. A key from an old
+    storage format has no modification time, and gets the epoch."""
+    value = document["value"]
+    expires_ms = ("expires_at" in document or "expires_at_ms" in document) and expiry_ms(document)
+
+    item: Any = _ItemDraft()
+    item.key = document.get("key") or decode_key(document)
+    item.value = value if type(value) is bytes else a2b_base64(value)
+    item.revision = document["revision"]
+    item.modified_at = _decode_time(document.get("modified_at_ms", 0))
+    item.expires_at = _decode_time(expires_ms) if expires_ms else None
+    item.__class__ = Item
+    return item  # type: ignore[no-any-return]
 
 
 def decode_listed(document: Mapping[str, Any]) -> Item | Folder:
-    folder = decode_key(document, "prefix")
-    return Folder(folder) if folder else decode_item(document)
+    return decode_item(document) if "value" in document else Folder(decode_key(document, "prefix"))

@@ -1,45 +1,52 @@
-"""A semaphore for any number of waiting tasks.
+"""The limit on concurrent requests, for threads or tasks.
 
-asyncio.Semaphore searches its queue for each task that is cancelled, so cancelling all of them, as
-a TaskGroup does after an error, takes quadratic time.
+threading.Semaphore loses a slot if KeyboardInterrupt strikes at the wrong moment. asyncio.Semaphore
+searches its queue for each task that is cancelled, so cancelling all of them, as a TaskGroup does
+after an error, takes quadratic time.
 """
 
 from __future__ import annotations
 
-import asyncio
+import math
+import threading
 from collections import OrderedDict
+from collections.abc import Callable
+
+from ._turns import Signal
 
 
 class Semaphore:
-    """Lets `count` tasks into its `async with` block, in the order in which they came."""
+    """Admits `count` callers at a time, in the order of their arrival.
 
-    def __init__(self, count: int) -> None:
-        self._free = count  # 0 as long as any task waits
-        self._waiters: OrderedDict[asyncio.Future[None], None] = OrderedDict()
+    Each caller identifies itself with a unique ticket. That makes `release` safe to call at any
+    point, and to repeat, so the caller doesn't need to know how far an interrupted call got.
+    """
 
-    async def __aenter__(self) -> None:
-        if self._free > 0:
-            self._free -= 1
-            return
+    def __init__(self, count: int, make_signal: Callable[[], Signal]) -> None:
+        self._count, self._make_signal = count, make_signal
+        self._mutex = threading.RLock()  # the garbage collector may end a task, which releases
+        self._holders: set[object] = set()
+        self._waiters: OrderedDict[object, Signal] = OrderedDict()
 
-        admission: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiters[admission] = None
-        try:
-            await admission
-        except asyncio.CancelledError:
-            if admission.cancelled():
-                self._waiters.pop(admission, None)
-            else:  # the task was cancelled after it had been admitted
-                self._release()
-            raise
-
-    async def __aexit__(self, *_: object) -> None:
-        self._release()
-
-    def _release(self) -> None:
-        while self._waiters:
-            admission, _ = self._waiters.popitem(last=False)
-            if not admission.cancelled():
-                admission.set_result(None)
+    async def acquire(self, ticket: object) -> None:
+        """The caller must call `release` even if this raises."""
+        with self._mutex:
+            if len(self._holders) < self._count:
+                self._holders.add(ticket)
                 return
-        self._free += 1
+            admission = self._waiters[ticket] = self._make_signal()
+        await admission.wait(math.inf)
+
+    def release(self, ticket: object) -> None:
+        with self._mutex:
+            self._holders.discard(ticket)
+            self._waiters.pop(ticket, None)
+            if not self._waiters:
+                return
+
+            # In this order, a second call completes the steps that an interrupt has skipped.
+            first = next(iter(self._waiters))
+            if len(self._holders) < self._count or first in self._holders:
+                self._waiters[first].set()
+                self._holders.add(first)
+                del self._waiters[first]

@@ -9,9 +9,26 @@ import re
 import ssl
 from collections.abc import Sequence
 from pathlib import Path
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from ._models import Duration, to_seconds
+
+
+class Node:
+    """The parts of a server's URL, in ASCII."""
+
+    def __init__(self, url: str, ssl_context: ssl.SSLContext | None) -> None:
+        parts = urlsplit(url)
+        self.tls = ssl_context if parts.scheme == "https" else None
+        self.host = str(parts.hostname).replace("%25", "%").encode("idna").decode()
+        self.port = parts.port or (443 if self.tls else 80)
+        self.path = quote(parts.path, safe="/%:@!$&'()*+,;=")
+
+        # Certificates and the Host header have neither a final dot nor the zone of an IPv6 address.
+        self.name = self.host.partition("%")[0].rstrip(".")
+        self.authority = f"[{self.name}]" if ":" in self.name else self.name
+        if parts.port:
+            self.authority += f":{parts.port}"
 
 
 class Settings:
@@ -38,13 +55,14 @@ class Settings:
             urls = os.environ.get("VARVE_URL", "http://127.0.0.1:7070")
         if not urls:
             raise ValueError("urls is empty; give at least one server URL")
-        nodes = urls.split(",") if isinstance(urls, str) else urls
-        self.urls = [_check_url(url, self.token is not None and not insecure) for url in nodes]
+        urls = urls.split(",") if isinstance(urls, str) else urls
+        urls = [_check_url(url, self.token is not None and not insecure) for url in urls]
 
         # Loading the system's CAs takes some milliseconds, so it is done only when needed.
-        self.ssl_context = ssl_context or _load_given_ca()
-        if self.ssl_context is None and any(url.startswith("https:") for url in self.urls):
-            self.ssl_context = ssl.create_default_context()
+        ssl_context = ssl_context or _load_given_ca()
+        if ssl_context is None and any(url.startswith("https:") for url in urls):
+            ssl_context = ssl.create_default_context()
+        self.nodes = {url: Node(url, ssl_context) for url in urls}
 
         self.timeout, self.max_connections = to_seconds(timeout), max_connections
         if not 0 < self.timeout < math.inf or max_connections < 1:

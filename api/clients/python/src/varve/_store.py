@@ -113,10 +113,11 @@ class Store:
         deadline = time.monotonic() + self._seconds_of(timeout)
 
         # Of the callers that read the same revision, only one can win. So they take turns.
-        async with self.transport.network.turns().take([("update", to_bytes(key))], deadline):
-            _, revision = await run_transaction(
-                TransactionBase, self.transport, replace_value, deadline
-            )
+        _, revision = await self.transport.network.turns().take(
+            [("update", to_bytes(key))],
+            deadline,
+            lambda: run_transaction(TransactionBase, self.transport, replace_value, deadline),
+        )
         return revision
 
     async def delete(

@@ -4,7 +4,7 @@ They are optimistic: reads take no locks, and writes wait in memory. One batch t
 keys that were read still have their revisions, and applies the writes. So the function has seen
 exactly what the store held at the time of that batch, which makes the transactions serializable.
 
-After a conflict, the transactions of one client take turns. api/clients/README.md has the argument.
+After a conflict, the transactions of one client take turns. api/clients/DESIGN.md has the argument.
 """
 
 from __future__ import annotations
@@ -82,18 +82,20 @@ class TransactionBase:
         self._require_open()
         self._writes[to_bytes(key)] = {**op, **encode_key(key)}
 
-    async def _get(self, key: Key) -> Item | None:
+    async def _get(self, name: Key) -> Item | None:
         self._require_open()
-        key = to_bytes(key)
+        key = to_bytes(name)
         if key in self._writes:
             return await self._item_after(self._writes[key])
 
-        # Threads or tasks that get the same key take turns, so that only the first fetches it.
-        async with self._transport.network.turns().take([(self, key)], math.inf):
+        async def fetch() -> None:
             if key in self._prefetched:
                 self._reads[key] = self._prefetched[key]
             elif key not in self._reads:
                 self._reads[key] = await self._transport.read_key(key, self._deadline)
+
+        # Threads or tasks that get the same key take turns, so that only the first fetches it.
+        await self._transport.network.turns().take([(self, key)], math.inf, fetch)
         return None if self._reads[key] is None else decode_item(self._reads[key])
 
     async def _item_after(self, op: dict[str, Any]) -> Item | None:
@@ -107,7 +109,7 @@ class TransactionBase:
     async def _prefetch(self, keys: list[bytes]) -> None:
         """Fetches the keys that the function will probably read, in one request."""
         try:
-            documents = await read_snapshot(self._transport, keys, self._deadline)
+            documents = await read_snapshot(self._transport, keys, deadline=self._deadline)
         except Refused:
             return  # they may be too large for one batch, so `_get` fetches each by itself
         self._prefetched = dict(zip(keys, documents, strict=True))
@@ -115,10 +117,13 @@ class TransactionBase:
     async def _give_way(self) -> Conflict | None:
         """Lets transactions go first that have the turn on a key which this attempt writes.
         Returns a conflict if it has also read such a key, since that is about to change."""
+
+        async def go_on() -> None:
+            """These writes depend on nothing, so it is enough to have waited."""
+
         turns = self._transport.network.turns()
         unread = [key for key in self._writes if key not in self._reads and turns.is_taken(key)]
-        async with turns.take(unread, self._deadline):
-            pass  # these writes depend on nothing, so it is enough to have waited
+        await turns.take(unread, self._deadline, go_on)
 
         for key in self._writes:
             if key in self._reads and turns.is_taken(key):
@@ -162,21 +167,27 @@ async def run_transaction(
         return outcome
 
     conflict, conflicts, pauses = outcome, 1, backoff()
+
+    async def use_turn() -> tuple[T, int] | None:
+        nonlocal tx, conflict, conflicts
+        for _ in range(_ATTEMPTS_PER_TURN):
+            previous, tx = tx, kind(transport, deadline)
+            await tx._prefetch(list(previous._reads))
+            outcome = await _run_attempt(fn, tx, gives_way=False)
+            if not isinstance(outcome, Conflict):
+                return outcome
+
+            conflict, conflicts = outcome, conflicts + 1
+            if time.monotonic() >= deadline:
+                break
+        return None
+
     keys, pause = tx._contended_keys(), 0.0
     while time.monotonic() + pause < deadline:
         turn_seconds = _ATTEMPTS_PER_TURN * (uptime() - tx._began_at) + _TURN_SLACK_SECONDS
         await transport.network.sleep(pause)
-        async with transport.network.turns().take(keys, deadline, lapses_after=turn_seconds):
-            for _ in range(_ATTEMPTS_PER_TURN):
-                previous, tx = tx, kind(transport, deadline)
-                await tx._prefetch(list(previous._reads))
-                outcome = await _run_attempt(fn, tx, gives_way=False)
-                if not isinstance(outcome, Conflict):
-                    return outcome
-
-                conflict, conflicts = outcome, conflicts + 1
-                if time.monotonic() >= deadline:
-                    break
+        if success := await transport.network.turns().take(keys, deadline, use_turn, turn_seconds):
+            return success
 
         # The turn has covered too few keys, or the winner is a writer that takes no turns.
         keys, pause = set(tx._reads), next(pauses)

@@ -10,31 +10,27 @@ import json
 import math
 import random
 import time
-from collections.abc import Coroutine, Iterator, Mapping
-from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Coroutine, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
-from urllib.parse import urlencode
+from urllib.parse import quote_plus
 
-from ._body import Body, too_large_error
+from ._body import Headers, is_framed, too_large_error
 from ._clock import ServerClock
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
-from ._models import Key, decode_key, encode_key
+from ._models import Key, decode_key, to_base64url, to_text
+from ._semaphore import Semaphore
 from ._settings import Settings, read_token
 from ._turns import Turns
 
 T = TypeVar("T")
 
-IDLE_SECONDS = 4
-"""An older connection is not used again. A NAT may have forgotten it, and a write that fails on it
-could not be repeated."""
-
 _SLOW_LINK_BYTES_PER_SECOND = 32_000
 _LATE_SHARE_SECONDS = 1  # what a node gets to respond, if the request's deadline leaves less
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Request:
     method: str
     path: str
@@ -44,9 +40,13 @@ class Request:
     timeout: float | None = None  # None: the client's
     wait: float = 0  # for how much longer than the timeout the server may be silent
     is_stream: bool = False
+    is_raw: bool = False  # the response is a bare value, with the rest of the item in headers
     is_read_only: bool = False  # although it is no GET
     is_limited: bool = True  # it counts against max_connections
     is_shielded: bool = False  # once it is sent, a cancellation waits for its response
+    is_retried: bool = True  # false if it gets only one round of the nodes
+    wanted_bytes_max: int | None = None  # a larger successful response is dropped unread
+    began_at: float | None = None  # when its timeout began, by time.monotonic; None means now
     # By time.monotonic. No further round of the nodes begins after it, but the first always does.
     deadline: float = math.inf
 
@@ -56,23 +56,25 @@ class Request:
 
     @property
     def target(self) -> str:
-        params = {
-            name: str(value).lower() if isinstance(value, bool) else value
-            for name, value in self.params.items()
-            if value is not None
-        }
-        return f"{self.path}?{urlencode(params)}"
+        query = "&raw" if self.is_raw else ""
+        for name, value in self.params.items():
+            if isinstance(value, (str, bytes)):  # base64url doesn't need quoting
+                query += f"&{name}={value if name.endswith('64') else quote_plus(value)!s}"
+            elif value is not None:
+                query += f"&{name}={quote_plus(str(value).lower())}"
+        return f"{self.path}?{query[1:]}"
 
 
-@dataclass
+@dataclass(slots=True)
 class Attempt:
     """One try of a request, at one node. Times are in seconds."""
 
     request: Request
     url: str
-    headers: dict[str, str]
+    token: str | None
     connect_timeout: float
     read_timeout: float
+    is_sent: bool = False  # true once a byte of it may have left this machine
 
 
 class Stream(Protocol):
@@ -88,17 +90,17 @@ class Stream(Protocol):
         """Frees the connection."""
 
 
-@dataclass
+@dataclass(slots=True)
 class Reply:
     """A response as it has arrived. `body` is a Stream if the request has asked for one, and the
-    status is 200."""
+    status is 200. It is None if it exceeded its limit."""
 
     status: int
-    headers: Mapping[str, str]
-    body: Body | Stream
+    headers: Headers
+    body: bytes | Stream | None
 
 
-@dataclass
+@dataclass(slots=True)
 class Response:
     url: str
     revision: int
@@ -121,11 +123,11 @@ class NoResponse(Exception):
 class Network(Protocol):
     """All that waits."""
 
-    async def send(self, attempt: Attempt) -> Reply:
+    def send(self, attempt: Attempt) -> Awaitable[Reply]:
         """Sends a request at most once. Raises NotSent, Untrusted or NoResponse."""
 
-    def connection_slot(self) -> AbstractAsyncContextManager[Any]:
-        """Waits until fewer than max_connections requests are inside this block."""
+    def slots(self) -> Semaphore:
+        """Returns the semaphore that enforces max_connections in this process and event loop."""
 
     def turns(self) -> Turns:
         """Returns the queues of this process and event loop."""
@@ -152,9 +154,9 @@ class Transport:
         self.timeout = settings.timeout
         self.closed = False
         self._token, self._token_file = settings.token, settings.token_file
-        self._failed_at = dict.fromkeys(settings.urls, 0.0)
+        self._failed_at = dict.fromkeys(settings.nodes, 0.0)
         self._served_at = 0.0
-        self._clock = ServerClock("")  # from the latest response
+        self._clock = ServerClock(b"")  # from the latest response
 
     @property
     def has_served(self) -> bool:
@@ -166,26 +168,42 @@ class Transport:
         self._failed_at[url] = time.monotonic()
 
     async def send(self, request: Request) -> Response:
-        timeout, began_at = request.timeout or self.timeout, time.monotonic()
+        timeout, began_at = request.timeout or self.timeout, request.began_at or time.monotonic()
         if not request.is_limited:
             return await self._retry(request, timeout, began_at + timeout)
 
-        # Waiting behind requests that are being served does not use up the timeout.
-        async with self.network.connection_slot():
+        slots, ticket = self.network.slots(), object()
+        try:
+            await slots.acquire(ticket)
+
+            # Waiting behind requests that are being served does not use up the timeout.
             deadline = max(began_at, self._served_at) + timeout
             if time.monotonic() >= deadline:
                 raise Unavailable("timed out waiting for a free connection")
             return await self._retry(request, timeout, deadline)
+        finally:
+            try:
+                slots.release(ticket)
+            except BaseException:  # such as KeyboardInterrupt, which must not cost a slot
+                slots.release(ticket)
+                raise
 
-    async def read_key(self, key: Key, deadline: float = math.inf) -> Any:
+    async def read_key(
+        self, key: Key, deadline: float = math.inf, began_at: float | None = None
+    ) -> Any:
         """Returns the document of an item, or None if there is no such key."""
-        request = Request("GET", "/kv", encode_key(key), deadline=deadline)
+        params = {"key64": to_base64url(key)}
+        request = Request("GET", "/kv", params, is_raw=True, began_at=began_at, deadline=deadline)
         try:
-            return (await self.send(request)).document
+            document = (await self.send(request)).document
+            if document is None:
+                return (await self.send(replace(request, is_raw=False))).document
         except Refused as error:
             if error.code == "not_found":
                 return None
             raise
+        document["key"] = to_text(key)
+        return document
 
     async def read_time(self, since: float, deadline: float) -> float:
         """Returns the server's time in Unix seconds. Asks for it unless a response has arrived
@@ -203,17 +221,20 @@ class Transport:
         # A dead connection or node shows only by its silence. So the first round leaves time for
         # a second one.
         nodes, pauses = len(self._failed_at), backoff()
-        share = timeout / (nodes + 1)
+        share_max = timeout / (nodes + 1)
         while True:
-            share = min(share, max(request.deadline - time.monotonic(), _LATE_SHARE_SECONDS))
+            now = time.monotonic()
+            share = max(deadline - now, timeout / 10) / nodes
+            share = min(share, share_max, max(request.deadline - now, _LATE_SHARE_SECONDS))
             try:
                 return await self._try_tokens(request, timeout, share)
             except Unavailable:
                 pause = next(pauses)
-                if time.monotonic() + pause >= min(deadline, request.deadline):
+                is_late = time.monotonic() + pause >= min(deadline, request.deadline)
+                if is_late or not request.is_retried:
                     raise
             await self.network.sleep(pause)
-            share = max(deadline - time.monotonic(), timeout / 10) / nodes
+            share_max = math.inf
 
     async def _try_tokens(self, request: Request, timeout: float, share: float) -> Response:
         """Tries the nodes. After a 401, tries them once more if the token file has a new token."""
@@ -234,15 +255,13 @@ class Transport:
         longest. A write gets the whole timeout once it is sent, since it has no second try."""
         sending_time = len(request.body or b"") / _SLOW_LINK_BYTES_PER_SECOND
         read_timeout = (timeout if request.is_write else share) + request.wait + sending_time
-        headers = {"Authorization": f"Bearer {token}"} if token else {}
-        headers.update(request.headers)
 
         errors: list[VarveError] = []
         for url in sorted(self._failed_at, key=self._failed_at.__getitem__):
             if self.closed:
                 raise RuntimeError("the client is closed")
             try:
-                return await self._try_node(Attempt(request, url, headers, share, read_timeout))
+                return await self._try_node(Attempt(request, url, token, share, read_timeout))
             except OutcomeUnknown:
                 self.note_failure(url)
                 raise
@@ -259,7 +278,8 @@ class Transport:
         url, request = attempt.url, attempt.request
         try:
             reply = await self.network.send(attempt)
-            document = _parse_body(reply)
+            is_raw = request.is_raw and reply.status == 200
+            document = _parse_raw_item(reply) if is_raw else _parse_body(reply)
         except Untrusted as error:
             advice = "see VARVE_CACERT, and the server's server_names"
             message = f"the certificate of {url} is not trusted; {advice}: {error}"
@@ -269,20 +289,23 @@ class Transport:
         except NoResponse as error:
             kind = OutcomeUnknown if request.is_write else Unavailable
             # A TLS port closes the connection when it receives plain HTTP.
-            hint = "; if the server uses TLS, write https://" if url.startswith("http:") else ""
+            may_be_tls = url.startswith("http:") and not self.has_served
+            hint = "; if the server uses TLS, write https://" if may_be_tls else ""
             raise kind(f"no response from {url}: {error}{hint}") from error
 
         # An error's status is enough without its body, but a success is of no use.
-        if reply.status < 300 and isinstance(reply.body, Body) and reply.body.is_dropped:
+        if reply.status < 300 and reply.body is None:
+            if request.wanted_bytes_max is not None:  # the node is not to blame
+                raise Refused("the response is larger than expected")
             too_large = too_large_error(url)
             raise OutcomeUnknown(str(too_large)) if request.is_write else too_large
 
-        self._clock = clock = ServerClock(reply.headers.get("Date", ""))
-        if reply.status < 500 and "Retry-After" not in reply.headers:
+        self._clock = clock = ServerClock(reply.headers.get(b"date", b""))
+        if reply.status < 500 and b"retry-after" not in reply.headers:
             self._served_at = time.monotonic()
         if reply.status >= 300 and reply.status != 304:
             raise _error_of(request, reply, document or {})
-        return Response(url, int(reply.headers.get("X-Varve-Revision", 0)), document, clock)
+        return Response(url, int(reply.headers.get(b"x-varve-revision", 0)), document, clock)
 
 
 def _read_new_token(file: Path, refused_token: str | None, refusal: Refused) -> str:
@@ -304,13 +327,31 @@ def _concerns_one_node(error: VarveError) -> bool:
     return isinstance(error, Unavailable) or error.code in codes
 
 
+def _parse_raw_item(reply: Reply) -> dict[str, Any] | None:
+    """Returns the item's document without its key, or None if only JSON can supply that."""
+    headers = reply.headers
+
+    # A 0.7.0 node omits the times, and a proxy may remove them. The key may still expire.
+    if b"x-varve-modified-at-ms" not in headers or b"x-varve-revision" not in headers:
+        return None
+    # Unlike JSON, a bare value doesn't show whether a proxy has cut it off or compressed it.
+    if not is_framed(headers) or b"content-encoding" in headers:
+        return None
+    return {
+        "value": reply.body,
+        "revision": int(headers[b"x-varve-revision"]),
+        "modified_at_ms": int(headers[b"x-varve-modified-at-ms"]),
+        "expires_at_ms": int(headers.get(b"x-varve-expires-at-ms", 0)),
+    }
+
+
 def _parse_body(reply: Reply) -> Any:
-    if not isinstance(reply.body, Body):
+    if not isinstance(reply.body, bytes):
         return reply.body
-    if not reply.body.data:
+    if not reply.body:
         return None
     try:
-        return json.loads(reply.body.data)
+        return json.loads(reply.body)
     except ValueError as error:
         raise NoResponse("the response is not JSON") from error
 
@@ -324,7 +365,7 @@ def _error_of(request: Request, reply: Reply, problem: Mapping[str, Any]) -> Var
         kind = OutcomeUnknown if request.is_write else Unavailable
     elif code == "outcome_unknown":
         kind = OutcomeUnknown
-    elif "Retry-After" in reply.headers:
+    elif b"retry-after" in reply.headers:
         kind = Unavailable
     elif status == 412:
         return _conflict_of(request, problem)

@@ -6,13 +6,14 @@ import math
 import threading
 import time
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Hashable, Iterable
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Hashable, Iterable
+from dataclasses import dataclass, field
 from itertools import islice
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from ._errors import Unavailable
+
+T = TypeVar("T")
 
 _SLEEP_SECONDS_MAX = 3600  # a thread cannot wait with an infinite timeout
 
@@ -33,18 +34,19 @@ class _Ticket:
 
     keys: set[Hashable]  # empty once it has left them
     lapses_after: float
-    queues_behind: int = 0  # in how many of its queues it is not first
+    behind: set[Hashable] = field(default_factory=set)  # the keys for which it is not first
+    has_begun: bool = False  # true once its turn has been announced
     lapses_at: float = math.inf
     signal: Signal | None = None  # of the caller's latest sleep, until it is woken
 
     @property
     def has_turn(self) -> bool:
-        return self.queues_behind == 0
+        return not self.behind
 
     def wake(self) -> None:
-        signal, self.signal = self.signal, None
-        if signal is not None:
-            signal.set()
+        if self.signal is not None:
+            self.signal.set()
+            self.signal = None
 
 
 class Turns:
@@ -68,26 +70,36 @@ class Turns:
             self._end_lapsed_turns([key])
             return key in self._queues and self._first(key).has_turn
 
-    @asynccontextmanager
     async def take(
-        self, keys: Iterable[Hashable], deadline: float, lapses_after: float = math.inf
-    ) -> AsyncIterator[None]:
-        """Has the turn on all `keys` for a block.
+        self,
+        keys: Iterable[Hashable],
+        deadline: float,
+        work: Callable[[], Awaitable[T]],
+        lapses_after: float = math.inf,
+    ) -> T:
+        """Runs `work` during a turn on all `keys`. It is not a context manager, because
+        KeyboardInterrupt can keep one that is written in Python from exiting.
 
-        Raises Unavailable if the turn has not come by `deadline`, a time of time.monotonic. A block
+        Raises Unavailable if the turn has not come by `deadline`, a time of time.monotonic. Work
         that takes more than `lapses_after` seconds continues, but no longer keeps others waiting.
         """
         ticket = _Ticket(set(keys), lapses_after)
-        with self._mutex:
-            self._join_queues(ticket)
-
         try:
+            with self._mutex:
+                self._join_queues(ticket)
             await self._wait_for_turn(ticket, deadline)
-            yield
+            return await work()
         finally:
             # The turn may have come just as the wait ended. Then it is passed on here too.
-            with self._mutex:
-                self._leave_queues(ticket)
+            try:
+                self._leave(ticket)
+            except BaseException:  # such as KeyboardInterrupt, which must not block the keys
+                self._leave(ticket)
+                raise
+
+    def _leave(self, ticket: _Ticket) -> None:
+        with self._mutex:
+            self._leave_queues(ticket)
 
     async def _wait_for_turn(self, ticket: _Ticket, deadline: float) -> None:
         while True:
@@ -114,16 +126,20 @@ class Turns:
 
     def _join_queues(self, ticket: _Ticket) -> None:
         for key in ticket.keys:
-            ticket.queues_behind += key in self._queues
-            self._queues.setdefault(key, OrderedDict())[ticket] = None
+            if key in self._queues:
+                ticket.behind.add(key)
+                self._queues[key][ticket] = None
+            else:
+                self._queues[key] = OrderedDict({ticket: None})
         if ticket.has_turn:
             self._begin_turn(ticket)
 
     def _begin_turn(self, ticket: _Ticket) -> None:
         ticket.lapses_at = time.monotonic() + ticket.lapses_after
         ticket.wake()
-        for key in ticket.keys:
+        for key in filter(self._queues.__contains__, ticket.keys):
             self._announce_lapse(key)
+        ticket.has_begun = True
 
     def _announce_lapse(self, key: Hashable) -> None:
         """Wakes the second caller in a queue, so that it sleeps only until the turn lapses."""
@@ -136,16 +152,18 @@ class Turns:
                 self._leave_queues(self._first(key))
 
     def _leave_queues(self, ticket: _Ticket) -> None:
-        for key in ticket.keys:
-            was_first, was_second = self._first(key) is ticket, self._second(key) is ticket
-            del self._queues[key][ticket]
-            if not self._queues[key]:
+        """A second call completes the steps that an interrupt has skipped, here or while the ticket
+        was joining. No queue is ever empty, even in between."""
+        for key in filter(self._queues.__contains__, ticket.keys):
+            queue = self._queues[key]
+            if len(queue) == 1 and ticket in queue:
                 del self._queues[key]
-            elif was_first:
-                successor = self._first(key)
-                successor.queues_behind -= 1
-                if successor.has_turn:
-                    self._begin_turn(successor)
-            elif was_second:
-                self._announce_lapse(key)
+                continue
+
+            queue.pop(ticket, None)
+            first = self._first(key)
+            first.behind.discard(key)
+            if first.has_turn and not first.has_begun:
+                self._begin_turn(first)
+            self._announce_lapse(key)
         ticket.keys = set()

@@ -42,10 +42,10 @@ class Subscription:
         self._is_reset = since is None
         self._history = self._url = ""
         self._stream: Stream | None = None
-        self._lines: deque[bytearray] = deque()
+        self._lines: deque[Any] = deque()  # parsed
         self._partial_line = bytearray()
 
-        self.clock = ServerClock("")  # the expiries of this connection refer to it
+        self.clock = ServerClock(b"")  # the expiries of this connection refer to it
         self._has_expiries = False
         self._commit_time: float | None = None  # the server's; a heartbeat has none
         self._checked_at = 0.0  # when the clock was last checked
@@ -63,7 +63,9 @@ class Subscription:
         """Raises Unavailable when the stream ends, and drops a commit that was cut off."""
         changes: list[Change] = []
         while True:
-            line = await self._next_line()
+            while not self._lines:
+                await self._read_lines()
+            line = self._lines.popleft()
             match line["op"]:
                 case "start":
                     self._history = line["history"]
@@ -100,18 +102,17 @@ class Subscription:
         slack = 2 * RESOLUTION  # each of the two readings may be off
         return not earliest - slack <= clock.now() <= self.clock.now() + slack
 
-    async def _next_line(self) -> Any:
-        while not self._lines:
-            data = await self._read()
-            self._partial_line += data
-            if b"\n" in data:
-                *lines, self._partial_line = self._partial_line.split(b"\n")
-                self._lines.extend(lines)
-            elif len(self._partial_line) > DOCUMENT_BYTES_MAX:
-                self._partial_line.clear()
-                self._transport.note_failure(self._url)
-                raise too_large_error(self._url)
-        return json.loads(self._lines.popleft())
+    async def _read_lines(self) -> None:
+        data = await self._read()
+        self._partial_line += data
+        if b"\n" in data:
+            lines, _, self._partial_line = self._partial_line.rpartition(b"\n")
+            # Parsing them as one array is several times faster.
+            self._lines.extend(json.loads("[%s]" % lines.decode().replace("\n", ",")))
+        elif len(self._partial_line) > DOCUMENT_BYTES_MAX:
+            self._partial_line.clear()
+            self._transport.note_failure(self._url)
+            raise too_large_error(self._url)
 
     async def _read(self) -> bytes:
         if self._stream is None:

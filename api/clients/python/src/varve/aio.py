@@ -1,4 +1,4 @@
-"""The client for asyncio. It needs aiohttp, which the extra `async` installs.
+"""The client for asyncio.
 
     import varve.aio
 
@@ -26,7 +26,7 @@ from collections.abc import (
 from contextlib import closing
 from typing import Any, TypeVar, overload
 
-from ._aiohttp import AsyncNetwork, stop_tasks
+from ._asyncio import AsyncNetwork, stop_tasks
 from ._batch import BatchBase, BatchResult
 from ._json import to_json
 from ._lock import Lease, Waiter
@@ -43,6 +43,7 @@ from ._models import (
     encode_bounds,
 )
 from ._settings import Settings
+from ._shared_gets import SharedGets
 from ._store import NO_CONDITION, Scan, Store
 from ._transaction import TransactionBase
 from ._transport import T, Transport
@@ -76,6 +77,7 @@ class Client:
         self._network = AsyncNetwork(settings)
         self._transport = Transport(settings, self._network)
         self._store = Store(self._transport)
+        self._gets = SharedGets(self._transport)
 
     async def __aenter__(self) -> Client:
         return self
@@ -92,8 +94,11 @@ class Client:
         await self._network.close()
 
     async def get(self, key: Key) -> Item | None:
-        """Return the item, or None if there is no such key."""
-        return await self._store.get(key)
+        """Return the item, or None if there is no such key.
+
+        Concurrent calls may share a request. Each keeps its own result, error, and timeout.
+        """
+        return await self._gets.get(key)
 
     async def get_many(self, keys: Iterable[Key]) -> list[Item | None]:
         """Return the item or None for each key, in their order."""
