@@ -5,7 +5,7 @@
 #   sh tests/bench/results.sh [NAME]...
 #
 # The names are engine, engine_ycsb, cold, scenarios, wear, lmdb, http, cost, ycsb, raw, resp,
-# counter, ingest, latency, import, changes, scaling, cluster and shards.
+# counter, ingest, latency, import, changes, scaling, breadth, cluster and shards.
 #
 # Without arguments it runs all, which takes three hours on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
@@ -24,7 +24,7 @@ settings_of() {
     ingest) echo "KEYS=3000000 SECONDS_MOST=15 SECONDS_STEADY=30 SHARE=50" ;;
     lmdb | ycsb | raw | counter | import | changes | cluster) echo "ROUNDS=${ROUNDS:-3}" ;;
     latency) echo "ROUNDS=${ROUNDS:-5} PICTURE=tests/bench/latency.png" ;;
-    scaling) echo "ROUNDS=${ROUNDS:-3}" ;;
+    scaling | breadth) echo "ROUNDS=${ROUNDS:-3}" ;;
     shards) echo "ROUNDS=${ROUNDS:-2}" ;;
     *) return 1 ;;
     esac
@@ -32,7 +32,7 @@ settings_of() {
 
 [ $# -gt 0 ] ||
     set -- engine engine_ycsb cold scenarios wear lmdb http cost ycsb raw resp counter ingest \
-        latency import changes scaling cluster shards
+        latency import changes scaling breadth cluster shards
 prepare
 export SHOW_BUILD="$build"
 failed=
