@@ -35,7 +35,7 @@ export async function request(path, query = {}, { headers, ...options } = {}) {
   const response = await fetch(url, options).catch((error) => {
     if (error.name === "AbortError") throw error;
     const doubt = options.method ? " The write may or may not have happened." : "";
-    throw new Error("The server does not respond." + doubt);
+    throw new Error("The server is not responding." + doubt);
   });
   const serverMs = Date.parse(response.headers.get("Date"));
   if (serverMs) pageOpenedAtMs = serverMs - performance.now();

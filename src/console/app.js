@@ -115,7 +115,7 @@ function askForToken() {
       if (error.status !== 401) throw error;
       const [, time] = /expired at (\S+)/.exec(error.detail) ?? [];
       if (time) throw new Error(`This token expired on ${new Date(time).toLocaleString()}.`);
-      throw new Error("This token is unknown. It may be incomplete, or it has been revoked.");
+      throw new Error("This token is unknown. It may be incomplete or revoked.");
     }),
   );
 }

@@ -25,7 +25,7 @@ async function writeClipboard(text) {
   addEventListener("copy", supply);
   document.execCommand("copy");
   removeEventListener("copy", supply);
-  if (!isCopied) throw new Error("The browser does not let this page copy. Copy the text by hand.");
+  if (!isCopied) throw new Error("The browser blocked clipboard access. Copy the text manually.");
 }
 
 // The note is a popover, so that it also appears in front of a dialog.

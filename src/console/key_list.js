@@ -41,8 +41,8 @@ export async function showKeys(main, { prefix, by, has, reverse, after }, signal
   const separator = el(
     "select",
     { ariaLabel: "Folders" },
-    new Option("Folders at /", ""),
-    new Option("Folders at :", ":"),
+    new Option("Folders by /", ""),
+    new Option("Folders by :", ":"),
     new Option("No folders", "none"),
   );
   const reverser = button("Reverse", reverseOrder);

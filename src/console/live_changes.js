@@ -88,7 +88,7 @@ export async function showLive(main, { prefix }, signal) {
         el(
           "p.notice",
           "The store is sharded, so you see only the keys of this node's " +
-            `group, ${group}. To follow keys of another group, put their {tag} into the prefix.`,
+            `group, ${group}. To follow keys in another group, include their {tag} in the prefix.`,
         ),
       );
       return openStream(stop);
@@ -173,7 +173,7 @@ export async function showLive(main, { prefix }, signal) {
       list,
       empty(
         "See changes as they are committed",
-        el("p", "Press Start. While you follow, the store uses a little more disk space."),
+        el("p", "Press Start. While you follow changes, the store uses a little more disk space."),
       ),
     );
   }

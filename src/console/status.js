@@ -132,7 +132,7 @@ function drawDisk(m) {
     facts(
       ["This store", size(used)],
       ["Table files", size(m.table_bytes)],
-      ["Live data in them", `about ${size(m.live_bytes_estimate)}`],
+      ["Live data in tables", `about ${size(m.live_bytes_estimate)}`],
       ["Free", free < whole / 10 ? badge("warn", size(free)) : size(free)],
       ["Full at this rate", timeUntilFull()],
       ["Last backup", ago(m.last_backup_timestamp_seconds)],
@@ -147,7 +147,7 @@ function drawWrites(m, { status }) {
     return badge("bad", "only deletes work");
   }
   if (["cut_off", "failed", "read_only", "recovering"].includes(status)) {
-    return badge("bad", "refused");
+    return badge("bad", "rejected");
   }
   const stall = ["slowed", "stopped"].find((state) => m[`write_stall{state="${state}"}`]);
   return stall ? badge("warn", stall) : "accepted";
@@ -233,12 +233,12 @@ function drawNodes({ cluster, node, can_lose: canLose, etcd }, nodes) {
   const note =
     `${ready} of ${plural(nodes.length, "node")} ready; ` +
     (canLose
-      ? `it survives the loss of ${plural(canLose, "machine")}`
-      : "it cannot survive the loss of a machine");
+      ? `can survive the loss of ${plural(canLose, "machine")}`
+      : "cannot survive the loss of a machine");
   const titles = ["Node", "State", "Address", "Behind", "Seen", "Version", "etcd"];
   const rows = nodes.map((peer) =>
     row(
-      [el("b", peer.name), peer.name === node && el("small", " this one")],
+      [el("b", peer.name), peer.name === node && el("small", " this node")],
       badge({ ready: "good", silent: "bad" }[peer.state] ?? "warn", peer.state),
       consoleLink(peer.url, peer.url),
       plural(newest - peer.version, "entry", "entries"),
@@ -255,13 +255,13 @@ function drawGroups({ groups, slots, move }, { cluster: own, groups_down: down }
   const colour = (name) => `shard${names.indexOf(name) % 4}`;
   const rangesOf = (name) => slots.filter((range) => range[2] === name);
   const note = move
-    ? `slots ${move.slots.join("–")} move from ${move.from} to ${move.to}: ${move.phase}`
+    ? `slots ${move.slots.join("–")} moving from ${move.from} to ${move.to}: ${move.phase}`
     : `${number(SLOTS)} slots`;
   const shares = slots.map(([first, last, name]) => [colour(name), (last + 1 - first) / SLOTS]);
   const rows = names.map((name) => {
     const title = [
       badge(colour(name), name),
-      name === own && el("small", " this one"),
+      name === own && el("small", " this group"),
       name !== own && down?.includes(name) && el("b.bad", " down"),
     ];
     const ranges = rangesOf(name).map(([first, last]) => `${first}–${last}`);
@@ -318,7 +318,7 @@ export async function showStatus(main, _view, signal) {
       body,
       isNode &&
         !cluster &&
-        el("p.notice", "To see the other nodes, sign in with a token that may read all keys."),
+        el("p.notice", "To see the other nodes, sign in with a token that can read all keys."),
       cluster && drawNodes(cluster, nodes),
       map && drawGroups(map, cluster),
       drawTraffic(),
@@ -329,7 +329,7 @@ export async function showStatus(main, _view, signal) {
   }
 
   function greyOut(error) {
-    const age = loadedAt && `These figures are ${duration((Date.now() - loadedAt) / 1000)} old.`;
+    const age = loadedAt && `These statistics are ${duration((Date.now() - loadedAt) / 1000)} old.`;
     body.classList.add("stale");
     fill(head, drawHeadline([["bad", "No response", age]], error?.code && error.message));
   }

@@ -7,7 +7,7 @@ export const SLOTS = 16384;
 
 // The states of /health: tone, title and next step.
 export const STATES = {
-  ok: ["good", "Ready", "Reads and writes are served."],
+  ok: ["good", "Ready", "Serving reads and writes."],
   recovering: ["warn", "Starting", "Wait until it is ready."],
   draining: ["warn", "Shutting down", "The server is finishing its last requests."],
   damaged: ["warn", "Damaged", "See “The store is damaged” in troubleshooting.md."],
@@ -15,7 +15,7 @@ export const STATES = {
   cut_off: ["bad", "No quorum", "See “Cluster problems” in troubleshooting.md."],
   failed: ["bad", "Store closed", "See “Replace a damaged store” in cluster-recovery.md."],
   read_only: ["bad", "Read-only", "Check dmesg for disk errors, then restart varved."],
-  no_space: ["bad", "Disk full", "Delete keys or free disk space. Writes then resume."],
+  no_space: ["bad", "Disk full", "Delete keys or free disk space to resume writes."],
 };
 
 const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}. `;
@@ -33,8 +33,8 @@ function troubleOfNode({ health, cluster, m }) {
   if (m?.cluster_puts_refused) {
     return [
       "bad",
-      "Puts are refused" + where,
-      "A disk is nearly full, or too few nodes keep up. " +
+      "Puts are rejected" + where,
+      "A disk is nearly full, or too few nodes are keeping up. " +
         "The server log says which. Delete keys, or start the missing nodes.",
     ];
   }
@@ -89,7 +89,7 @@ function troubleOfEtcd({ cluster, nodes }) {
       "bad",
       "The cluster is split",
       `${cluster.etcd.foreign_url} belongs to another ` +
-        "cluster of this name. See “Back up and restore” in cluster-recovery.md.",
+        "cluster with the same name. See “Back up and restore” in cluster-recovery.md.",
     ];
   }
 

@@ -24,14 +24,14 @@ function readTtl(text) {
   if (text === "") return undefined;
   const ms = readDuration(text);
   if (ms > 0 && Number.isSafeInteger(ms)) return ms;
-  throw new Error("Give the time to live with units, such as 12h or 30d.");
+  throw new Error("Specify the time to live with a unit, such as 12h or 30d.");
 }
 
 function drawNewToken(token) {
   const copier = copyButton("token", () => token, "Copy");
   return el(
     "div.notice.good.token",
-    el("p", "Copy the token now. It is not shown again."),
+    el("p", "Copy the token now. It won't be shown again."),
     el("div.command", el("code", token), copier),
   );
 }

@@ -128,7 +128,9 @@ async function copyKey(from, to, isMove) {
   } catch (error) {
     if (error.status !== 412) throw error;
     const isTaken = error.failed_ops[0].index === 0;
-    throw new Error(isTaken ? "A key with this name exists." : "The key has changed. Try again.");
+    throw new Error(
+      isTaken ? "A key with this name already exists." : "The key has changed. Try again.",
+    );
   }
 }
 
@@ -149,7 +151,8 @@ function copyValueButton(key, { cut, text }) {
     "value",
     async () => {
       const whole = cut ? decode(await (await readWhole(key)).arrayBuffer()) : text;
-      if (whole === undefined) throw new Error("A part of this value is not text. Download it.");
+      if (whole === undefined)
+        throw new Error("Part of this value is not text. Download it instead.");
       return whole;
     },
     "Copy",
@@ -235,7 +238,7 @@ const drawFacts = (value) =>
 
 // Says why a value cannot be edited as text.
 function explainObstacle({ cut, text }) {
-  let obstacle = "has line ends that an edit would change";
+  let obstacle = "has line endings that editing would change";
   if (cut) obstacle = `is larger than ${size(EDIT_BYTES)}`;
   else if (text === undefined) obstacle = "is not UTF-8 text";
   return (
@@ -325,7 +328,7 @@ function drawEditor(name, original, done, cancel) {
     const draft = readDraft();
     const ttlMs = ttl.value === "other" ? readDuration(otherTtl.value) : ttl.value;
     if (ttl.value === "other" && !(ttlMs > 0 && Number.isSafeInteger(ttlMs))) {
-      throw new Error("Give the time to live with units, such as 90s, 1h30m or 2w.");
+      throw new Error("Specify the time to live with a unit, such as 90s, 1h30m, or 2w.");
     }
 
     const mistake =

@@ -111,15 +111,15 @@ static enum varve_status mark_check(const struct bucket *bucket, const char *nam
         return VARVE_OK;
     if (strcmp(name, OBJECT_MARK_NAME) == 0)
         return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error,
-                           "is not encrypted, but a key was given. If this backup used to be "
-                           "encrypted, somebody has replaced it, so do not trust it. An encrypted "
-                           "backup must begin in a new place");
+                           "is not encrypted, but a key was specified. If this backup used to be "
+                           "encrypted, someone has replaced it, so do not trust it. An encrypted "
+                           "backup must start in a new location");
     if (slice_begins(varve_slice_str(name), varve_slice_str(OBJECT_MARK_ENCRYPTED)))
         return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error, "is encrypted%s",
-                           bucket->is_encrypted ? " with another key"
-                                                : "; give its key with --key-file");
+                           bucket->is_encrypted ? " with a different key"
+                                                : "; specify its key with --key-file");
     return bucket_fail(bucket, name, VARVE_UNSUPPORTED, ret_error,
-                       "another version of varve writes to this bucket; this one knows "
+                       "a different version of varve writes to this bucket; this version supports "
                        "only " OBJECT_MARK_NAME " and " OBJECT_MARK_GROUPS);
 }
 
@@ -161,7 +161,8 @@ static enum varve_status key_probe(const struct catalog *catalog, struct varve_e
 
     if (status == VARVE_CORRUPT)
         return bucket_fail(catalog->bucket, NULL, VARVE_INVALID, ret_error,
-                           "has no mark, and its objects cannot be read %s",
+                           "is missing its mark (the empty object that identifies a backup), and "
+                           "its objects cannot be read %s",
                            catalog->bucket->is_encrypted ? "with this key" : "without a key");
     return status;
 }
@@ -342,7 +343,7 @@ enum varve_status catalog_check_base(const struct catalog *catalog, const struct
         const struct object *file = catalog_find(catalog, base_file_name(base, i, name));
         if (file == NULL || file->bytes != base->list.files[i].bytes)
             return bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
-                               "is %s, and the base at revision %" PRIu64 " needs it",
+                               "is %s, but the base backup at revision %" PRIu64 " needs it",
                                file == NULL ? "missing" : "damaged", base->list.revision);
         if (file->is_archived)
             return fail_archived(catalog, file, ret_error);

@@ -212,7 +212,7 @@ enum varve_status groups_check_coverage(struct restored_folder *folders, size_t 
 
     char flaw[2 * SLOT_NAME_BYTES + 32] = "no group has";
     if (owners[1] != NULL)
-        snprintf(flaw, sizeof flaw, "the groups %s and %s both have", owners[0]->timeline.group,
+        snprintf(flaw, sizeof flaw, "groups %s and %s both have", owners[0]->timeline.group,
                  owners[1]->timeline.group);
 
     char time[UTC_TEXT_BYTES], advice[64] = "No earlier time is known to work";
@@ -222,8 +222,8 @@ enum varve_status groups_check_coverage(struct restored_folder *folders, size_t 
                  utc_format(earlier_ms, time));
     return bucket_fail(
         bucket, NULL, VARVE_NOT_FOUND, ret_error,
-        "%s slot %u. Either slots were changing hands just then, or the backup of a "
-        "group lags, has ended or begins too late. --group restores a single one. %s",
+        "%s slot %u. Either slots were being moved at that time, or a group's backup is lagging, "
+        "has ended, or starts too late. Use --group to restore a single group. %s",
         flaw, slot, advice);
 }
 

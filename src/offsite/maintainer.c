@@ -80,9 +80,9 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
     const struct chain chain = chain_end(history, base);
     if (chain.revision < max_u64(history->highest, sent_revision) ||
         base->last < maintainer->window.begin)
-        return bucket_fail(maintainer->bucket, NULL, VARVE_CORRUPT, ret_error,
-                           "the changes after its newest base have a gap, or are archived or "
-                           "damaged");
+        return bucket_fail(
+            maintainer->bucket, NULL, VARVE_CORRUPT, ret_error,
+            "the changes after its newest base backup have a gap, or are archived or damaged");
 
     /* After a start, schedule the next base by the age of this one. If it lies in the future, its
      * age is not known, and the next one is due at once. */
@@ -127,8 +127,9 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
         RETURN_UNLESS_OK(bucket_put(maintainer->bucket, fork.name, varve_slice_str(""), ret_error));
     }
     return bucket_fail(maintainer->bucket, NULL, VARVE_CONFLICT, ret_error,
-                       "is at revision %" PRIu64 ", ahead of the server: a clone of it has written "
-                       "here too. Stop the clone, and back up to another place",
+                       "is at revision %" PRIu64
+                       ", ahead of the server: a clone of the server has also written here. Stop "
+                       "the clone and back up to a different location",
                        history->highest);
 }
 
@@ -213,11 +214,11 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
                                           .connection = maintainer->connection,
                                           .log = log};
     if (maintainer->is_restorable)
-        log_write(log, VARVE_LOG_INFO, "making a base, because it is due");
+        log_write(log, VARVE_LOG_INFO, "creating a base backup because one is due");
     else if (maintainer->history == NULL || maintainer->history->base_count == 0)
-        log_write(log, VARVE_LOG_INFO, "making the first base");
+        log_write(log, VARVE_LOG_INFO, "creating the first base backup");
     else
-        backup_job_warn(maintainer->job, "making a base", &maintainer->flaw);
+        backup_job_warn(maintainer->job, "creating a base backup", &maintainer->flaw);
 
     struct backup_job *job = maintainer->job;
     const uint64_t begun_ms = monotonic_ms();
@@ -259,11 +260,10 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
         return VARVE_OK;
 
     char time[UTC_TEXT_BYTES];
-    log_write(
-        &options->log, VARVE_LOG_INFO,
-        "pruned %zu objects, %zu of them bases; the oldest state to restore is now that of %s",
-        removed.objects, removed.bases,
-        utc_format(maintainer->history->bases[removed.bases].time_ms, time));
+    log_write(&options->log, VARVE_LOG_INFO,
+              "pruned %zu objects, including %zu base backups; the oldest restore point is now %s",
+              removed.objects, removed.bases,
+              utc_format(maintainer->history->bases[removed.bases].time_ms, time));
 
     /* A second command may have completed a base with one of these files meanwhile. */
     return bucket_inspect(maintainer, ret_error);
@@ -356,8 +356,9 @@ void maintainer_run(struct backup_job *job, struct varve_client *client, struct 
         const enum varve_status status = round_run(&maintainer, &error);
         if (status != VARVE_OK)
             backup_job_warn(job,
-                            maintainer.is_restorable ? "the bases are not up to date; trying again"
-                                                     : "the backup is not current",
+                            maintainer.is_restorable
+                                ? "the base backups are not up to date; trying again"
+                                : "the backup is not current",
                             &error);
         const uint64_t pause_ms = round_pause_ms(&maintainer, status);
         next_round_ms = monotonic_ms() + pause_ms;

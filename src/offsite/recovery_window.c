@@ -99,8 +99,8 @@ static enum varve_status history_add(const struct catalog *catalog, const struct
         } else if (status == VARVE_CORRUPT && bucket_is_missing(catalog->bucket, object->name)) {
             status = VARVE_OK; /* it was pruned since the listing */
         } else if (status == VARVE_CORRUPT) {
-            log_write(log, VARVE_LOG_WARNING, "a base cannot be used: %s: %s", ret_error->path,
-                      ret_error->text);
+            log_write(log, VARVE_LOG_WARNING, "a base backup cannot be used: %s: %s",
+                      ret_error->path, ret_error->text);
             windows->damaged_bases++;
             status = VARVE_OK;
         }

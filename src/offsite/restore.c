@@ -115,8 +115,8 @@ enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t 
         bytes <= free_bytes)
         return VARVE_OK;
     return error_set_path(ret_error, VARVE_NO_SPACE, dir,
-                          "this would fill the disk: it needs %" PRIu64 " MiB more, and may use "
-                          "only %" PRIu64 ". " ROOM_ADVICE,
+                          "this would fill the disk: %" PRIu64
+                          " MiB more is needed, but only %" PRIu64 " MiB may be used. " ROOM_ADVICE,
                           (bytes >> 20) + 1, free_bytes >> 20);
 }
 
@@ -271,8 +271,9 @@ static void commits_report_lost(struct restore *restore, uint64_t since, uint64_
 {
     restore->result.has_loss = true;
     log_write(&restore->request->log, VARVE_LOG_WARNING,
-              "LOST: the revisions %" PRIu64 " to %" PRIu64 ". Their keys may be missing, have an "
-              "older value, or be back after a delete",
+              "LOST: revisions %" PRIu64 " to %" PRIu64
+              ". The keys they changed may be missing, have an older value, or reappear after "
+              "being deleted",
               since + 1, last);
 }
 
@@ -361,7 +362,7 @@ static enum varve_status files_fetch(struct restore *restore, struct env *env,
                                           all->files[i].bytes, all->files[i].bytes, ret_error));
     }
 
-    progress_restart(restore, "reading the base", bytes);
+    progress_restart(restore, "reading the base backup", bytes);
     for (size_t i = 0; i < all->count; i++) {
         if (!is_needed(restore, needed, &all->files[i]))
             continue;
@@ -532,7 +533,7 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
         if (status_failed(status) && restore->write_status == VARVE_OK)
             status = bucket_fail(catalog->bucket, object->name, VARVE_CORRUPT, ret_error, "%s",
                                  status == VARVE_HISTORY_CHANGED
-                                     ? "does not continue the changes before it"
+                                     ? "does not continue from the preceding changes"
                                      : "is damaged: a line is not a valid change");
     }
     progress_add(restore, object->bytes);
@@ -696,7 +697,7 @@ static enum varve_status sharding_fail(const char *path, enum varve_status statu
 {
     if (status == VARVE_OK)
         return VARVE_OK;
-    return error_set_path(ret_error, status, path, "cannot apply its map of slots: %s",
+    return error_set_path(ret_error, status, path, "cannot apply its slot map: %s",
                           status_reason(status));
 }
 
@@ -786,11 +787,11 @@ static enum varve_status bases_try(const struct restore_request *request,
         ret_result->damaged_bases = damaged;
         if (!is_damaged)
             return status;
-        log_write(&request->log, VARVE_LOG_WARNING, "a base cannot be used: %s: %s",
+        log_write(&request->log, VARVE_LOG_WARNING, "a base backup cannot be used: %s: %s",
                   ret_error->path, ret_error->text);
     }
     return bucket_fail(request->catalog->bucket, NULL, VARVE_CORRUPT, ret_error,
-                       "no restore is possible: each base that it could begin with is damaged");
+                       "no restore is possible: every base backup it could start from is damaged");
 }
 
 enum varve_status restore_from_bucket(const struct restore_request *request, const char *store_path,
@@ -813,10 +814,10 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
     *ret_result = (struct restore_result){.lacks_base = count == 0};
     if (history->base_count == 0)
         return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
-                           "has no base of the history " HISTORY_FORMAT, history->id);
+                           "has no base backup for history " HISTORY_FORMAT, history->id);
     if (count == 0)
         return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
-                           "the oldest state that it has is revision %" PRIu64 " (%s)",
+                           "its oldest restore point is revision %" PRIu64 " (%s)",
                            history->bases[0].last, utc_format(history->bases[0].time_ms, time));
 
     RETURN_UNLESS_OK(catalog_check_label(request->catalog, history, ret_error));

@@ -79,7 +79,8 @@ static void retire_when_done(struct group_sender *member)
     const bool has_caught_up =
         state.sent_ms != 0 && (int64_t)(state.sent_ms - member->removed_ms) >= 0;
     if ((has_caught_up || state.connection == 0) && !atomic_exchange(&job->is_retired, true))
-        log_write(&job->options->log, VARVE_LOG_INFO, "it has left the store, so its backup ends");
+        log_write(&job->options->log, VARVE_LOG_INFO,
+                  "this group has left the store, so its backup is stopping");
 }
 
 /* Starts, updates or ends the sender of one group. `is_certain`: all groups with slots have
@@ -128,8 +129,9 @@ static void supervise(struct store_sender *supervisor)
         struct varve_error error = {0};
         const bool has_failed = follow_groups(supervisor, &error) != VARVE_OK;
         if (has_failed && !supervisor->has_warned)
-            backup_job_warn(&idle, "cannot follow the groups, so a new one may have no backup",
-                            &error);
+            backup_job_warn(
+                &idle, "cannot refresh the list of groups, so a new group may not be backed up",
+                &error);
         supervisor->has_warned = has_failed;
     } while (backup_job_wait(&idle, POLL_MS));
 }

@@ -84,10 +84,10 @@ static enum varve_status changes_compare(const struct catalog *catalog, const st
     if (status == VARVE_OK)
         status = catalog_get_changes(catalog, b, range_hash_add, &of_b, ret_error);
     if (status == VARVE_OK && of_a.hash != of_b.hash)
-        return bucket_fail(catalog->bucket, a->name, VARVE_CONFLICT, ret_error,
-                           "has other commits than %s. Move the one that you do not want out of "
-                           "the bucket",
-                           b->name);
+        return bucket_fail(
+            catalog->bucket, a->name, VARVE_CONFLICT, ret_error,
+            "has commits that conflict with %s. Move the object you do not want out of the bucket",
+            b->name);
     return status == VARVE_CORRUPT ? VARVE_OK : status;
 }
 
@@ -159,10 +159,9 @@ enum varve_status timeline_check(const struct catalog *catalog, const struct his
     if (!has_conflict)
         timeline_end_log(log, history->fork);
     timeline_end_log(log, furthest);
-    return bucket_fail(
-        catalog->bucket, NULL, VARVE_CONFLICT, ret_error,
-        "has several timelines of one history: a clone of the server has written here "
-        "too. Stop the clone, and back up to another place");
+    return bucket_fail(catalog->bucket, NULL, VARVE_CONFLICT, ret_error,
+                       "has several timelines for one history: a clone of the server has also "
+                       "written here. Stop the clone and back up to a different location");
 }
 
 /* For bsearch: whether a revision is before (-1), within (0) or after (1) an object of changes. */

@@ -67,9 +67,10 @@ enum varve_status secret_parse(struct varve_slice text, struct secret *ret_secre
     }
 
     if (!is_valid || secret.count == 0)
-        return error_set(ret_error, VARVE_INVALID,
-                         "this is not a cluster's secret, which is a line of " SECRET_PREFIX
-                         " and 64 hexadecimal digits, or two such lines");
+        return error_set(
+            ret_error, VARVE_INVALID,
+            "this is not a cluster secret: expected one or two lines, each " SECRET_PREFIX
+            " followed by 64 hexadecimal digits");
 
     /* The same line twice is one key. */
     if (secret.count == 2 && memcmp(secret.keys[0], secret.keys[1], SECRET_KEY_BYTES) == 0)
@@ -322,7 +323,7 @@ static enum varve_status status_of_code(int code, struct varve_error *ret_error)
     if (code >= 0)
         return VARVE_OK;
     return error_set(ret_error, code == GNUTLS_E_MEMORY_ERROR ? VARVE_NO_MEMORY : VARVE_INVALID,
-                     "cannot make a certificate: %s", gnutls_strerror(code));
+                     "cannot create a certificate: %s", gnutls_strerror(code));
 }
 
 enum varve_status secret_append_cas(const struct secret *secret, const char *cluster,

@@ -114,11 +114,10 @@ void node_lifecycle_note_failure(struct node_lifecycle *node, const struct varve
     if (node->members == NULL || !config_runs_etcd(&node->config) || node->has_lost_member ||
         !status_is_damage(error->status))
         return;
-    snprintf(
-        node->failure, sizeof node->failure,
-        "this node has closed its store, and only its etcd runs: %s; fix the cause and restart "
-        "it, or replace its store with `varve-tool cluster join --again`",
-        error->text[0] != '\0' ? error->text : varve_status_text(error->status));
+    snprintf(node->failure, sizeof node->failure,
+             "this node has closed its store and is running only etcd: %s; fix the cause and "
+             "restart the node, or replace its store with `varve-tool cluster join --again`",
+             error->text[0] != '\0' ? error->text : varve_status_text(error->status));
 }
 
 void node_lifecycle_join(struct service *service)

@@ -53,7 +53,7 @@ static void report_tokens(const struct logger *logger, const struct settings *se
     const bool has_token_file = settings->config.token_file[0] != '\0';
     if (has_token_file && token_list_count(settings->tokens) == 0)
         logger_print(logger, VARVE_LOG_WARNING,
-                     "%s has no token, so every client is refused, unless it has a managed token",
+                     "%s contains no tokens, so every client without a managed token is rejected",
                      settings->config.token_file);
     else if (has_token_file)
         logger_print(logger, VARVE_LOG_INFO, "%zu tokens in %s%s",
@@ -112,8 +112,8 @@ static void warn_if_secret_changed(const struct logger *logger, const struct set
     const char *path = settings->config.secret_file;
     if (strncmp(path, SYSTEMD_COPIES, strlen(SYSTEMD_COPIES)) == 0) {
         logger_print(logger, VARVE_LOG_INFO,
-                     "reload: systemd copies the secret only at the start, so if you have changed "
-                     "it, that needs a restart");
+                     "reload: systemd copies the secret only at startup, so a changed secret needs "
+                     "a restart");
         return;
     }
 

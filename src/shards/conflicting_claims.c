@@ -61,7 +61,7 @@ static void append_clause(char *text, size_t size, const struct slot_set *slots,
     unsigned first = 0, last = 0;
     if (!slot_set_next(slots, 0, &first, &last))
         return;
-    snprintf(text + length, size - length, "%sthe slots %u-%u%s %s", length > 0 ? "; " : "", first,
+    snprintf(text + length, size - length, "%sslots %u-%u%s %s", length > 0 ? "; " : "", first,
              last, slot_set_count(slots) > last - first + 1 ? " and others" : "", predicate);
 }
 
@@ -120,7 +120,8 @@ static void confirm_uncontested(const struct group_node *node, const struct plac
     own->map->unconfirmed = contested;
     if (count > 0 && group_node_commit(node, placement, own->map, NULL) == VARVE_OK)
         log_write(&node->options->log, VARVE_LOG_INFO,
-                  "confirmed %u slots; other groups contest %u", count, slot_set_count(&contested));
+                  "confirmed %u slots; %u are contested by other groups", count,
+                  slot_set_count(&contested));
 }
 
 /* Stopping */
@@ -164,10 +165,10 @@ static void stop_serving_doubled(const struct group_node *node, const struct pla
 
         slot_set_unite(&own->map->unconfirmed, &doubled);
         if (group_node_commit(node, placement, own->map, NULL) == VARVE_OK)
-            log_write(&node->options->log, VARVE_LOG_ERROR,
-                      "stopped serving %u slots that group %s has served too; see varve cluster "
-                      "status",
-                      slot_set_count(&doubled), other->listed.name);
+            log_write(
+                &node->options->log, VARVE_LOG_ERROR,
+                "stopped serving %u slots that group %s has also served; see varve cluster status",
+                slot_set_count(&doubled), other->listed.name);
         return; /* `placement` is outdated now */
     }
 }

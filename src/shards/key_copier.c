@@ -34,7 +34,7 @@ static enum varve_status fail(struct copier *copier, const char *what, enum varv
 
 static enum varve_status fail_malformed(struct copier *copier)
 {
-    return request_fail(copier->client, VARVE_CORRUPT, "group %s has sent a malformed response",
+    return request_fail(copier->client, VARVE_CORRUPT, "group %s sent a malformed response",
                         copier->source->listed.name);
 }
 
@@ -116,7 +116,7 @@ static enum varve_status add_write(struct copier *copier, const struct batch_op 
     else if (status == VARVE_OK)
         status = varve_batch_put_with(copier->filling, op->key, op->value, &op->attributes);
     if (status != VARVE_OK)
-        return fail(copier, "cannot make a batch", status);
+        return fail(copier, "cannot build a batch", status);
 
     copier->wal_bytes += WAL_OPERATION_BYTES + op->key.size + op->value.size;
     copier->filled_bytes += OPERATION_BYTES + op->key.size + op->value.size;

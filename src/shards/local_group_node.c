@@ -13,7 +13,7 @@ enum varve_status group_node_connect(const struct group_node *node, const char *
     const struct cluster_options *own = node->options;
     if (!own->insecure && url_is_downgrade(own->peer_url, url))
         return error_set_path(ret_error, VARVE_INVALID, url,
-                              "the token would go unencrypted; use https://, or set insecure");
+                              "the token would be sent unencrypted; use https://, or set insecure");
 
     const struct varve_client_options options = {
         .url = url,

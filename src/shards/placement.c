@@ -180,8 +180,8 @@ bool placements_describe_loss(struct placements *placements, struct varve_db *db
 {
     if (db != NULL && has_foreign_map(placements, db)) {
         snprintf(ret_text, PLACEMENT_LOSS_BYTES,
-                 "the store's map of slots has no group named %s; give this cluster the name of "
-                 "the group that the store is from, or open the store with a single server",
+                 "the store's slot map has no group named %s; name this cluster after the group "
+                 "that the store came from, or open the store with a single server",
                  placements->group);
         return true;
     }
@@ -189,8 +189,8 @@ bool placements_describe_loss(struct placements *placements, struct varve_db *db
         return false;
     mutex_lock(&placements->mu.lock);
     snprintf(ret_text, PLACEMENT_LOSS_BYTES,
-             PLACEMENT_LOSS_TEXT ", but the node %s takes it for a group of its store; "
-                                 "see \"If a group has lost its map\" in shards.md",
+             PLACEMENT_LOSS_TEXT ", but node %s treats it as a group of its sharded store; see "
+                                 "\"If a group has lost its map\" in shards.md",
              placements->mu.expecting_peer);
     mutex_unlock(&placements->mu.lock);
     return true;
@@ -294,7 +294,7 @@ static enum varve_status write_within_limit(struct slot_map *map, struct buf *js
     RETURN_UNLESS_OK(slot_map_write(map, json));
     while (json->size > SLOT_MAP_BYTES_MAX) {
         if (map->handovers.count == 0)
-            return error_set(ret_error, VARVE_INVALID, "the map has more than %u bytes",
+            return error_set(ret_error, VARVE_INVALID, "the map is larger than %u bytes",
                              SLOT_MAP_BYTES_MAX);
         forget_oldest_handover(&map->handovers);
         *begins_epoch = map->handovers.count == 0;
@@ -312,7 +312,7 @@ enum varve_status placement_propose(const struct placement *current, const char 
     const bool imports = move->phase == SLOT_IMPORTING;
     const int self = slot_map_find(map, varve_slice_str(group));
     if (self < 0)
-        return error_set(ret_error, VARVE_INVALID, "\"groups\" must have this group, %s", group);
+        return error_set(ret_error, VARVE_INVALID, "\"groups\" must include this group, %s", group);
     if (move->phase != SLOT_NO_MOVE && self != keeper_of(move))
         return error_set(ret_error, VARVE_INVALID, "in phase %s, \"%s\" must be this group, %s",
                          slot_phase_name(move->phase), imports ? "to" : "from", group);

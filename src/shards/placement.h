@@ -53,7 +53,7 @@ void placements_deinit(struct placements *placements);
 void placements_expect_map(struct placements *placements, struct varve_slice peer);
 
 #define PLACEMENT_LOSS_BYTES 240u
-#define PLACEMENT_LOSS_TEXT "this cluster has no map of slots"
+#define PLACEMENT_LOSS_TEXT "this cluster has no slot map"
 /* Returns whether the store has lost its map, or has a foreign one. If so, `ret_text` says that. */
 bool placements_describe_loss(struct placements *placements, struct varve_db *db,
                               char ret_text[PLACEMENT_LOSS_BYTES]);

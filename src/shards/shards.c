@@ -460,14 +460,14 @@ static void advance_move(struct monitor *monitor)
     if (status != VARVE_OK)
         log_write(log, VARVE_LOG_WARNING, "cannot change the map yet: %s", status_reason(status));
     else if (move->phase == SLOT_IMPORTING)
-        log_write(log, VARVE_LOG_INFO, "took the slots %u-%u from group %s", move->first,
+        log_write(log, VARVE_LOG_INFO, "took over slots %u-%u from group %s", move->first,
                   move->last, next->groups[move->from].name);
     else if (move->phase == SLOT_FROZEN)
-        log_write(log, VARVE_LOG_WARNING, "thawed the slots %u-%u, which were frozen for %u s",
+        log_write(log, VARVE_LOG_WARNING, "thawed slots %u-%u, which had been frozen for %u s",
                   move->first, move->last, SHARDS_THAW_MS / 1000);
     else
         log_write(log, VARVE_LOG_WARNING,
-                  "aborted the move of the slots %u-%u, because group %s does not know of it",
+                  "aborted the move of slots %u-%u because group %s does not know about it",
                   move->first, move->last, next->groups[move->to].name);
 }
 
@@ -795,7 +795,7 @@ static void *supervisor_main(void *context)
         if (status == VARVE_OK && shards->mover == NULL)
             status = mover_start(&shards->node, &shards->mover);
         if (status_failed(status) && status != reported)
-            log_write(&shards->options.log, VARVE_LOG_WARNING, "cannot follow the map of slots: %s",
+            log_write(&shards->options.log, VARVE_LOG_WARNING, "cannot track the slot map: %s",
                       status_reason(status));
         reported = status;
     }

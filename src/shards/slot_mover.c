@@ -87,7 +87,7 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
     const struct copier *copier = &mover->copier;
     struct slot_move *move = &mover->map.move;
     if (atomic_load(mover->node.stop_requested))
-        return request_fail(mover->client, VARVE_CANCELLED, "the node stops");
+        return request_fail(mover->client, VARVE_CANCELLED, "the node is stopping");
 
     if (!move_save_is_due(move, has_copied, copier->bytes, mover->saved_ms, monotonic_ms()))
         return VARVE_OK;
@@ -348,9 +348,10 @@ static enum varve_status copy_slots_or_reset(struct mover *mover)
      * the saved progress, and skip keys that are no longer here. */
     forget_position(&mover->map.move);
     RETURN_UNLESS_OK(write_map(mover));
-    return request_fail(mover->client, status,
-                        "group %s no longer has the changes; raise its changes_keep_bytes",
-                        mover->copier.source->listed.name);
+    return request_fail(
+        mover->client, status,
+        "group %s no longer retains the changes that the move needs; raise its changes_keep_bytes",
+        mover->copier.source->listed.name);
 }
 
 /* Commits the move: makes the source give the slots away, and then takes them in this group's map.
@@ -368,7 +369,7 @@ static enum varve_status hand_over(struct mover *mover)
     RETURN_UNLESS_OK(set_source_phase(mover, SLOT_GIVEN));
 
     log_write(&mover->node.options->log, VARVE_LOG_INFO,
-              "group %s has given the slots %u-%u: %" PRIu64 " keys, %" PRIu64
+              "group %s handed over slots %u-%u: %" PRIu64 " keys, %" PRIu64
               " bytes, frozen for %" PRIu64 " ms",
               copier->source->listed.name, move->first, move->last, copier->keys, copier->bytes,
               monotonic_ms() - mover->frozen_ms);
@@ -418,7 +419,7 @@ static enum varve_status finish_export(struct mover *mover)
     /* The receiver drops the move from its map when it takes the slots. */
     while (has_same_move(mover, receiver)) {
         if (monotonic_ms() >= end_ms || atomic_load(mover->node.stop_requested))
-            return request_fail(mover->client, VARVE_BUSY, "group %s has not taken the slots",
+            return request_fail(mover->client, VARVE_BUSY, "group %s has not taken over the slots",
                                 receiver->listed.name);
         sleep_us(TICK_MS * 1000);
         RETURN_UNLESS_OK(group_read(mover->client, receiver));
@@ -442,7 +443,7 @@ static void record_failure(struct mover *mover, enum varve_status status, const 
     if (status == VARVE_MOVED || atomic_load(mover->node.stop_requested))
         return;
     if (mover->failures <= FAILURES_UNTIL_PROBLEM)
-        log_write(&options->log, VARVE_LOG_WARNING, "the move is interrupted: %s", text);
+        log_write(&options->log, VARVE_LOG_WARNING, "the move was interrupted: %s", text);
 
     mover->map = mover->placement->map; /* drops what the attempt has not committed */
     const bool is_new = strncmp(move->problem, text, sizeof move->problem - 1) != 0;

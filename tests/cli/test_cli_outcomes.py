@@ -210,6 +210,27 @@ class Retries(unittest.TestCase):
 
         self.assertEqual(len(requests), 2, done.stderr)
 
+    def test_remove_node_succeeds_if_an_unconfirmed_attempt_took_effect(self):
+        """Removing etcd's leader can lose the confirmation. The retry then finds no such node."""
+        gone = http_response(404, b'{"code": "not_found"}')
+        unconfirmed = {
+            "no quorum": refusal(503, b'{"code": "no_quorum"}'),
+            "proxy error": refusal(502, b""),
+        }
+
+        for name, response in unconfirmed.items():
+            done, requests = run_on_scripted_server([response, gone], "cluster", "remove-node", "f")
+
+            self.assertEqual((done.returncode, len(requests)), (VarveExit.OK, 2), name)
+            self.assertIn(b"node f is not in the cluster", done.stdout, name)
+
+    def test_remove_node_fails_if_its_first_attempt_finds_no_such_node(self):
+        gone = http_response(404, b'{"code": "not_found"}')
+
+        done, _ = run_on_scripted_server([gone], "cluster", "remove-node", "f")
+
+        self.assertEqual((done.returncode, done.stdout), (VarveExit.NO_SUCH_KEY, b""))
+
     def test_an_export_that_resumes_stays_in_its_group(self):
         revision = [("X-Varve-Revision", 1)]
         item = json_lines({"key": "k/1", "value": ""})

@@ -895,7 +895,7 @@ class Root(FolderCase):
         )
 
         self.assertEqual(os.listdir(protected), ["store"])
-        self.assertIn(b"it was moved meanwhile", done.stderr)
+        self.assertIn(b"was moved while this command", done.stderr)
 
     def test_root_renames_nothing_behind_a_link_that_appears_on_the_path_during_a_restore(self):
         """Without --replace, a restore ends by renaming STORE.partial to STORE."""

@@ -61,7 +61,7 @@ class WrongDelete(SharedBackupCase):
         self.sender.stop()
 
     def test_the_sender_has_no_false_alarm_and_leaves_no_base_on_the_server(self):
-        self.assertNotIn("another store", self.shared.sender.log())
+        self.assertNotIn("different store", self.shared.sender.log())
         self.assertEqual(self.bases_on_server(), [])
 
     def test_a_restore_to_a_revision_or_a_time_before_the_delete_has_the_deleted_keys(self):
@@ -88,7 +88,7 @@ class WrongDelete(SharedBackupCase):
         last = self.shared.last_revision
         for until, code, reason in (
             ("2999-01-01T00:00Z", ToolExit.USAGE, "in the future"),
-            ("2001-01-01T00:00Z", ToolExit.OTHER_FAILURE, "oldest state"),
+            ("2001-01-01T00:00Z", ToolExit.OTHER_FAILURE, "oldest restore point"),
             (last + 1, ToolExit.OTHER_FAILURE, "up to revision %d " % last),
         ):
             self.assertIn(reason, self.assert_restore_fails("--until", until, code=code))
@@ -258,7 +258,7 @@ class Gaps(OffsiteCase):
         first_run.stop()
         second_run = self.back_up_until(self.put("c"))
 
-        self.assertIn("no commit can be compared", first_run.log())
+        self.assertIn("no commit to compare", first_run.log())
         self.assertNotIn("changes were missed", second_run.log())
 
     def test_commits_that_the_server_has_dropped_are_a_gap_that_every_command_shows(self):
@@ -454,7 +454,7 @@ class SeveralHistories(OffsiteCase):
         sender.until(lambda: "pruned" in sender.log())
         sender.stop()
 
-        self.assertEqual(sender.log().count("the server has another store"), 1, sender.log())
+        self.assertEqual(sender.log().count("not the one backed up"), 1, sender.log())
         for no_valid_choice in ([], ["--history=0123"]):  # the restore then lists the stores
             self.assertIn(
                 lost_store, self.assert_restore_fails(*no_valid_choice, code=ToolExit.USAGE)
@@ -514,8 +514,8 @@ class Settings(OffsiteCase):
             ("to", "s3:/bucket", "s3://"),
             ("to", "s3://id:secret@bucket", "s3://BUCKET/PREFIX"),
             # rclone and scp take these for remote places.
-            ("to", "b2:shop", "begin with ./"),
-            ("ls", "user@host:dir/shop", "begin with ./"),
+            ("to", "b2:shop", "start it with ./"),
+            ("ls", "user@host:dir/shop", "start it with ./"),
         ):
             self.assert_backup_fails(command, address, code=VarveExit.REFUSED, says=hint)
 
@@ -528,7 +528,7 @@ class Settings(OffsiteCase):
 
         fails("to", self.dir / "no/where", code=other, says="cannot be created")
         fails("ls", self.dir / "nowhere", code=other, says="cannot be listed")
-        fails("to", self.folder, code=other, says="another version")
+        fails("to", self.folder, code=other, says="different version")
         fails("to", "s3://bucket", env=no_keys, code=VarveExit.REFUSED, says="AWS_ACCESS_KEY_ID")
         fails(
             "to",
@@ -608,7 +608,7 @@ class Rollback(OffsiteCase):
         """A restore must offer the old and the new state, and choose neither. Returns the id of the
         old timeline."""
         self.wait_until_backup_is_fresh(sender)
-        self.assertEqual(sender.log().count("the server lacks commits"), 1, sender.log())
+        self.assertEqual(sender.log().count("server is missing commits"), 1, sender.log())
         timelines = self.restored_timelines()
         new = re.findall(r"sending the changes after (\w+)", sender.log())[-1]
         self.assertEqual(timelines.pop(new), export(self.daemon))
@@ -654,7 +654,7 @@ class Rollback(OffsiteCase):
         sender.until(lambda: "pruned" in sender.log())
         sender.stop()
 
-        self.assertNotRegex(sender.log(), r"\blacks\b", "it has begun yet another timeline")
+        self.assertNotIn("is missing commits", sender.log(), "it has begun yet another timeline")
         self.assertEqual(self.restored_keys("--history", old_timeline), self.KEYS_BEFORE_ROLLBACK)
 
         # Once the operator has deleted the old timeline, a restore needs no choice.

@@ -165,12 +165,12 @@ class EncryptedBucket(SharedBackupCase, EncryptionCase):
             ("", 0o600, "not a key"),
             ("varve-backup-key-" + "z" * 64, 0o600, "not a key"),
             (self.new_key(), 0o644, "chmod"),
-            (self.new_key(), 0o600, "another key"),
+            (self.new_key(), 0o600, "different key"),
         ):
             self.assert_all_commands_refuse(self.options_for_key_file(text, mode), reason)
 
     def test_a_missing_key_or_a_key_in_place_of_its_file_is_refused(self):
-        self.assert_all_commands_refuse([], reason="give its key")
+        self.assert_all_commands_refuse([], reason="specify its key")
         self.assert_all_commands_refuse(
             ["--key-file", "varve-backup-key-" + BUCKET_KEY], reason="not the key"
         )

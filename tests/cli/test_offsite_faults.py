@@ -338,7 +338,7 @@ class Salvage(SharedBackupCase):
             keys, report = self.salvage(code=ToolExit.DAMAGED)
 
             self.assertEqual(keys, "ce")
-            self.assertRegex(report, r'(?s)\.sst.*"a".*"b".*LOST: the revisions 4 to 4.*WITH LOSS')
+            self.assertRegex(report, r'(?s)\.sst.*"a".*"b".*LOST: revisions 4 to 4.*WITH LOSS')
 
     def test_a_salvage_that_cannot_replace_the_store_is_a_failure_and_not_a_loss(self):
         """The exit status for a loss would tell a script that the salvaged store is in place."""
@@ -352,7 +352,7 @@ class Salvage(SharedBackupCase):
             "restore", store, "--salvage", "--replace", code=ToolExit.OTHER_FAILURE
         )
 
-        self.assertRegex(report, "(?s)LOST.*cannot put it aside")
+        self.assertRegex(report, "(?s)LOST.*cannot move it aside")
 
 
 class Restores(SharedBackupCase):
@@ -366,12 +366,13 @@ class Restores(SharedBackupCase):
 
         report = self.run_tool("drill", "--max-age=1ms", code=ToolExit.DAMAGED)
 
-        self.assertIn("Are backups still made?", report)
+        self.assertIn("Are backups still being made?", report)
 
     def test_until_takes_a_duration_as_that_long_ago(self):
         self.assertEqual(self.restored_keys("--until=1ms"), [b"a"])
         self.assertIn(
-            "oldest state", self.assert_restore_fails("--until=1h30m", code=ToolExit.OTHER_FAILURE)
+            "oldest restore point",
+            self.assert_restore_fails("--until=1h30m", code=ToolExit.OTHER_FAILURE),
         )
 
 
@@ -497,7 +498,7 @@ class Credentials(OffsiteCase):
         self.write_aws_file("config", "[profile shop]\nendpoint_url = " + UNREACHABLE_URL)
         self.env |= {**AWS_KEYS, "AWS_ENDPOINT_URL": None, "AWS_PROFILE": "shpo"}
 
-        self.assertIn("do not have the profile shpo", self.message_of_failed_drill())
+        self.assertIn("profile shpo not found", self.message_of_failed_drill())
 
     def test_wrong_output_of_a_credential_process_is_explained(self):
         for members, explanation in (
@@ -512,10 +513,10 @@ class Credentials(OffsiteCase):
 
     def test_a_profile_that_gives_no_keys_is_explained(self):
         for line, explanation in (
-            ("credential_process = false", "exit status"),
+            ("credential_process = false", "did not exit with status 0"),
             ("credential_process = yes", "Message too"),  # endless output
             ("role_arn = r", "export-credentials"),  # varve assumes no role
-            ("", "the profile shop"),
+            ("", "to profile shop"),
         ):
             self.write_aws_file("config", "[profile shop]\n" + line)
 

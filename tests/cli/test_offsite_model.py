@@ -599,7 +599,7 @@ class Snapshots(ModelCase):
             if self.random.random() < 0.5:  # clients come before the backup
                 moments = self.write_some(daemon, moments)
             sender = self.start_backup([daemon], "--every=2s")
-            sender.until(lambda: "making the first base" in sender.log())
+            sender.until(lambda: "creating the first base" in sender.log())
             current = self.wait_for_timeline(sender, moments)
         sender.kill()
         return lost, current, moments[-1]
@@ -689,7 +689,7 @@ class Freshness(ModelCase):
         clone = self.start_clone(self.daemon)
         clone.request("PUT", "/raw/of-the-clone", b"")
         other = self.start_backup([clone])
-        wait_for_more_log_lines(self.sender, "back up to another place", 1)
+        wait_for_more_log_lines(self.sender, "back up to a different location", 1)
         noticed = time.time()
         other.kill()
         clone.kill()
@@ -744,7 +744,8 @@ class Freshness(ModelCase):
         affected_keys.update(
             key for key in list(s3.keys) if "/files/" in key or chance.random() < 0.5
         )
-        wait_for_more_log_lines(self.sender, "making ", 2)  # the first may follow an older listing
+        # The first may follow an older listing.
+        wait_for_more_log_lines(self.sender, "creating ", 2)
 
     def test_a_fresh_metric_means_a_right_restore_from_s3_that_archives_and_expires(self):
         port = self.link.port if self.link else self.serve_as_s3(FolderAsS3(self.dir)).server_port

@@ -309,7 +309,7 @@ class ThrottledUploads(OffsiteCase):
         self.s3.hook = accept_all
         self.wait_until_restorable(sender, revision=1)
 
-        self.assertEqual(sender.log().count("making the first base"), 1, sender.log())
+        self.assertEqual(sender.log().count("creating the first base"), 1, sender.log())
 
     def test_a_base_outlasts_the_throttling_of_its_files(self):
         self.assert_first_base_outlasts_throttling_of("/files/")

@@ -321,7 +321,7 @@ class WholeStore(ShardedCase):
         varve(self.west, "cluster", "rebalance", "--empty=east")
         varve(self.west, "cluster", "remove", "east")
 
-        sender.until(lambda: "group east: it has left the store" in sender.log())
+        sender.until(lambda: "group east: this group has left the store" in sender.log())
         self.wait_until_backed_up(sender, self.west)
         self.east.machine.kill()
         sender.stop()
@@ -454,7 +454,7 @@ class TwoStores(ShardedCase):
         """The steps build on each other."""
         red, blue = self.back_up_both_stores("red", "blue")
 
-        self.assertIn("another store", self.staging_sender.log())
+        self.assertIn("different store", self.staging_sender.log())
         self.assertNotIn("warning", self.shop_sender.log())
         self.assert_asks_for_history()
         self.assert_asks_for_history(history_option(self.east), history_option(blue))
@@ -497,7 +497,7 @@ class TwoStores(ShardedCase):
         shutil.rmtree(self.folder / history_of(other_west))
         sender = self.start_backup([other_west], "--group=west")
         self.wait_until_backed_up(sender, other_west)
-        self.assertIn("another store", sender.log())
+        self.assertIn("different store", sender.log())
 
     def test_a_store_that_has_all_slots_in_one_group_does_not_hide_another(self):
         """Neither group needs any other, so a restore could simply stop after the first."""
@@ -697,7 +697,7 @@ class OneGroup(ShardedCase):
         self.wait_until_backed_up(sender)
         sender.stop()
 
-        self.assertIn("an older version has left out the moves", sender.log())
+        self.assertIn("an older version omitted the slot moves", sender.log())
         self.assertEqual(self.folder_of("east"), old_base.parent.parent)
         self.assertEqual(self.restored_content(), export(self.east))
         max(old_base.parent.iterdir()).unlink()

@@ -83,7 +83,7 @@ class Pruning(SlipCase):
 
         done = self.varve_backup("to", self.folder, "--keep=14d")
 
-        self.assertIn(b"choose a new folder", done.stderr)
+        self.assertIn(b"choose a new directory", done.stderr)
         self.assertEqual(read_tree(self.folder), before)
 
     def send_bases(self, count, days_apart):
@@ -108,7 +108,7 @@ class Pruning(SlipCase):
         # Three stay: the period needs one step between bases, and the longest does not count.
         self.assertEqual(self.objects("base"), bases[2:])
         oldest_time_left = format_utc(time_ms_of_base(bases[2]))
-        self.assertRegex(sender.log(), "2 of them bases; .* " + oldest_time_left)
+        self.assertRegex(sender.log(), "including 2 base backups; .* " + oldest_time_left)
 
     @pytest.mark.quick
     @pytest.mark.lengthy
@@ -130,7 +130,7 @@ class Place(SlipCase):
                 url_of(self.daemon), "backup", "to", str(place), "--keep=14d", env=self.env
             )
             self.assertEqual(done.returncode, VarveExit.REFUSED, done)
-            self.assertIn(b"choose a new folder", done.stderr)
+            self.assertIn(b"choose a new directory", done.stderr)
 
     def test_a_folder_with_other_content_is_refused(self):
         notes, deep = self.dir / "notes", self.dir / "deep"

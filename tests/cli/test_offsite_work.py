@@ -96,7 +96,7 @@ class Downloads(WorkCase):
         salvage = self.run_tool(
             "restore", self.dir / "salvaged", "--salvage", code=ToolExit.DAMAGED
         )
-        self.assertEqual(re.findall(r"LOST: the revisions (\d+)", salvage), ["50", "53"])
+        self.assertEqual(re.findall(r"LOST: revisions (\d+)", salvage), ["50", "53"])
 
     def test_an_object_that_is_refused_or_gone_fails_the_restore_with_its_name(self):
         name = self.changes[50].name

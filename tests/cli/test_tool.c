@@ -282,7 +282,7 @@ TEST(verify_names_a_damaged_table_in_json_and_gives_advice_in_text)
 
     ck_assert_int_eq(run_tool(&f, "verify", "store"), TOOL_DAMAGED);
     expect_output(&f, "DAMAGED");
-    expect_output(&f, "The totals below leave damaged tables out");
+    expect_output(&f, "The totals below exclude damaged tables");
     expect_output(&f, "varve-tool repair --dry-run");
     fixture_deinit(&f);
 }
@@ -348,7 +348,7 @@ TEST(repair_gives_up_a_damaged_block_only_with_accept_data_loss)
     ck_assert_int_eq(run_tool(&f, "repair", "store"), TOOL_DAMAGED);
     expect_output(&f, "damaged blocks; revisions from 1 to 600, keys from \"key-0");
     ck_assert_int_eq(run_tool(&f, "repair", "--stop-at-damage", "store"), TOOL_CANNOT);
-    expect_output(&f, "no earlier state of the store is left");
+    expect_output(&f, "cannot recover an earlier state of the store");
     ck_assert_int_eq(run_tool(&f, "verify", "store"), TOOL_DAMAGED);
 
     ck_assert_int_eq(run_tool(&f, "repair", "--accept-data-loss", "store"), TOOL_OK);

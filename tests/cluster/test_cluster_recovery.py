@@ -98,7 +98,7 @@ class Recovery(MembersCase):
 
         said = refusal_of_init_again(stale)
 
-        number = int(re.search(r"the node n(\d) at \S+ has a newer store", said)[1])
+        number = int(re.search(r"node n(\d) at \S+ has a newer store", said)[1])
         newest = self.group.nodes[number]
         self.assertEqual(revisions[newest], max(revisions.values()))
         self.assertEqual(revision_of(stale), revisions[stale])
@@ -123,7 +123,7 @@ class Recovery(MembersCase):
 
         # Without a terminal, or without a yes, it refuses and changes nothing.
         said = refusal_of_init_again(a)
-        self.assertIn("the node n1 does not respond", said)
+        self.assertIn("node n1 does not respond", said)
         self.assertRegex(said, "may be lost.* revision %d" % revision_of(a))
         self.init_again_on_terminal(a, typed=b"\n", code=ToolExit.OTHER_FAILURE)
         self.assertEqual(a.machine.member.old_data(), [])
@@ -132,7 +132,7 @@ class Recovery(MembersCase):
         said = self.init_again_on_terminal(a, typed=b"y\n", code=ToolExit.OK)
         self.assertRegex(said, r"(?s)may be lost.*\[y/N\]")
         self.assertEqual(writer.lost_keys(a.start()), set())
-        self.assertIn("in a new cluster already", refusal_of_init_again(b))
+        self.assertIn("already in a new cluster", refusal_of_init_again(b))
 
         # With a damaged list of members, a cannot know that it was alone, and needs consent again.
         a.stop()

@@ -367,7 +367,7 @@ class Absent(unittest.TestCase):
         a.stop()
         c.start()
 
-        self.assertIn("list of tokens from the node " + a.machine.name, said)
+        self.assertIn("list of tokens from node " + a.machine.name, said)
         self.assertIn("revoked ones may be valid again", said)  # b may have a newer list
         self.assertEqual([put_status(c, "revoked"), put_status(c, "kept")], [401, 200])
 

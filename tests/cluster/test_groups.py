@@ -423,7 +423,7 @@ class Life(unittest.TestCase):
         # While it cannot ask a, the restored group serves none of its slots.
         a.kill()
         self.restore_b_from_monday()
-        self.assertRegex(varve(self.b, "health"), "^ok, but the slots .* not confirmed")
+        self.assertRegex(varve(self.b, "health"), "^ok, but slots .* not confirmed")
         for target in "/kv/" + kept, "/kv/" + moved, "/kv/range?group=b":
             answer = b.request("GET", target, headers=NO_FORWARDING)
             self.assertEqual(answer.status, 503, answer)

@@ -33,7 +33,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 # What a joining node logs at each step before its promotion.
 JOIN_STEPS = ("joining etcd as", ": fetching", ": ready")
-NO_VOTE_FOR_LACK_OF_SPACE = "has no vote yet, and its disk is too full"
+NO_VOTE_FOR_LACK_OF_SPACE = "cannot vote yet, and its disk is too full"
 
 
 def leave_no_room_for_puts(machine):
@@ -205,7 +205,7 @@ class CorrectedAddresses(MembersCase):
         node = self.group.add_machine().node
         right_url = node.settings["peer_url"]
         node.settings["peer_url"] = "https://127.0.0.2:%d" % node.port  # it does not listen there
-        node.start(wait=False).until(lambda: "do not reach this one" in etcd_problem(node))
+        node.start(wait=False).until(lambda: "cannot reach this node's etcd" in etcd_problem(node))
         node.stop()
         node.settings["peer_url"] = right_url
         return node.start()
@@ -234,9 +234,9 @@ class Successors(MembersCase):
             machine.kill()
 
         old.start()
-        old.node.until(lambda: not old.node.alive() or "replaces an earlier" in old.node.log())
+        old.node.until(lambda: not old.node.alive() or "will replace an earlier" in old.node.log())
 
-        self.assertNotIn("replaces an earlier", old.node.log())
+        self.assertNotIn("will replace an earlier", old.node.log())
         self.assert_exits(old, "has been removed")
 
     def test_a_machine_that_is_replaced_while_it_starts_claims_no_name(self):
@@ -261,7 +261,8 @@ class Successors(MembersCase):
         old.node.signal(signal.SIGCONT)
         old.node.until(
             lambda: (
-                "does not claim" in old.node.log() or not (old.node.alive() and successor.alive())
+                "cannot claim its name" in old.node.log()
+                or not (old.node.alive() and successor.alive())
             )
         )
         old.member.signal(signal.SIGCONT)

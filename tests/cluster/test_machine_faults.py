@@ -178,9 +178,9 @@ class Disks(unittest.TestCase):
         # If it has asked for a checkpoint before the delete, it pauses for a minute before its next
         # one. So the test allows twice the usual time.
         with contextlib.suppress(AssertionError):
-            small.wait_for_log_lines("it discards its store")
+            small.wait_for_log_lines("discarding the local store")
         self.assertIn(
-            "no space to apply the log", small.wait_for_log_lines("it discards its store")[0]
+            "no space to apply the log", small.wait_for_log_lines("discarding the local store")[0]
         )
         self.assertEqual(until(lambda: try_request(small, "GET", "/raw/kept")).body, b"value")
 

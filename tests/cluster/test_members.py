@@ -71,8 +71,10 @@ class Life(MembersCase):
             machine.node.start(wait=False).until(lambda: etcd_problem(machine.node))
 
         self.assertEqual(b.node.request("POST", "/admin/cluster/init").status, 409)
-        self.assertIn("must run", a.node.request("POST", "/admin/cluster/init").json()["detail"])
-        self.assertIn("waits for a cluster", a.node.request("GET", "/health").json()["reason"])
+        self.assertIn(
+            "must be running", a.node.request("POST", "/admin/cluster/init").json()["detail"]
+        )
+        self.assertIn("waiting for a cluster", a.node.request("GET", "/health").json()["reason"])
 
     def check_that_init_gives_all_nodes_the_data_of_the_first(self, a, c):
         # Until its next start, c has long timeouts. It must not restart the etcd that the next
@@ -184,14 +186,14 @@ class Mistakes(MembersCase):
 
         machine.start()
 
-        self.assert_exits(machine, "has data of its own")
+        self.assert_exits(machine, "already contains data")
 
     def check_that_an_unreachable_machine_gets_no_vote_until_its_address_is_fixed(self):
         node = self.group.add_machine().node
         right_url = node.settings["peer_url"]
         node.settings["peer_url"] = "https://127.0.0.2:%d" % node.port  # it does not listen there
 
-        node.start(wait=False).until(lambda: "do not reach this one" in etcd_problem(node))
+        node.start(wait=False).until(lambda: "cannot reach this node's etcd" in etcd_problem(node))
 
         self.assertEqual(voters(self.group.nodes[0]), ["n0"])
         node.stop()
@@ -205,7 +207,7 @@ class Mistakes(MembersCase):
 
         machine.start()
 
-        self.assert_exits(machine, "has the data of the node n0")
+        self.assert_exits(machine, "holds the data of node n0")
 
     def check_config_of_node(self, *flags, env=None):
         return run_varved(
@@ -233,12 +235,12 @@ class Mistakes(MembersCase):
             (
                 "no room for etcd's ports, which are 100 and 200 higher",
                 [secret, "--peer-url=https://a.example:65400"],
-                "port too high",
+                "port is too high",
             ),
             (
                 "a token in place of the secret",
                 ["--secret-file=" + token_file],
-                "not a cluster's secret",
+                "not a cluster secret",
             ),
         ):
             with self.subTest(mistake):
@@ -254,7 +256,7 @@ class Mistakes(MembersCase):
         without_etcd = self.check_config_of_node(secret, env={"PATH": "/"})
         with_etcd = self.check_config_of_node(secret)
 
-        self.assertIn("needs the program etcd", without_etcd.stderr)
+        self.assertIn("etcd not found in PATH", without_etcd.stderr)
         self.assertEqual(with_etcd.returncode, VarvedExit.OK)
 
     def test_the_secret_gives_tls_and_tokens_and_can_be_changed(self):
@@ -382,7 +384,7 @@ class Care(MembersCase):
                 )
             )
         )
-        until(lambda: "cleared its alarm" in first.log() + second.log())
+        until(lambda: "cleared the alarm" in first.log() + second.log())
         put(first, "after")
 
     def test_one_of_two_that_has_lost_etcds_data_advises_a_new_cluster(self):

@@ -37,7 +37,7 @@ class UnreachedAfterRestart(MembersCase):
 
         def gives_reason():
             self.assertFalse(node.responds_ok("/health/ready"))
-            return "another one does not reach it yet" in health_reason(node)
+            return "another node cannot reach it yet" in health_reason(node)
 
         node.until(gives_reason)
 
@@ -66,7 +66,7 @@ class UnreachedAfterRestart(MembersCase):
         self.restarted.start()
         self.restarted.node.wait_ready()
 
-        reported = "another one does not reach it yet.*[(]%s[)]" % self.others[0].name
+        reported = "another node cannot reach it yet.*[(]%s[)]" % self.others[0].name
         self.assertNotRegex(self.restarted.node.log().rpartition(" listens on ")[2], reported)
 
 
@@ -106,12 +106,12 @@ class SmallDisk(MembersCase):
         machine = self.make_group(nodes=1, isolates=True).machines[0]
         machine.member.disk.leave_free(TOO_LITTLE_FOR_ETCD)
         node = machine.node.start(wait=False)
-        node.until(lambda: "waits for a cluster" in health_reason(node))
+        node.until(lambda: "waiting for a cluster" in health_reason(node))
 
         answer = node.request("POST", "/admin/cluster/init")
 
         self.assertEqual(answer.status, 409, answer)
-        self.assertIn("too little space for etcd: 128 MiB are needed", answer.json()["detail"])
+        self.assertRegex(answer.json()["detail"], "not enough space for etcd .*: 128 MiB needed")
 
     def test_join_fails_with_the_space_that_is_needed(self):
         """etcd preallocates two WAL files of 64 MiB."""
@@ -121,7 +121,7 @@ class SmallDisk(MembersCase):
 
         said = node_tool(joining.node, "join", host_and_port(first), code=ToolExit.OTHER_FAILURE)
 
-        self.assertIn("too little space for etcd: 128 MiB are needed", said)
+        self.assertRegex(said, "not enough space for etcd .*: 128 MiB needed")
 
 
 class Memory(MembersCase):
@@ -148,7 +148,9 @@ class Memory(MembersCase):
                 node.stop()
 
                 self.assertEqual(config["etcd_entry_bytes"], offer)
-                self.assertEqual(" %d MiB of memory are too" % memory_mib in node.log(), warns)
+                self.assertEqual(
+                    " %d MiB of memory is not enough" % memory_mib in node.log(), warns
+                )
 
     def test_join_refuses_a_small_machine(self):
         first = self.make_group(nodes=1, etcd_entry_bytes="auto").start().nodes[0]

@@ -528,7 +528,7 @@ class CutOff(ClusterCase):
         # Behind a load balancer, the client cannot tell whose folder it has asked for.
         detail = node.request("GET", "/admin/backups/saved").json()["detail"]
         name = node.settings["node_name"]
-        self.assertEqual(detail, "there is no such backup on the node " + name)
+        self.assertEqual(detail, "there is no such backup on node " + name)
 
     def follow(self, node, *targets):
         """Returns a connection for each target, or None if the node's short timeout strikes."""
@@ -641,7 +641,7 @@ class Health(ClusterCase):
                 self.assertEqual(conn.request("POST", "/kv/batch", {"ops": ops}).status, 200)
                 sent += 1
             health_status, ready_status, reason = slow.health()
-            return "further behind" in reason and health_status == ready_status == 503
+            return "behind the log" in reason and health_status == ready_status == 503
 
         slow.until(write_and_see_it_unhealthy)
 
@@ -755,7 +755,7 @@ class Stray(ClusterCase):
         self.etcd.kill()
         stray.signal(signal.SIGCONT)
         self.assertEqual(node.wait_for_exit(), VarvedExit.DAMAGED)
-        self.assertIn("it holds another cluster", node.log())
+        self.assertIn("etcd holds a different cluster", node.log())
 
 
 @unittest.skipIf(BUDGET == "small", "it needs 270 MiB of values")
@@ -806,7 +806,7 @@ class Starving(ClusterCase):
 
     TIMEOUT_S = 3
     KEYS = ["n%d" % i for i in range(10000)]
-    REASON = "kept it from committing until request_timeout"
+    REASON = "could not commit within request_timeout"
 
     @classmethod
     def setUpClass(cls):

@@ -83,7 +83,7 @@ class SlowFetch(ClusterCase):
         joiner.switches.clear()
 
         joiner.wait_ready()
-        self.assertIn("fetching what has changed", joiner.log())
+        self.assertIn("fetching the latest changes", joiner.log())
         self.group.stop()
 
 
@@ -176,7 +176,7 @@ class Space(ClusterCase):
 
         self.remove_forged_node("x")  # the key of a removed node may be taken over
 
-        self.a.wait_for_log_lines("discards its store")
+        self.a.wait_for_log_lines("discarding the local store")
         self.a.until(healing_key_is_released)
         self.assertEqual(self.a.request("GET", "/kv/k?raw").body, b"text")  # from that table
         self.assertEqual(self.a.health(), (200, 200, ""))
@@ -204,12 +204,14 @@ class Space(ClusterCase):
 
         self.remove_forged_node("y")
 
-        self.b.until(lambda: logged("fewer than two other nodes") > refusals or logged("discards"))
-        self.assertEqual(logged("discards its store"), 0)
+        self.b.until(
+            lambda: logged("fewer than two other nodes") > refusals or logged("discarding")
+        )
+        self.assertEqual(logged("discarding the local store"), 0)
 
         # Once c has synced, b heals.
         self.c.switches.clear()
-        self.b.wait_for_log_lines("discards its store")
+        self.b.wait_for_log_lines("discarding the local store")
         self.b.until(
             lambda: self.b.state() == "ready" and not self.b.cluster_stats()["needs_healing"]
         )
@@ -232,9 +234,9 @@ class SmallDisk(ClusterCase):
         self.etcd.request("kv/compaction", revision=revision)
         b.switches.set("free_mib", 1)
 
-        b.start(wait=False).until(lambda: "would not fit" in b.log() or "discards" in b.log())
+        b.start(wait=False).until(lambda: "would not fit" in b.log() or "discarding" in b.log())
 
-        self.assertNotIn("discards its store", b.log())
+        self.assertNotIn("discarding the local store", b.log())
         self.group.stop()
 
 

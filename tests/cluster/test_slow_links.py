@@ -117,7 +117,7 @@ class ReturningMachine(ThreeMachines):
                 away.node.until(lambda: away.node.state() == "cut_off")
 
             # The others learn from the machine's entries that it is back.
-            away.node.until(lambda: "receives the log" in health_reason(away.node))
+            away.node.until(lambda: "is receiving the log" in health_reason(away.node))
             proposed = stats()["entries_proposed"]
             away.node.until(lambda: stats()["entries_proposed"] > proposed + 1)
             self.write_backlog(writer, megabytes=6)
@@ -128,7 +128,7 @@ class ReturningMachine(ThreeMachines):
             away.node.until(lambda: stats()["entries_proposed"] > proposed + 10)
         away.node.wait_ready()
 
-        self.assertNotIn("discards its store", away.node.log())
+        self.assertNotIn("discarding the local store", away.node.log())
 
     def test_etcd_is_not_restarted_while_it_receives_the_log_after_a_partition(self):
         away, *others = self.start_three()
@@ -154,7 +154,7 @@ class ReturningMachine(ThreeMachines):
         with away.slow_link(bits_per_s(snapshot_bytes, seconds=20)):
             away.start()
             away.node.until(away.member.receives_snapshot)
-            away.node.until(lambda: "receives the log" in health_reason(away.node))
+            away.node.until(lambda: "is receiving the log" in health_reason(away.node))
             away.node.wait_ready()
 
         self.assertEqual(away.node.cluster_stats()["etcd_restarts"], 0)

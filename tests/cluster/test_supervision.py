@@ -179,7 +179,7 @@ class QuietDamage(DamageCase):
         damaged.start()
 
         damaged.node.until(
-            lambda: "no majority says which is damaged" in health_reason(damaged.node)
+            lambda: "no majority to decide which is damaged" in health_reason(damaged.node)
         )
         writer.write(intact.node)  # the damaged member still gives its vote
         self.assert_no_data_is_put_aside([intact, damaged])
@@ -202,7 +202,7 @@ class QuietDamage(DamageCase):
         until(lambda: damaged.machine.member.damage_undetectably("origin"))
 
         for node in (intact, damaged):
-            node.wait_for_log_lines("no majority says which is damaged")
+            node.wait_for_log_lines("no majority to decide which is damaged")
         # If the leader's node is first, and restarts its member, the other node may continue.
         waiting = until(
             lambda: [node for node in (intact, damaged) if "no majority" in health_reason(node)]
@@ -247,7 +247,7 @@ class Restarts(MembersCase):
 
         # The other two are a quorum, so the node restarts its hung etcd.
         c.member.signal(signal.SIGSTOP)
-        c.node.until(lambda: "does not vote" in health_reason(c.node))
+        c.node.until(lambda: "is not voting" in health_reason(c.node))
         c.node.wait_for_log_lines("restarting it")
         self.wait_until_tolerates_failures(c.node, count=1)
 
@@ -319,7 +319,7 @@ class FullDisks(DamageCase):
                 machine.member.disk.fill()  # again each time, since an etcd frees space as it exits
             try_request(nodes[0], "PUT", "/raw/ballast", random.randbytes(MIB))
             return sum("no space left" in node.log() for node in nodes) > len(nodes) / 2 and all(
-                "disk of this node's etcd is full" in health_reason(node) for node in nodes
+                "this node's etcd data is full" in health_reason(node) for node in nodes
             )
 
         nodes = self.group.nodes
@@ -340,7 +340,7 @@ class FullDisks(DamageCase):
         # A new machine finds no etcd at its hosts, but must not advise `cluster init`.
         without_etcd = [host_and_port(node) for node in group.nodes if etcd_exit_count(node)]
         new = group.add_machine(cluster_join=",".join(without_etcd)).node.start(wait=False)
-        new.until(lambda: re.search("waits for a cluster|no quorum", health_reason(new)))
+        new.until(lambda: re.search("waiting for a cluster|no quorum", health_reason(new)))
         self.assertNotIn("init", health_reason(new))
         new.stop()
 

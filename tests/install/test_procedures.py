@@ -76,7 +76,7 @@ class Procedures(unittest.TestCase):
         done = self.paste(commands("backup.md", "varve del --prefix"))
 
         self.assertNotEqual(done.returncode, 0)
-        self.assertIn("no folder for backups", done.stderr)
+        self.assertIn("no backup directory", done.stderr)
         self.assertEqual(self.paste("varve count").stdout, "1\n")  # the example's first put
 
     def test_server_stays_stopped_after_failed_restore(self):

@@ -702,7 +702,7 @@ MUTANTS = [
      "proposals_reject_waiting(&cluster->mu.queue, finished);", "",
      "cluster/test_cluster_tokens.py::Three::test_a_paused_node_writes_nothing_by_its_old_list"),
     ("token-change-ignores-a-conflict", "cluster/etcd/replicated_log.c",
-     'grpc_fail(channel, VARVE_CONFLICT, "others keep changing the list")', "VARVE_OK",
+     'grpc_fail(channel, VARVE_CONFLICT, "the token list keeps changing")', "VARVE_OK",
      "cluster/test_cluster_tokens.py::Three::"
      "test_tokens_that_are_created_at_once_all_work_although_a_node_is_killed"),
     ("node-evicts-by-its-own-rules", "service/eviction/evictor.c", "text = agreed;", "",

@@ -28,7 +28,7 @@ enum varve_status admin_status(struct grpc_channel *channel, uint64_t until_ms,
                                      &etcd__status_response__descriptor, until_ms, &response));
     if (response->header == NULL) {
         grpc_message_free(response);
-        return grpc_fail(channel, VARVE_IO, "its status is malformed");
+        return grpc_fail(channel, VARVE_IO, "etcd's status response is malformed");
     }
 
     *ret_status = (struct member_status){
@@ -76,7 +76,7 @@ static enum varve_status decode_list(struct grpc_channel *channel, const Etcd__H
                                      struct member_list *ret_list)
 {
     if (header == NULL || header->cluster_id == 0 || count > CLUSTER_MEMBERS_MAX)
-        return grpc_fail(channel, VARVE_IO, "its list of members is malformed, or too long");
+        return grpc_fail(channel, VARVE_IO, "etcd's member list is malformed or too long");
 
     /* All bytes are set, so that two lists can be compared with memcmp. */
     memset(ret_list, 0, sizeof *ret_list);
@@ -130,7 +130,8 @@ enum varve_status admin_add_learner(struct grpc_channel *channel, const char *pe
     if (status == VARVE_OK) {
         *ret_id = response->member != NULL ? response->member->id : 0;
         if (member_list_find(ret_list, *ret_id) == NULL)
-            status = grpc_fail(channel, VARVE_IO, "it does not list the member that it has added");
+            status = grpc_fail(channel, VARVE_IO,
+                               "the newly added member is missing from etcd's member list");
     }
     grpc_message_free(response);
     return status;

@@ -304,7 +304,7 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
     else
         count = gnutls_certificate_set_x509_system_trust(*ret_credentials);
     if (count <= 0)
-        return error_set_path(ret_error, VARVE_INVALID, files->ca, "found no certificate of a CA");
+        return error_set_path(ret_error, VARVE_INVALID, files->ca, "no CA certificate found");
 
     if (files->cert[0] == '\0')
         return VARVE_OK;
@@ -509,7 +509,7 @@ enum varve_status grpc_begin(struct grpc_channel *channel, const char *path,
     while (call < channel->calls + GRPC_CALLS_MAX && call->stream != 0)
         call++;
     if (call == channel->calls + GRPC_CALLS_MAX)
-        return grpc_fail(channel, VARVE_IO, "too many calls at once");
+        return grpc_fail(channel, VARVE_IO, "too many concurrent calls");
 
     /* A gRPC message begins with a prefix: a flag for compression, and its length in big-endian. */
     *call = (struct grpc_call){.is_streaming = is_streaming, .code = -1};
@@ -591,7 +591,7 @@ enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *c
 
         if (call->has_ended)
             return grpc_fail(channel, VARVE_IO, "%s",
-                             call->reason[0] != '\0' ? call->reason : "the call has ended early");
+                             call->reason[0] != '\0' ? call->reason : "the call ended early");
         const uint64_t before_bytes = channel->received_bytes;
         RETURN_UNLESS_OK(exchange_frames(channel, until_ms));
 

@@ -306,7 +306,7 @@ static enum varve_status read_origin(struct grpc_channel *channel, bool is_seria
     request.serializable = is_serializable;
     enum varve_status status = read_range(channel, &request, until_ms, &range);
     if (status == VARVE_OK && range->n_kvs == 0)
-        status = grpc_fail(channel, VARVE_NOT_FOUND, "it holds no cluster");
+        status = grpc_fail(channel, VARVE_NOT_FOUND, "etcd holds no cluster");
     if (status == VARVE_OK) {
         const Etcd__KeyValue *kv = range->kvs[0];
         *ret_revision = (uint64_t)kv->mod_revision;
@@ -341,7 +341,7 @@ enum varve_status replicated_log_check_origin(struct grpc_channel *channel, uint
     if (status == VARVE_NOT_FOUND)
         status = read_origin(channel, /* is_serializable */ false, until_ms, &origin, &revision);
     if (status == VARVE_OK && origin->history != history)
-        status = grpc_fail(channel, VARVE_NOT_FOUND, "it holds another cluster");
+        status = grpc_fail(channel, VARVE_NOT_FOUND, "etcd holds a different cluster");
     grpc_message_free(origin);
     return status;
 }
@@ -376,8 +376,8 @@ enum varve_status replicated_log_check_position(struct grpc_channel *channel, ui
     grpc_message_free(range);
     if (lacks_entry)
         return grpc_fail(channel, VARVE_NOT_FOUND,
-                         "its log is not the one that this store has applied: it lacks entry "
-                         "%" PRIu64 " at revision %" PRIu64,
+                         "etcd's log is not the one this store applied: entry %" PRIu64
+                         " is missing at revision %" PRIu64,
                          version, revision);
 
     /* If that part of the log has been trimmed, there is nothing to compare. */
@@ -725,7 +725,7 @@ static enum varve_status watch_receive(struct grpc_channel *channel, struct grpc
         grpc_receive(channel, watch, &etcd__watch_response__descriptor, until_ms, &message);
     *ret_response = (Etcd__WatchResponse *)message;
     if (status == VARVE_OK && (*ret_response)->canceled)
-        return grpc_fail(channel, VARVE_IO, "it has cancelled the watch");
+        return grpc_fail(channel, VARVE_IO, "etcd canceled the watch");
     return status;
 }
 
@@ -762,7 +762,7 @@ enum varve_status replicated_log_next(struct grpc_channel *channel, struct grpc_
     for (size_t i = 0; status == VARVE_OK && i < response->n_events; i++) {
         const Etcd__Event *event = response->events[i];
         if (event->is_delete)
-            status = grpc_fail(channel, VARVE_CORRUPT, "somebody has deleted " LOG_KEY);
+            status = grpc_fail(channel, VARVE_CORRUPT, "someone deleted " LOG_KEY);
         else if (!is_valid_pair(event->kv))
             status = malformed(channel, "an event");
         else
@@ -817,7 +817,7 @@ enum varve_status replicated_log_replace_tokens(struct grpc_channel *channel,
     const enum varve_status status =
         compare_and_write(channel, TOKENS_KEY, revision, &writes, until_ms);
     if (status == VARVE_CONFLICT)
-        return grpc_fail(channel, VARVE_CONFLICT, "others keep changing the list");
+        return grpc_fail(channel, VARVE_CONFLICT, "the token list keeps changing");
     return status;
 }
 
@@ -891,7 +891,8 @@ enum varve_status replicated_log_read_nodes(struct grpc_channel *channel, uint64
     request.limit = CLUSTER_NODES_MAX;
     enum varve_status status = read_range(channel, &request, until_ms, &range);
     if (status == VARVE_OK && (range->more || range->n_kvs > CLUSTER_NODES_MAX))
-        status = grpc_fail(channel, VARVE_CORRUPT, "it lists over %u nodes", CLUSTER_NODES_MAX);
+        status =
+            grpc_fail(channel, VARVE_CORRUPT, "etcd lists more than %u nodes", CLUSTER_NODES_MAX);
     for (size_t i = 0; status == VARVE_OK && i < range->n_kvs; i++) {
         if (!decode_node(range->kvs[i], &ret_nodes->at[i]))
             status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode a key under " NODES_PREFIX);

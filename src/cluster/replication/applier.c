@@ -446,8 +446,8 @@ static enum varve_status on_entry(void *context, const struct replicated_log_ent
     if (!is_consistent_with(entry, at))
         return link_end_if_confirmed(
             &applier->link, VARVE_CORRUPT,
-            "the log in etcd is not the one that this store has applied: the store is "
-            "at entry %" PRIu64 " (revision %" PRIu64 "), and etcd has another entry %" PRIu64
+            "etcd's log is not the one this store applied: the store is at entry %" PRIu64
+            " (revision %" PRIu64 "), but etcd has a conflicting entry %" PRIu64
             " (revision %" PRIu64 ")",
             at->version, at->log_revision, entry->version, entry->revision);
     if (node_stop_requested(applier->cluster))
@@ -575,7 +575,7 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
         else if (channel->received_bytes > before_bytes) /* a large entry is on its way */
             applier->heard_ms = monotonic_ms();
         else if (is_watch_silent(applier))
-            return grpc_fail(channel, VARVE_BUSY, "its watch has stopped sending");
+            return grpc_fail(channel, VARVE_BUSY, "the etcd watch has stopped sending updates");
     }
 }
 

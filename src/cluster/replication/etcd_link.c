@@ -116,7 +116,7 @@ void *resolver_main(void *context)
 
             const char *failure = resolve_member(cluster, &member);
             if (failure != NULL)
-                node_warn(cluster, "cannot resolve %s, so its last addresses stay in use: %s",
+                node_warn(cluster, "cannot resolve %s; still using its last known addresses: %s",
                           member.address.host, failure);
         }
     } while (node_sleep(cluster, cluster->member_count > 0 ? RESOLVE_PAUSE_MS : STARTING_PAUSE_MS));
@@ -159,7 +159,8 @@ enum varve_status link_check_verified(struct link *link)
     if (members_is_verified(link->cluster->options.members, link->url))
         return VARVE_OK;
     grpc_close(&link->channel);
-    return grpc_fail(&link->channel, VARVE_IO, "it is down, or not known to agree with the others");
+    return grpc_fail(&link->channel, VARVE_IO,
+                     "this etcd member is down or not known to agree with the others");
 }
 
 enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms)
@@ -310,10 +311,11 @@ enum varve_status link_follow_format(struct link *link, uint32_t format)
 {
     if (format_version_is_known(format))
         return node_raise_format(link->cluster, format);
-    return link_end_if_confirmed(link, VARVE_UNSUPPORTED,
-                                 "the cluster uses the format %" PRIu32 ", which this version of "
-                                 "varve does not read; install the version of the other nodes",
-                                 format);
+    return link_end_if_confirmed(
+        link, VARVE_UNSUPPORTED,
+        "the cluster uses format %" PRIu32
+        ", which this version of varve cannot read; install the version that the other nodes run",
+        format);
 }
 
 enum varve_status link_follow_nodes_format(struct link *link,
@@ -335,10 +337,10 @@ static enum varve_status accept_origin(struct link *link, const Record__Origin *
         return link_end_if_confirmed(link, VARVE_UNSUPPORTED,
                                      "the cluster in etcd has an unknown format");
     if (strcmp(origin->cluster, name) != 0)
-        return link_end_if_confirmed(link, VARVE_CORRUPT,
-                                     "etcd holds the cluster \"%.32s\", not \"%s\"; each cluster "
-                                     "needs an etcd of its own",
-                                     origin->cluster, name);
+        return link_end_if_confirmed(
+            link, VARVE_CORRUPT,
+            "etcd holds cluster \"%.32s\", not \"%s\"; each cluster needs its own etcd",
+            origin->cluster, name);
     return link_follow_format(link, origin->format);
 }
 

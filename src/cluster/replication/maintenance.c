@@ -70,7 +70,7 @@ static void compare_hashes(struct cluster *cluster)
     if (differing >= 2 && differing > same)
         node_end(cluster, VARVE_CORRUPT,
                  "this store differs from those of %u other nodes, such as %s at entry %" PRIu64
-                 "; empty its directory, and it fetches a peer's",
+                 "; empty its directory so that the node fetches a peer's store",
                  differing, other.name, other.version);
     else if (differing > 0)
         node_warn(cluster, "the store of %s differs from this one at entry %" PRIu64, other.name,

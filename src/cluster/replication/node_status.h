@@ -10,7 +10,7 @@
 /* The advice for a node whose store is damaged. */
 #define CLUSTER_DAMAGE_ADVICE                                                                      \
     "if another node is ready, start this one with an empty directory (`varve-tool cluster join "  \
-    "--again`): it fetches a peer's store"
+    "--again`) so that it fetches a peer's store"
 
 struct cluster;
 

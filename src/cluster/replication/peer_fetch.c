@@ -47,7 +47,7 @@ static bool is_checkpoint_too_old(void *context)
         return false;
 
     log_write(&cluster->options.log, VARVE_LOG_INFO,
-              "the log has been trimmed during the fetch; fetching what has changed since");
+              "the replicated log was trimmed during the fetch; fetching the latest changes");
     return true;
 }
 
@@ -150,7 +150,7 @@ enum varve_status peer_fetch_download(struct cluster *cluster)
     const uint64_t began_ms = monotonic_ms();
     while (!node_stop_requested(cluster) && !try_peers(cluster, &transfer, snapshot_transfer_run)) {
         if (node_sleep(cluster, RETRY_PAUSE_MS) && monotonic_ms() > began_ms + QUIET_MS)
-            node_warn(cluster, "waiting for a ready node that can give this one its store");
+            node_warn(cluster, "waiting for a ready node to fetch the store from");
     }
     return node_stop_requested(cluster) ? VARVE_CANCELLED : VARVE_OK;
 }

@@ -72,8 +72,8 @@ static enum varve_status await_origin(struct proposer *proposer, uint64_t own_hi
          * has lost the log that the store has followed. */
         if (has_applied)
             return node_end(cluster, cluster->options.may_create ? VARVE_INVALID : VARVE_CORRUPT,
-                            "this store follows a log, but etcd holds no cluster; to create a new "
-                            "cluster from it, first run `varve-tool cluster leave`");
+                            "this store belongs to a cluster, but etcd holds no cluster; to create "
+                            "a new cluster from the store, first run `varve-tool cluster leave`");
         node_warn(cluster, "etcd holds no cluster yet; %s",
                   cluster->options.runs_etcd ? "the first node has to finish creating it"
                                              : "one node must start with cluster_create");
@@ -108,10 +108,11 @@ static enum varve_status check_origin(struct proposer *proposer)
          * a mistake in the setup; both need the operator. An empty store has only lost the race to
          * create the cluster, so VARVE_HISTORY_GONE makes the server replace it by a peer's. */
         const enum varve_status status = stats.revision > 0 ? VARVE_INVALID : VARVE_HISTORY_GONE;
-        return node_end(cluster, has_applied ? VARVE_CORRUPT : status,
-                        "the cluster in etcd was created from another store (history %016" PRIx64
-                        ", not %016" PRIx64 ")",
-                        history, stats.history);
+        return node_end(
+            cluster, has_applied ? VARVE_CORRUPT : status,
+            "the cluster in etcd was created from a different store (history %016" PRIx64
+            ", not %016" PRIx64 ")",
+            history, stats.history);
     }
 
     /* If this node has just created the cluster, its store was reported as a standalone one at the
@@ -154,7 +155,7 @@ static enum varve_status find_fence(struct proposer *proposer)
             proposer->fence = nodes->at[i].revision;
     }
     if (proposer->fence == 0 && nodes->count == CLUSTER_NODES_MAX)
-        return node_end(cluster, VARVE_INVALID, "the cluster has %u nodes already; remove one",
+        return node_end(cluster, VARVE_INVALID, "the cluster already has %u nodes; remove one",
                         CLUSTER_NODES_MAX);
     return VARVE_OK;
 }
@@ -675,7 +676,7 @@ static bool await_membership(struct proposer *proposer)
         else if (member_list_find(&list, members_own_id(cluster->options.members)) != NULL)
             return true;
         else
-            node_warn(cluster, "this node does not claim its name while etcd does not list it");
+            node_warn(cluster, "this node cannot claim its name until etcd lists it as a member");
     } while (node_sleep(cluster, ORIGIN_POLL_MS));
     return false;
 }
@@ -741,15 +742,15 @@ static enum varve_status handle_refusal(struct proposer *proposer,
      * makes the server discard its store and restart it. */
     if (fence->revision == 0 && may_join_anew(cluster))
         return link_end_if_confirmed(link, VARVE_HISTORY_GONE,
-                                     "the others have given up this node's join");
+                                     "the other nodes abandoned this node's attempt to join");
     if (fence->revision == 0)
         return link_end_if_confirmed(link, VARVE_INVALID,
-                                     "the node %s has been removed from the cluster", name);
+                                     "node %s has been removed from the cluster", name);
 
     /* Another process has written the record since this one did. */
     if (!fence->is_new && fence->boot != cluster->boot && fence->revision > proposer->fence)
         return link_end_if_confirmed(link, VARVE_INVALID,
-                                     "another process has claimed the node_name %s", name);
+                                     "another process has claimed node_name %s", name);
 
     /* Otherwise the record has gone back to an earlier state. */
     return link_end_if_confirmed(link, VARVE_CORRUPT,

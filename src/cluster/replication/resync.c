@@ -144,9 +144,9 @@ static const char *check_replacement(struct resync *resync, const struct varve_s
     struct cluster *cluster = resync->cluster;
     uint64_t bytes = 0, free_bytes = 0, total_bytes = 0;
     if (!peer_fetch_probe(cluster, &resync->checkpoint_wait_ms, &bytes))
-        return "no ready node has made a checkpoint";
+        return "no ready node has created a checkpoint";
     if (env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) != VARVE_OK)
-        return "the free space of its disk cannot be read";
+        return "its free disk space cannot be determined";
 
     const uint64_t own_bytes = stats->table_bytes + stats->wal_live_bytes + stats->wal_spare_bytes +
                                stats->changes_kept_bytes + stats->reserve_bytes;
@@ -196,15 +196,14 @@ static void try_to_resync(struct resync *resync, enum fault fault, struct varve_
     if (obstacle == NULL && needs_lock)
         obstacle = await_witnesses(resync);
     if (obstacle == NULL && find_fault(resync, stats) != fault)
-        obstacle = "the fault has changed";
+        obstacle = "the problem has changed in the meantime";
 
     if (obstacle == NULL) {
         node_end(cluster, VARVE_HISTORY_GONE, "%s", fault_text(fault));
         return;
     }
     if (!node_stop_requested(cluster))
-        node_warn(cluster, "%s; it cannot heal itself yet, because %s", fault_text(fault),
-                  obstacle);
+        node_warn(cluster, "%s; it cannot heal itself yet because %s", fault_text(fault), obstacle);
     if (asks_for_lock) { /* even a failed attempt may have acquired it */
         release_resync_lock(resync);
         resync->attempt_ms = max_u64(resync->attempt_ms, monotonic_ms() + LOCK_PAUSE_MS);

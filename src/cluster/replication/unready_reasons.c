@@ -10,17 +10,17 @@ static const char *why_stuck(enum varve_status failure)
 {
     switch (failure) {
     case VARVE_NO_SPACE:
-        return "this node cannot apply the log, because its disk is full; make room on the "
-               "disk, unless its server log says that it heals itself";
+        return "this node cannot apply the log because its disk is full; free up disk space, "
+               "unless the server log says that the node is healing itself";
     case VARVE_CORRUPT:
-        return "this node cannot apply the log, because a table is damaged; it heals itself once "
-               "two other nodes are ready";
+        return "this node cannot apply the log because a table is damaged; it will heal itself "
+               "once two other nodes are ready";
     case VARVE_HISTORY_GONE:
-        return "etcd has trimmed the entries that this node needs, and it waits for a peer's "
-               "store; see that another node is ready";
+        return "etcd has trimmed entries that this node needs, so the node is waiting to fetch a "
+               "peer's store; make sure that another node is ready";
     default:
-        return "this node cannot apply the log, because it lacks memory or file descriptors; see "
-               "its server log, and raise the limit";
+        return "this node cannot apply the log because it is out of memory or file descriptors; "
+               "see the server log and raise the limit";
     }
 }
 
@@ -30,34 +30,36 @@ static const char *why_not_ready_locked(struct cluster *cluster, enum cluster_st
     REQUIRES(cluster->mu.lock)
 {
     if (cluster->mu.proposed.is_etcd_full && cluster->options.runs_etcd)
-        return "etcd has reached its quota, and takes no entry; the nodes defragment it, so wait";
+        return "etcd has reached its quota and is rejecting new entries; wait for the nodes to "
+               "defragment it";
     if (cluster->mu.proposed.is_etcd_full)
-        return "etcd has reached its quota, and takes no entry; defragment its members, and disarm "
-               "the alarm NOSPACE";
+        return "etcd has reached its quota and is rejecting new entries; defragment its members "
+               "and disarm the NOSPACE alarm";
     if (state == CLUSTER_JOINING)
-        return "this node waits for etcd and its cluster; its server log says which is missing";
+        return "this node is waiting for etcd and its cluster; the server log says which is "
+               "missing";
     if (state == CLUSTER_FETCHING && cluster->mu.transfer.lacks_space)
-        return "this node cannot fetch the store of a peer, because a disk is too full; its server "
-               "log says which; make room there, or stop and remove this node";
+        return "this node cannot fetch a peer's store because a disk is too full (the server log "
+               "says which); free up space there, or stop and remove this node";
     if (state == CLUSTER_FETCHING)
-        return "this node fetches the store of a peer; wait, or see its server log if "
-               "fetched_bytes does not grow; if no node has a store, restore a backup";
+        return "this node is fetching a peer's store; wait, or see the server log if fetched_bytes "
+               "is not growing; if no node has a store, restore a backup";
     if (cluster->mu.applied.failure != VARVE_OK)
         return why_stuck(cluster->mu.applied.failure);
 
     /* The last attempt to send an entry has failed, so the trouble is in writing to the log. */
     if (cluster->mu.proposed.is_resending)
-        return "this node cannot write to the log, and only stale reads work; check its network, "
-               "and that most members of etcd are running";
+        return "this node cannot write to the log, so only stale reads work; check its network, "
+               "and make sure that a majority of etcd members are running";
 
     /* No node knows the time, and this one needs a second estimate to resume it. */
     if (!cluster->mu.clock.knows_time && cluster->mu.clock.resumes_from_ms != 0)
-        return "after an outage of all nodes, this one waits up to 15 s for a second clock; start "
-               "another node";
+        return "all nodes were down, so this node is waiting up to 15 s to compare clocks with a "
+               "second node; start another node";
     if (state == CLUSTER_CATCHING_UP)
-        return "this node catches up with the log; wait";
-    return "this node is further behind the log than cluster_timeout, and only stale reads "
-           "work; give it a faster disk or link, or write less";
+        return "this node is catching up with the log; wait";
+    return "this node is more than cluster_timeout behind the log, so only stale reads work; use a "
+           "faster disk or network link, or write less";
 }
 
 const char *cluster_why_not_ready(struct cluster *cluster)
@@ -76,10 +78,10 @@ const char *cluster_why_not_ready(struct cluster *cluster)
     /* A node whose member of etcd has no vote serves through the other members. It must not look
      * ready, or a rolling restart would stop the next machine. */
     if (serves && atomic_load(&cluster->refusal) == NODE_DISK_IS_FULL)
-        return "this node has no vote yet, and its disk is too full for puts; make room on the "
-               "disk, or lower etcd_keep_bytes if etcd shares it";
+        return "this node cannot vote yet, and its disk is too full for puts; free up disk space, "
+               "or lower etcd_keep_bytes if etcd shares the disk";
     if (serves)
-        return "this node has the data, but its etcd does not vote yet; wait";
+        return "this node has the data, but its etcd member is not a voter yet; wait";
 
     mutex_lock(&cluster->mu.lock);
     const char *text = why_not_ready_locked(cluster, state);
@@ -93,14 +95,14 @@ const char *cluster_why_no_puts(struct cluster *cluster)
     case NODE_TAKES_PUTS:
         break;
     case NODE_DISK_IS_FULL:
-        return "puts are refused, because this node's disk is nearly full; delete keys, make "
-               "room on the disk, or lower etcd_keep_bytes if etcd shares it";
+        return "puts are rejected because this node's disk is nearly full; delete keys, free up "
+               "disk space, or lower etcd_keep_bytes if etcd shares the disk";
     case NODE_PEERS_ARE_FULL:
-        return "puts are refused, because the disks of most nodes are nearly full; delete keys, or "
-               "make room on those disks";
+        return "puts are rejected because the disks of most nodes are nearly full; delete keys or "
+               "free up space on those disks";
     case NODE_LOG_IS_FULL:
-        return "puts are refused, because etcd holds over four times etcd_keep_bytes: fewer than "
-               "two nodes keep up; start or remove the others";
+        return "puts are rejected because etcd holds over four times etcd_keep_bytes: fewer than "
+               "two nodes are keeping up; start or remove the others";
     }
     return NULL;
 }

@@ -1,6 +1,6 @@
 /*
  * Compares the data of the voters. etcd's database has no checksums, so a damaged member starts and
- * votes as usual, but gives other responses. "Quiet damage" in README.md explains the design.
+ * votes as usual, but gives other responses. "Silent corruption" in README.md explains the design.
  */
 #include "cluster/supervision/members_thread.h"
 
@@ -167,10 +167,9 @@ void corruption_check_run(struct members *members, const struct member_list *lis
     mutex_unlock(&members->mu.lock);
 
     if (own == AGREEMENT_DISPUTED && members->agreement != AGREEMENT_DISPUTED)
-        log_write(
-            &members->options.log, VARVE_LOG_WARNING,
-            "the members of etcd that respond have different data, and no majority says which "
-            "is damaged; start the other machines");
+        log_write(&members->options.log, VARVE_LOG_WARNING,
+                  "the reachable etcd members have different data, and there is no majority to "
+                  "decide which is damaged; start the other machines");
     members->agreement = own;
 }
 

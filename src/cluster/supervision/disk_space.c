@@ -89,7 +89,7 @@ static enum varve_status check_disk(const char *path, uint64_t bytes, struct var
     if (free_bytes >= bytes)
         return VARVE_OK;
     return error_set_path(ret_error, VARVE_NO_SPACE, path,
-                          "%" PRIu64 " MiB are needed, and %" PRIu64 " MiB are free",
+                          "%" PRIu64 " MiB needed, but only %" PRIu64 " MiB free",
                           (bytes + (1u << 20) - 1) >> 20, free_bytes >> 20);
 }
 
@@ -103,8 +103,9 @@ enum varve_status space_check_for_etcd(const char *data_dir, struct varve_error 
     const char *path = access(etcd_dir.path, F_OK) == 0 ? etcd_dir.path : dirname(etcd_dir.path);
     if (check_disk(path, 2 * WAL_FILE_BYTES, &shortage) == VARVE_OK)
         return VARVE_OK;
-    return error_set(ret_error, VARVE_NO_SPACE, "the disk of %s has too little space for etcd: %s",
-                     shortage.path, shortage.text);
+    return error_set(ret_error, VARVE_NO_SPACE,
+                     "not enough space for etcd on the disk that holds %s: %s", shortage.path,
+                     shortage.text);
 }
 
 enum varve_status space_check(struct members *members, struct contact *source, bool needs_store,

@@ -50,17 +50,17 @@ void etcd_dir_locate(struct etcd_dir *dir, const char *data_dir)
 enum varve_status etcd_dir_open(struct etcd_dir *dir, struct varve_error *ret_error)
 {
     if (mkdir(dir->path, 0700) != 0 && errno != EEXIST)
-        return fail_with_errno(dir->path, "create the folder for etcd", ret_error);
+        return fail_with_errno(dir->path, "create the etcd directory", ret_error);
     dir->fd = env_posix_open_dir(dir->path);
     if (dir->fd < 0)
-        return fail_with_errno(dir->path, "open the folder for etcd", ret_error);
+        return fail_with_errno(dir->path, "open the etcd directory", ret_error);
 
     char lock_path[PATH_MAX];
     enum varve_status status =
         env_lock_file(env_posix(), path_of(dir, "LOCK", lock_path), &dir->lock);
     if (status == VARVE_LOCKED)
         return error_set_path(ret_error, status, dir->path,
-                              "another process uses the folder for etcd");
+                              "another process is using the etcd directory");
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, lock_path, "cannot lock: %s",
                               status_reason(status));
@@ -228,7 +228,7 @@ enum varve_status etcd_dir_put_data_aside(const struct etcd_dir *dir, struct var
     if (renameat(dir->fd, "data", dir->fd, name) != 0) {
         if (errno == ENOENT) /* there is no data */
             return VARVE_OK;
-        return fail_with_errno(dir->data_path, "put it aside", ret_error);
+        return fail_with_errno(dir->data_path, "move it aside", ret_error);
     }
     if (fsync(dir->fd) != 0)
         return fail_with_errno(dir->path, "sync it", ret_error);

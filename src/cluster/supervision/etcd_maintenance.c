@@ -48,7 +48,7 @@ static void remove_dead_learner(struct members *members, struct contact *source)
     if (contact_call_ok(
             source, admin_remove(&source->channel, learner->id, monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_WARNING,
-                  "removed the learner at %s, which has stopped responding while it joined",
+                  "removed the learner at %s, which stopped responding while joining",
                   learner->peer_url);
 }
 
@@ -68,14 +68,15 @@ static void clear_space_alarm(struct members *members)
     if (status == VARVE_OK)
         status = admin_status(channel, monotonic_ms() + ROUND_CALL_MS, &own->status);
     if (status == VARVE_OK && own->status.file_bytes > quota_bytes - quota_bytes / 10)
-        status = grpc_fail(channel, VARVE_NO_SPACE, "its file is still nearly as large as that");
+        status = grpc_fail(channel, VARVE_NO_SPACE,
+                           "etcd's database file is still nearly as large as the quota");
     if (status == VARVE_OK)
         status = admin_clear_space_alarms(channel, monotonic_ms() + ROUND_CALL_MS);
 
     members->defragment_due_ms = monotonic_ms() + DEFRAGMENT_PAUSE_MS;
     if (contact_call_ok(own, status))
         log_write(&members->options.log, VARVE_LOG_WARNING,
-                  "etcd has reached its quota; defragmented it, and cleared its alarm");
+                  "etcd reached its quota; defragmented it and cleared the alarm");
     else
         log_write(&members->options.log, VARVE_LOG_WARNING,
                   "etcd has reached its quota; cannot clear its alarm yet: %s", channel->error);
@@ -126,11 +127,10 @@ static void find_foreign_hosts(struct members *members)
 
     members->foreign_due_ms = monotonic_ms() + FOREIGN_TIMEOUTS * members->options.timeout_ms;
     if (view->foreign_count > 0)
-        log_write(
-            &members->options.log, VARVE_LOG_ERROR,
-            "%s belongs to another cluster with the name %s; run `varve-tool cluster join` on "
-            "the machines that have missed a restore",
-            view->foreign_url, members->options.name);
+        log_write(&members->options.log, VARVE_LOG_ERROR,
+                  "%s belongs to a different cluster that is also named %s; run `varve-tool "
+                  "cluster join` on the machines that missed a restore",
+                  view->foreign_url, members->options.name);
 }
 
 /* Returns the number that follows `name` in the `text` of etcd's metrics, or 0. */

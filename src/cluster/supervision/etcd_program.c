@@ -33,8 +33,8 @@ enum varve_status etcd_find_program(char ret_path[PATH_MAX], struct varve_error 
             return VARVE_OK;
     }
     return error_set(ret_error, VARVE_INVALID,
-                     "a cluster needs the program etcd, 3.4 or later, and PATH has none; "
-                     "install varve's package or archive, which have it, or put it into PATH");
+                     "etcd not found in PATH: a cluster needs etcd 3.4 or later; install varve's "
+                     "package or archive, which provide it, or add etcd to PATH");
 }
 
 /* Returns the ETCD_VERSION of a text such as "3.4.23", or 0 for any other text. */

@@ -27,57 +27,57 @@ struct join_findings {
 
 /* What the node may wait for. /health shows these texts to anybody, so they name no machine. */
 static const char waits_for_cluster[] =
-    "this node waits for a cluster, and finds none at its hosts; start them and check their "
-    "health, or run `varve-tool cluster join` with a node that runs";
+    "this node is waiting for a cluster but found none at its hosts; start them and check their "
+    "health, or run `varve-tool cluster join` with a running node";
 static const char waits_for_creation[] =
-    "this node waits for a cluster, and none of its hosts is in one; only for a new cluster, run "
-    "`varve cluster init` at the first host";
+    "this node is waiting for a cluster, but none of its hosts belongs to one; if this is a new "
+    "cluster, and only then, run `varve cluster init` on the first host";
 static const char waits_for_secret[] =
-    "this node and its hosts do not accept each other's certificates; check that the secret, the "
-    "cluster's name and the hosts' names are the same as there";
+    "this node and its hosts do not accept each other's certificates; check that they all use the "
+    "same secret, cluster name, and host names";
 static const char waits_for_quorum[] =
     "the cluster has no quorum; start its other machines, and check their health, disks and "
     "network; if most are lost or have new addresses, see cluster-recovery.md";
-static const char waits_for_space[] =
-    "this node cannot join, because its disk is too full; make room, and it continues by itself";
-static const char etcd_lacks_space[] =
-    "the disk of this node's etcd is full; make room on that disk, and etcd continues by itself";
-static const char etcd_is_too_old[] =
-    "this machine's etcd is too old for the cluster; install the release of etcd that the other "
-    "machines have";
-static const char waits_for_learner[] = "another machine is joining, and etcd takes one at a time; "
-                                        "wait, or stop that one if it is stuck";
+static const char waits_for_space[] = "this node cannot join because its disk is too full; free up "
+                                      "space, and it will continue automatically";
+static const char etcd_lacks_space[] = "the disk that holds this node's etcd data is full; free up "
+                                       "space there, and etcd will continue automatically";
+static const char etcd_is_too_old[] = "this machine's etcd is too old for the cluster; install the "
+                                      "etcd release that the other machines run";
+static const char waits_for_learner[] = "another machine is joining, and etcd adds only one at a "
+                                        "time; wait, or stop that machine if it is stuck";
 static const char waits_for_vote[] =
-    "this node's etcd does not vote, because it starts, hangs or does not reach the others' peer "
-    "port (7270 by default); the node restarts it if that lasts";
+    "this node's etcd is not voting because it is starting, is hung, or cannot reach the other "
+    "members' peer port (7270 by default); the node will restart it if this persists";
 static const char waits_for_replacement[] =
-    "the data of this node's etcd is damaged; the node replaces it once the others have a quorum "
-    "without it, so see that they run";
+    "this node's etcd data is damaged and will be replaced once the other members have a quorum "
+    "without it; make sure that they are running";
 static const char waits_for_third_opinion[] =
-    "this node's etcd differs from the others that respond, and no majority says which is "
-    "damaged; start the other machines, or see cluster-recovery.md";
+    "this node's etcd data differs from that of the other reachable members, and there is no "
+    "majority to decide which is damaged; start the other machines, or see cluster-recovery.md";
 static const char waits_for_namesake[] =
-    "this node replaces an earlier one with its name or address, once it is sure that that is gone";
+    "this node will replace an earlier node with the same name or address once it is sure that the "
+    "earlier node is gone";
 static const char waits_for_change[] =
-    "this node waits until etcd accepts a change of its members, which needs all others to be up; "
-    "if one is lost, run `varve cluster remove-node`";
+    "this node is waiting for etcd to accept a membership change, which requires all other members "
+    "to be up; if one is lost, run `varve cluster remove-node`";
 static const char waits_to_be_reached[] =
-    "the other nodes do not reach this one's etcd yet; check its peer_url, and that the two ports "
-    "100 and 200 above that one's are open";
+    "the other nodes cannot reach this node's etcd yet; check its peer_url, and make sure that "
+    "etcd's ports (the peer_url port plus 100 and plus 200) are open";
 static const char waits_for_voters[] =
-    "this node has just started, and another one does not reach it yet, perhaps because a name "
-    "server still gives its old address; wait, for a minute at most";
-static const char waits_to_catch_up[] = "this node's etcd receives the log; wait";
+    "this node has just started and another node cannot reach it yet, perhaps because DNS still "
+    "returns its old address; wait up to a minute";
+static const char waits_to_catch_up[] = "this node's etcd is receiving the log; wait";
 #define CLOSED_PORT_FORMAT                                                                         \
-    "etcd runs at another machine, but this node cannot connect to its port %u; open that port "   \
-    "between the machines in the firewall"
-static const char waits_for_child[] = "this node's etcd does not run; its server log says why";
+    "etcd is running on another machine, but this node cannot connect to its port %u; open that "  \
+    "port in the firewall between the machines"
+static const char waits_for_child[] = "etcd is not running on this node; see the server log";
 static const char is_not_listed[] =
     "another machine does not list this one as a member; either this node was removed, or that "
     "machine was started from an old snapshot of its disk; see cluster-recovery.md";
 static const char has_missed_creation[] =
-    "the other machines have formed a new cluster, as after a restore, so only stale reads work; "
-    "run `varve-tool cluster join` on this one";
+    "the other machines have formed a new cluster (for example, after a restore), so only stale "
+    "reads work; run `varve-tool cluster join` on this machine";
 
 /* Reporting */
 
@@ -366,11 +366,10 @@ static struct contact *find_cluster(struct members *members, struct member_list 
             source = contact;
             *ret_list = list;
         } else if (list.cluster_id != ret_list->cluster_id) {
-            stop_node(
-                members, VARVE_INVALID,
-                "%s and %s belong to two different clusters; stop the machines of the wrong one, "
-                "or take them out of cluster_join",
-                source->address.host, contact->address.host);
+            stop_node(members, VARVE_INVALID,
+                      "%s and %s belong to two different clusters; stop the machines of the wrong "
+                      "cluster, or remove them from cluster_join",
+                      source->address.host, contact->address.host);
             return NULL;
         }
     }
@@ -383,11 +382,11 @@ static struct contact *find_cluster(struct members *members, struct member_list 
     if (reason == waits_for_cluster && report_closed_port(members))
         return NULL;
     if (failed == NULL)
-        report_waiting(members, reason, "cluster_join names no other host");
+        report_waiting(members, reason, "cluster_join lists no other host");
     else if (reason == waits_for_quorum) /* this machine's vote may be lost permanently */
         report_waiting(members, reason,
-                       "%s has no leader; only if most machines have lost their data, "
-                       "run `varve-tool cluster init --again` on one that has not",
+                       "%s has no leader; only if most machines have lost their data, run "
+                       "`varve-tool cluster init --again` on one that still has its data",
                        failed->url);
     else
         report_contact_failure(members, reason, failed);
@@ -419,11 +418,10 @@ static void stop_for_namesake(struct members *members, const struct cluster_memb
 {
     struct host host = {0};
     (void)host_of_member(namesake, &host); /* it is only for the text */
-    stop_node(
-        members, VARVE_INVALID,
-        "the node %s at %s:%u is running, and has the same name or address as this one; give this "
-        "one another, or stop that one",
-        namesake->name, host.name, host.port);
+    stop_node(members, VARVE_INVALID,
+              "node %s at %s:%u is running and has the same name or address as this node; change "
+              "this node's name or address, or stop the other node",
+              namesake->name, host.name, host.port);
 }
 
 /* Resolves a conflict with `namesake`, a member of etcd that has this machine's name or address,
@@ -471,7 +469,7 @@ static void add_self(struct members *members, struct contact *source)
         return;
     }
 
-    log_write(&members->options.log, VARVE_LOG_INFO, "joining etcd as the learner %" PRIx64,
+    log_write(&members->options.log, VARVE_LOG_INFO, "joining etcd as learner %" PRIx64,
               added.own_id);
     members->membership = added;
     members->has_exited = false;
@@ -488,8 +486,7 @@ static void create_cluster(struct members *members)
     members->membership = (struct membership){.is_founder = true};
     if (!save_membership(members))
         return;
-    log_write(&members->options.log, VARVE_LOG_INFO, "creating the cluster %s",
-              members->options.name);
+    log_write(&members->options.log, VARVE_LOG_INFO, "creating cluster %s", members->options.name);
     start_child(members, /* is_new */ true);
     publish_membership(members, members->child.pid != 0);
 }
@@ -512,10 +509,9 @@ static bool check_history(struct members *members, struct contact *source, uint6
     const bool is_same = origin->history == history;
     grpc_message_free(origin);
     if (!is_same)
-        stop_node(
-            members, VARVE_INVALID,
-            "this store belongs to another cluster; `varve-tool cluster join --again` puts it "
-            "aside");
+        stop_node(members, VARVE_INVALID,
+                  "this store belongs to another cluster; `varve-tool cluster join --again` sets "
+                  "it aside");
     return is_same;
 }
 
@@ -556,8 +552,8 @@ static enum join_state search_cluster(struct members *members, struct join_findi
         return JOIN_IDLE;
     if (store == STORE_PLAIN) {
         stop_node(members, VARVE_INVALID,
-                  "this store has data of its own, so it can create a cluster, but not join one; "
-                  "`varve-tool cluster join --again` puts it aside");
+                  "this store already contains data, so it can create a cluster but not join one; "
+                  "`varve-tool cluster join --again` sets it aside");
         return JOIN_IDLE;
     }
     if (!check_space(members, source, /* needs_store */ store == STORE_EMPTY))
@@ -571,11 +567,10 @@ static enum join_state search_cluster(struct members *members, struct join_findi
 
 static void stop_as_clone(struct members *members, const struct cluster_member *own)
 {
-    stop_node(
-        members, VARVE_INVALID,
-        "this machine is a copy of the running node %s; run `varve-tool cluster join --again`, "
-        "with a --name and an --address of its own",
-        own->name);
+    stop_node(members, VARVE_INVALID,
+              "this machine is a copy of the running node %s; run `varve-tool cluster join "
+              "--again` with a unique --name and --address",
+              own->name);
 }
 
 /* Starts the child with the data that it has. If this machine is a clone of a running one, stops
@@ -601,10 +596,9 @@ static void treat_data_as_damaged(struct members *members)
 
 static void stop_as_removed(struct members *members)
 {
-    stop_node(
-        members, VARVE_INVALID,
-        "this node has been removed from its cluster; to add it again, run `varve-tool cluster "
-        "join --again`, and to use its store alone, `varve-tool cluster leave`");
+    stop_node(members, VARVE_INVALID,
+              "this node has been removed from its cluster; run `varve-tool cluster join --again` "
+              "to add it back, or `varve-tool cluster leave` to use its store on its own");
 }
 
 /* Asks `source`, another member of etcd, to remove this machine's member, whose data is damaged and
@@ -629,8 +623,8 @@ static void remove_damaged_member(struct members *members, struct contact *sourc
     if (contact_call_ok(source,
                         admin_remove(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_WARNING,
-                  "removed the damaged member %" PRIx64 "; its data is put aside in %s, and this "
-                  "node joins as a new member",
+                  "removed damaged member %" PRIx64
+                  "; its data is set aside in %s, and this node will join as a new member",
                   own_id, members->etcd_dir.path);
     else
         report_contact_failure(members, waits_for_replacement, source);
@@ -837,7 +831,7 @@ static void allow_readiness(struct members *members, const struct member_list *l
 static void stop_diverged_etcd(struct members *members)
 {
     log_write(&members->options.log, VARVE_LOG_WARNING,
-              "this node's etcd differs from a majority of the members; stopping it");
+              "this node's etcd data differs from that of a majority of members; stopping etcd");
     atomic_store(&members->has_vote, false);
     child_process_stop(&members->child);
     members->damaged_exits = JOIN_DAMAGED_EXITS_MIN;

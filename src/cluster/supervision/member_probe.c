@@ -113,7 +113,7 @@ static enum varve_status connect_contact(struct members *members, struct contact
 {
     struct grpc_channel *channel = &contact->channel;
     if (!grpc_address_parse(varve_slice_str(contact->url), &contact->address))
-        return grpc_fail(channel, VARVE_INVALID, "its URL is not like https://HOST:PORT");
+        return grpc_fail(channel, VARVE_INVALID, "its URL is not of the form https://HOST:PORT");
 
     /* While the name server is down, the last addresses stay in use. */
     const char *failure = grpc_resolve(&contact->address, &contact->sockets);

@@ -99,14 +99,14 @@ enum varve_status members_check(const struct cluster_options *options,
     struct hosts hosts = {0}; /* this and `program` are only filled to check them */
     char program[PATH_MAX];
     if (!host_parse(varve_slice_str(options->peer_url), &hosts.at[0]))
+        return error_set(ret_error, VARVE_INVALID,
+                         "peer_url: the host name is too long or the port is too high; etcd uses "
+                         "that port plus 100 and plus 200");
+    if (!hosts_parse(&hosts, options->hosts))
         return error_set(
             ret_error, VARVE_INVALID,
-            "peer_url: its name is too long, or its port too high; etcd takes the ports "
-            "100 and 200 above it");
-    if (!hosts_parse(&hosts, options->hosts))
-        return error_set(ret_error, VARVE_INVALID,
-                         "cluster_join must be up to %u of HOST or HOST:PORT, separated by commas",
-                         CLUSTER_MEMBERS_MAX);
+            "cluster_join must be a comma-separated list of up to %u HOST or HOST:PORT entries",
+            CLUSTER_MEMBERS_MAX);
     RETURN_UNLESS_OK(etcd_find_program(program, ret_error));
     return etcd_check_version(/* view */ NULL, ret_error);
 }
@@ -144,7 +144,8 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
         status = etcd_dir_read(&members->etcd_dir, membership, ret_error);
     if (status == VARVE_CORRUPT) {
         log_write(&options->log, VARVE_LOG_WARNING,
-                  "%s is damaged, so this node asks its etcd again", ret_error->path);
+                  "%s is damaged, so this node will get the membership from its etcd again",
+                  ret_error->path);
         status = VARVE_OK;
     }
     RETURN_UNLESS_OK(status);
@@ -155,8 +156,8 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
     if (own != NULL && own->name[0] != '\0' && strcmp(own->name, options->node_name) != 0)
         return error_set(ret_error, VARVE_INVALID,
-                         "node_name: this machine has the data of the node %s; to make it another "
-                         "node, run `varve-tool cluster join --again`",
+                         "node_name: this machine holds the data of node %s; to turn it into a "
+                         "different node, run `varve-tool cluster join --again`",
                          own->name);
 
     mutex_lock(&members->mu.lock);
@@ -341,25 +342,26 @@ static enum varve_status check_hosts(struct members *members, struct varve_error
 {
     const struct hosts *hosts = &members->hosts;
     if (hosts->count > 0 && !host_equals(&hosts->at[0], &members->own))
-        return error_set(ret_error, VARVE_CONFLICT,
-                         "only the first host of cluster_join creates the cluster; ask %s:%u",
-                         hosts->at[0].name, hosts->at[0].port);
+        return error_set(
+            ret_error, VARVE_CONFLICT,
+            "only the first host in cluster_join can create the cluster; send the request to %s:%u",
+            hosts->at[0].name, hosts->at[0].port);
 
     for (const struct host *host = hosts->at + 1; host < hosts->at + hosts->count; host++) {
         struct host_answer answer;
         struct varve_error error = {0};
         if (host_ask(&members->options, host, &members->stop_requested, &answer, &error) !=
             VARVE_OK)
-            return error_set(ret_error, VARVE_BUSY,
-                             "all hosts of cluster_join must run, but %s:%u does not respond: %s",
-                             host->name, host->port, error.text);
+            return error_set(
+                ret_error, VARVE_BUSY,
+                "all hosts in cluster_join must be running, but %s:%u is not responding: %s",
+                host->name, host->port, error.text);
         json_decref(answer.view);
         if (answer.cluster_id != 0)
-            return error_set(
-                ret_error, VARVE_CONFLICT,
-                "%s:%u is in a cluster already; this node joins that by itself once it "
-                "has a quorum",
-                host->name, host->port);
+            return error_set(ret_error, VARVE_CONFLICT,
+                             "%s:%u is already in a cluster; this node will join that cluster "
+                             "automatically once the cluster has a quorum",
+                             host->name, host->port);
     }
     return VARVE_OK;
 }
@@ -371,8 +373,9 @@ static enum varve_status check_may_create_locked(struct members *members,
     REQUIRES(members->mu.lock)
 {
     if (!members->options.runs_etcd)
-        return error_set(ret_error, VARVE_CONFLICT,
-                         "with etcd_endpoints, the setting cluster_create creates the cluster");
+        return error_set(
+            ret_error, VARVE_CONFLICT,
+            "with etcd_endpoints, use the cluster_create setting to create the cluster");
     if (members->mu.is_member)
         return VARVE_EXISTS;
     if (members->mu.store == STORE_UNKNOWN)

@@ -133,9 +133,9 @@ static const char *find_fault(struct members *members)
         members->watchdog.has_responded = true;
 
     if (watchdog_sees_hang(&members->watchdog, is_down, members->missed_lists))
-        return "does not serve requests";
+        return "is not serving requests";
     if (probe_is_deaf(members, &members->local))
-        return "accepts no connection at its peer port";
+        return "is not accepting connections on its peer port";
     return NULL;
 }
 
@@ -193,7 +193,8 @@ void watchdog_check(struct members *members, bool has_list)
      * cost the quorum. */
     if (!may_restart_child(members, has_list)) {
         log_write(&members->options.log, VARVE_LOG_WARNING,
-                  "etcd %s, but is not restarted yet, because the quorum needs its vote", fault);
+                  "etcd %s, but has not been restarted yet because the quorum needs its vote",
+                  fault);
         watchdog->due_ms = monotonic_ms() + BLOCKED_PAUSE_MS;
         return;
     }

@@ -203,7 +203,7 @@ static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct
             checkpoint = claim_slot(checkpoints, id);
     }
     if (checkpoint == NULL)
-        return error_set(ret_error, VARVE_BUSY, "%u checkpoints are in use already",
+        return error_set(ret_error, VARVE_BUSY, "%u checkpoints are already in use",
                          CHECKPOINTS_MAX);
 
     status = copy_store(checkpoints, checkpoint, db, ret_error);
@@ -230,7 +230,7 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
 {
     /* Two at once would each read the whole store. The later one can build on the earlier. */
     if (atomic_exchange(&checkpoints->is_making, true))
-        return error_set(ret_error, VARVE_BUSY, "another checkpoint is being made");
+        return error_set(ret_error, VARVE_BUSY, "another checkpoint is being created");
 
     const enum varve_status status = checkpoint_make(checkpoints, db, json, ret_error);
     atomic_store(&checkpoints->is_making, false);

@@ -150,9 +150,10 @@ static enum varve_status await_checkpoint(struct transfer_job *job)
             return request_failed(job, status);
 
         if (is_busy && !is_logged) {
-            log_write(transfer->log, VARVE_LOG_INFO,
-                      "waiting for %s to make a checkpoint, for which it reads its whole store",
-                      transfer->url);
+            log_write(
+                transfer->log, VARVE_LOG_INFO,
+                "waiting for %s to create a checkpoint, which requires reading its whole store",
+                transfer->url);
             is_logged = true;
         }
         last_timed_out = timed_out;
@@ -164,7 +165,7 @@ static enum varve_status get_file_list(struct transfer_job *job)
 {
     RETURN_UNLESS_OK(await_checkpoint(job));
     if (!list_is_of_store(&job->list))
-        return peer_failed(job, VARVE_CORRUPT, "its list of files is not that of a store");
+        return peer_failed(job, VARVE_CORRUPT, "its file list does not describe a store");
     return VARVE_OK;
 }
 
@@ -259,7 +260,8 @@ static enum varve_status prepare_dir(struct transfer_job *job)
 
     /* Never overwrite a store, not even one that is damaged or of a newer release. */
     if (status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED)
-        return error_set_path(job->error, VARVE_INVALID, job->dir.path, "it holds a store already");
+        return error_set_path(job->error, VARVE_INVALID, job->dir.path,
+                              "it already contains a store");
     return status;
 }
 

@@ -273,7 +273,7 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
         return error_set_path(ret_error, status, dir, "the path is too long");
     status = env_info(env, path, &info);
     if (status == VARVE_NOT_FOUND)
-        return error_set_path(ret_error, VARVE_CORRUPT, path, "a file of the backup is missing");
+        return error_set_path(ret_error, VARVE_CORRUPT, path, "a backup file is missing");
 
     /* A WAL segment may be longer than listed. What follows its frames is preallocated, or from
      * before it was recycled. */
@@ -316,8 +316,8 @@ static enum varve_status revision_check(const char *path, const struct backup_li
         return VARVE_OK;
     return error_set_path(
         ret_error, VARVE_CORRUPT, path,
-        "the backup has a torn tail or the wrong revision: its files hold revision "
-        "%" PRIu64 ", and its list says %" PRIu64,
+        "the backup has a torn tail or the wrong revision: its files are at revision %" PRIu64
+        ", but its file list says %" PRIu64,
         report->revision, list->revision);
 }
 

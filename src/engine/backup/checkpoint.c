@@ -160,7 +160,7 @@ static enum varve_status table_salvage(struct core *core, const char *dir,
 
     enum varve_status status = env_open(checkpoint->env, from, ENV_OPEN_READ, &file);
     if (status == VARVE_NOT_FOUND || status == VARVE_IO) {
-        log_write(&core->log, VARVE_LOG_WARNING, "the backup leaves out %s: %s", from,
+        log_write(&core->log, VARVE_LOG_WARNING, "omitting %s from the backup: %s", from,
                   status_reason(status));
         return VARVE_OK;
     }

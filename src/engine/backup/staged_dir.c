@@ -324,8 +324,8 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
         return error_set_path(ret_error, status, dir->partial, "another process is creating it");
     if (status == VARVE_EXISTS)
         return error_set_path(ret_error, status, dir->partial,
-                              "already exists, and is not just what an interrupted copy has left; "
-                              "move it away, or choose another name");
+                              "already exists and is not just the leftovers of an interrupted "
+                              "copy; move it away or choose another name");
     return error_set_path(ret_error, status, dir->partial, "cannot be created: %s",
                           status == VARVE_NOT_FOUND ? "its parent directory does not exist"
                                                     : status_reason(status));

@@ -648,7 +648,7 @@ static void file_link_to_lost(const struct discard *discard)
     if (lost != NULL)
         env_release_dir(lost);
     if (status != VARVE_OK && status != VARVE_EXISTS)
-        log_write(&core->log, VARVE_LOG_WARNING, "table %" PRIu64 " is not kept in lost/: %s", id,
+        log_write(&core->log, VARVE_LOG_WARNING, "cannot keep table %" PRIu64 " in lost/: %s", id,
                   status_reason(status));
 }
 
@@ -752,7 +752,7 @@ enum varve_status discard_table(struct running_compactions *compactions, const s
     if (status == VARVE_OK)
         log_write(&compactions->core->log, VARVE_LOG_WARNING,
                   "replaced the damaged table %" PRIu64 ": %s", table->meta.file_id,
-                  loss_count(&discard) > 0 ? "data is lost, and lost/ has a report"
+                  loss_count(&discard) > 0 ? "data was lost; see the report in lost/"
                                            : "all its entries were readable");
     manifest_edit_deinit(&edit);
     discard_deinit(&discard);

@@ -1,6 +1,6 @@
 /*
  * engine/compaction/discard_damage.h: drops the unreadable parts of a quarantined table, without
- * making older values visible again. See "Discarding damage" in README.md.
+ * making older values visible again. See "Discarding damaged data" in README.md.
  *
  * Losses are collected in a `struct buf`, in a form that only discard_losses_each reads.
  */

@@ -310,12 +310,12 @@ static void table_rescue(void *context, const struct table *table)
 
     if (status == VARVE_OK)
         log_write(&core->log, VARVE_LOG_ERROR,
-                  "%s was removed while the store is open; it was recreated. "
-                  "Find out what is deleting the store's files",
+                  "%s was removed while the store was open and has been recreated; find out what "
+                  "is deleting the store's files",
                   path);
     else
         log_write(&core->log, VARVE_LOG_ERROR,
-                  "%s was removed while the store is open; recreating it failed: %s", path,
+                  "%s was removed while the store was open; recreating it failed: %s", path,
                   status_reason(status));
 }
 
@@ -458,8 +458,8 @@ static void table_log_damaged(void *context, const struct table *table)
     if (filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) == VARVE_OK)
         log_write(&core->log, VARVE_LOG_ERROR,
                   "%s is marked as damaged: reads of some of its keys fail; %s", path,
-                  core_is_replica(core) ? "replace this replica with a copy of another"
-                                        : "restore a backup, or discard the damage");
+                  core_is_replica(core) ? "replace this replica with a copy of another replica"
+                                        : "restore a backup or discard the damaged blocks");
 }
 
 void quarantine_log(struct version_set *versions)

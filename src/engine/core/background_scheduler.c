@@ -183,7 +183,7 @@ static void retry_if_stuck(struct background *background, bool with_memtables)
     mutex_lock(&background->mu.lock);
     if (with_memtables && atomic_load(&core->gauges.waiting_memtables) > 0 &&
         !flush_is_taken_care_of_locked(background))
-        stuck = "a memtable waits for its flush";
+        stuck = "a memtable is waiting to be flushed";
     else if (atomic_load(&core->gauges.level0_runs) >= core->options.level0_stop &&
              !level0_is_taken_care_of_locked(background))
         stuck = "level 0 is full";

@@ -185,10 +185,10 @@ static enum varve_status refuse_unless_store(const struct store_dir *dir,
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, dir->path, "%s", text);
     if (is_unopened_backup(dir, current))
-        return error_set_path(
-            ret_error, VARVE_INVALID, dir->path,
-            "this is a backup, and opening it would change it: create a store from it "
-            "with varve-tool restore, or remove its file " BACKUP_LIST_NAME " to open it anyway");
+        return error_set_path(ret_error, VARVE_INVALID, dir->path,
+                              "this is a backup, and opening it would modify it: create a store "
+                              "from it with varve-tool restore, or remove its " BACKUP_LIST_NAME
+                              " file to open it anyway");
     return VARVE_OK;
 }
 

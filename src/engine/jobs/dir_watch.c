@@ -94,8 +94,8 @@ static void manifest_check(struct dir_watch *watch)
     if (in_place)
         return;
     log_write(&core->log, VARVE_LOG_ERROR,
-              "%s: CURRENT or the manifest was removed or replaced while the store is open; %s%s. "
-              "Stop the store before you copy or remove its files, and verify it now",
+              "%s: CURRENT or the manifest was removed or replaced while the store was open; %s%s. "
+              "Verify the store now, and always stop it before you copy or remove its files",
               core->dir, status == VARVE_OK ? "both were rewritten" : "rewriting them failed: ",
               status == VARVE_OK ? "" : status_reason(status));
 }
@@ -127,11 +127,11 @@ void dir_watch_check(struct dir_watch *watch)
     watch->reported = changes;
     if ((added & STORE_DIR_MOVED) != 0)
         log_write(&core->log, VARVE_LOG_ERROR,
-                  "%s is no longer the directory of this store: it was moved while in use. The "
-                  "store continues to work, but the next open will not find it here",
+                  "%s is no longer this store's directory: it was moved while in use. The store "
+                  "continues to work, but the next open will not find it here",
                   core->dir);
     if ((added & STORE_DIR_UNLOCKED) != 0)
         log_write(&core->log, VARVE_LOG_WARNING,
-                  "%s/LOCK was removed while the store is open; never remove it by hand",
+                  "%s/LOCK was removed while the store was open; never remove it by hand",
                   core->dir);
 }

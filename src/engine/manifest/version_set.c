@@ -104,7 +104,8 @@ static enum varve_status edit_failed_locked(struct version_set *versions, enum v
 static void edit_refused(struct core *core, const struct varve_error *refusal)
 {
     char what[200];
-    snprintf(what, sizeof what, "internal error, an edit was refused (%.150s)", refusal->text);
+    snprintf(what, sizeof what, "internal error: a manifest edit was rejected (%.150s)",
+             refusal->text);
     core_read_only(core, VARVE_INVALID, what);
 }
 

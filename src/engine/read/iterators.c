@@ -356,7 +356,7 @@ static void source_found_damaged_value(struct entry_source *base, struct varve_s
     char key[256];
     const size_t size = escape_write(key, sizeof key, user_key, ESCAPE_TEXT);
     log_write(&core->log, VARVE_LOG_WARNING,
-              "a scan skips the key \"%.*s\", whose value cannot be read: %s", (int)size, key,
+              "scan skipped key \"%.*s\" because its value cannot be read: %s", (int)size, key,
               status_reason(failure));
 }
 

@@ -21,8 +21,8 @@ enum varve_status repair_report(struct repair_job *job, const struct finding *fi
 enum varve_status repair_refuse_to_stop(struct repair_job *job, const char *reason)
 {
     return error_set_path(job->error, VARVE_INVALID, job->files.dir,
-                          "no earlier state of the store is left, because %s; restore a backup, or "
-                          "repair without --stop-at-damage",
+                          "cannot recover an earlier state of the store because %s; restore a "
+                          "backup, or repair without --stop-at-damage",
                           reason);
 }
 

@@ -81,7 +81,7 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
         return VARVE_OK;
 
     if (splits_batches)
-        return repair_refuse_to_stop(log->job, "the tables already show a part of lost batches");
+        return repair_refuse_to_stop(log->job, "the tables already contain parts of lost batches");
     log->has_stopped = true;
     return VARVE_OK;
 }

@@ -67,7 +67,7 @@ static void refusal_log(struct stall *stall, enum varve_status status, uint64_t 
 {
     uint64_t last_us = atomic_load_explicit(&stall->refused_us, memory_order_relaxed);
     if (status != VARVE_OK && (last_us == 0 || now_us - last_us >= REFUSAL_US))
-        log_write(&stall->core->log, VARVE_LOG_ERROR, "writes are refused: %s",
+        log_write(&stall->core->log, VARVE_LOG_ERROR, "writes are rejected: %s",
                   status_reason(status));
 }
 
@@ -282,7 +282,7 @@ bool stall_check_end(struct stall *stall)
     mutex_unlock(&stall->mu.lock);
     if (is_over)
         log_write(&stall->core->log, VARVE_LOG_WARNING,
-                  "writes are no longer stalled: in a period of %" PRIu64
+                  "writes are no longer stalled: over a period of %" PRIu64
                   " ms, they waited %" PRIu64 " ms in total",
                   lasted_ms, waited_ms);
     return is_quiet && !is_over;

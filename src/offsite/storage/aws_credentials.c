@@ -238,7 +238,7 @@ static const char *command_run(char *command, struct buf *out)
     close(fds[0]);
     if (error != 0)
         return strerror(error);
-    return wait_status != 0 ? "its exit status is not 0" : NULL;
+    return wait_status != 0 ? "it did not exit with status 0" : NULL;
 }
 
 /* Runs the profile's credential_process, and stores the keys from the JSON that it prints. */
@@ -256,7 +256,7 @@ static enum varve_status credential_process_run(struct search *search)
         problem = "it must print JSON with Version 1, AccessKeyId and SecretAccessKey";
     if (problem == NULL && expiry != NULL &&
         !utc_parse(varve_slice_str(expiry), &search->found.expires_ms))
-        problem = "its Expiration is not a time with a zone";
+        problem = "its Expiration is not a timestamp with a time zone";
     if (problem == NULL)
         keys_set(search, key_id, secret, json_string_value(json_object_get(json, "SessionToken")));
     json_decref(json);
@@ -264,8 +264,7 @@ static enum varve_status credential_process_run(struct search *search)
 
     if (problem != NULL)
         return error_set(search->error, VARVE_INVALID,
-                         "the credential_process of the profile %s has failed: %s", search->profile,
-                         problem);
+                         "credential_process failed for profile %s: %s", search->profile, problem);
     return VARVE_OK;
 }
 
@@ -286,8 +285,8 @@ static enum varve_status profile_keys_use(struct search *search)
     char word[SHELL_WORD_BYTES];
     if (search->has_role)
         return error_set(search->error, VARVE_INVALID,
-                         "for a role, use a second profile with credential_process = aws configure "
-                         "export-credentials --profile %s",
+                         "to assume a role, use a second profile with credential_process = aws "
+                         "configure export-credentials --profile %s",
                          shell_quote(search->profile, "PROFILE", word));
     search->found.is_renewable = true;
     if (search->found.key_id[0] != '\0' || search->command[0] == '\0')
@@ -315,8 +314,8 @@ enum varve_status aws_credentials_read(struct aws_credentials *credentials,
 
     /* A mistyped name must not send the backup to Amazon instead of the profile's endpoint. */
     if (profile != NULL && !search.is_listed)
-        return error_set(ret_error, VARVE_INVALID, "AWS's shared files do not have the profile %s",
-                         profile);
+        return error_set(ret_error, VARVE_INVALID,
+                         "profile %s not found in the AWS config and credentials files", profile);
 
     /* Keys in the environment come first. If one of the two is missing, fail below instead of using
      * the profile's keys. */
@@ -328,11 +327,12 @@ enum varve_status aws_credentials_read(struct aws_credentials *credentials,
 
     if (search.is_malformed)
         return error_set(ret_error, VARVE_INVALID,
-                         "a credential for S3 is too long, or has a control character");
+                         "an S3 credential is too long or contains a control character");
     if (search.found.key_id[0] == '\0' || search.found.secret[0] == '\0')
         return error_set(ret_error, VARVE_INVALID,
-                         "S3 needs both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else keys "
-                         "or a credential_process in the profile %s of AWS's shared files",
+                         "S3 needs credentials: set both AWS_ACCESS_KEY_ID and "
+                         "AWS_SECRET_ACCESS_KEY, or add access keys or a credential_process to "
+                         "profile %s in the AWS config or credentials file",
                          search.profile);
     *credentials = search.found;
     return VARVE_OK;

@@ -85,11 +85,11 @@ enum varve_status bucket_open(struct bucket *bucket, const struct bucket_options
     size_t size = strlen(address);
     *bucket = (struct bucket){.retry = options->retry, .mark = OBJECT_MARK_NAME};
     if (size == 0 || size >= sizeof bucket->address || (!is_s3 && looks_remote(address)))
-        return error_set(
-            ret_error, VARVE_INVALID,
-            "a bucket is s3://BUCKET/PREFIX or a folder, in at most %u bytes. For another "
-            "provider, set AWS_ENDPOINT_URL; for a folder with a colon, begin with ./",
-            BUCKET_ADDRESS_BYTES - 1);
+        return error_set(ret_error, VARVE_INVALID,
+                         "a bucket must be s3://BUCKET/PREFIX or a directory, at most %u bytes "
+                         "long. For another provider, set AWS_ENDPOINT_URL; if a directory's path "
+                         "contains a colon, start it with ./",
+                         BUCKET_ADDRESS_BYTES - 1);
 
     /* The mark is the object that identifies a bucket. With encryption its name has the key's
      * id. */
@@ -182,15 +182,15 @@ static enum varve_status surroundings_check(struct bucket *bucket, struct varve_
     char *const names = bucket->s3 != NULL ? path + strlen(S3_SCHEME) : path;
     for (char *slash = strrchr(names, '/'); slash != NULL; slash = strrchr(names, '/')) {
         if (bucket->s3 == NULL && env_list(env_posix(), path, stop_at_manifest, NULL) == VARVE_END)
-            return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error,
-                               "%s is a store or a single backup; choose a new folder outside it",
-                               path);
+            return bucket_fail(
+                bucket, NULL, VARVE_INVALID, ret_error,
+                "%s is a store or a one-off backup; choose a new directory outside it", path);
         *slash = '\0';
         if (object_folder_is_reserved(slash + 1) && has_mark(bucket, path))
             return bucket_fail(
                 bucket, NULL, VARVE_INVALID, ret_error,
-                "the folder %s belongs to the backup %s; choose a new folder or prefix", slash + 1,
-                path);
+                "directory %s belongs to the backup at %s; choose a new directory or prefix",
+                slash + 1, path);
     }
     return VARVE_OK;
 }
@@ -264,12 +264,12 @@ enum varve_status bucket_check_disk(const struct bucket *bucket, struct varve_er
     /* An unmounted disk leaves its mount point behind, as an empty folder on another disk. */
     const uint64_t disk = disk_identify(bucket);
     if (bucket->s3 == NULL && disk == 0)
-        return bucket_fail(bucket, bucket->mark, VARVE_IO, ret_error,
-                           "%s. Is the disk mounted? If the folder was emptied, start the "
-                           "command again",
-                           strerror(errno));
+        return bucket_fail(
+            bucket, bucket->mark, VARVE_IO, ret_error,
+            "%s. Is the disk mounted? If the directory was emptied, run the command again",
+            strerror(errno));
     if (disk != bucket->disk)
-        return bucket_fail(bucket, NULL, VARVE_CONFLICT, ret_error, "is on another disk now");
+        return bucket_fail(bucket, NULL, VARVE_CONFLICT, ret_error, "is now on a different disk");
     return VARVE_OK;
 }
 
@@ -340,7 +340,7 @@ static enum varve_status folder_get(const struct bucket *bucket, const char *nam
          * has identified no disk (0), there is none to wait for. */
         if (bucket->disk == 0 || (disk != 0 && disk_identify(bucket) == disk))
             return is_bad_sector ? VARVE_CORRUPT : status;
-        if (!retry_wait(&retry, &bucket->retry, "the folder of the bucket has gone"))
+        if (!retry_wait(&retry, &bucket->retry, "the bucket's directory has disappeared"))
             return env_needed(status);
     }
     return status_raise(VARVE_CANCELLED);

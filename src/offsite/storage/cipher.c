@@ -59,7 +59,7 @@ enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
 
     uint8_t key[CIPHER_KEY_BYTES], id[CIPHER_KEY_BYTES];
     struct buf text = {0};
-    struct varve_error cause = {.text = "is not a key as varve backup key prints it"};
+    struct varve_error cause = {.text = "is not a key in the format that varve backup key prints"};
     const enum varve_status status =
         secret_file_read(path, SECRET_FILE_PRIVATE, KEY_FILE_BYTES_MAX, &text, &cause);
     const bool is_valid = status == VARVE_OK && key_parse(buf_slice(&text), key);

@@ -314,7 +314,7 @@ struct changes_reader {
     const struct object *object;
     varve_client_change_fn each;
     void *context;
-    struct change_memory memory;
+    struct item_reader items;
     uint64_t revision; /* of the previous line */
     bool in_commit;    /* that line has announced more */
 };
@@ -343,7 +343,7 @@ static enum varve_status line_decode(void *context, struct varve_slice line)
 {
     struct changes_reader *reader = context;
     struct varve_client_change change = {0};
-    const enum varve_status status = item_read_change(line, &reader->memory, &change);
+    const enum varve_status status = item_read_change(&reader->items, line, &change);
     if (status == VARVE_INVALID || (status == VARVE_OK && !is_valid_next_change(reader, &change)))
         return status_raise(VARVE_CORRUPT);
     if (status != VARVE_OK)
@@ -367,7 +367,7 @@ enum varve_status changes_decode(const struct object *object, struct varve_slice
     const enum varve_status status = unpack(object->name, packed, request_split_lines, &lines);
     const bool ends_inside_line = lines.rest.size > 0;
     buf_deinit(&lines.rest);
-    change_memory_deinit(&reader.memory);
+    item_reader_deinit(&reader.items);
 
     /* The object must not end within a line, or within a commit. */
     if (status == VARVE_OK && (ends_inside_line || reader.in_commit))

@@ -169,7 +169,7 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
     if (!consists_of(place, NAME_CHARACTERS "/", PLACE_BYTES) || place[0] == '/' ||
         strstr(place, "//") != NULL || strstr(place, "/.") != NULL)
         return error_set(ret_error, VARVE_INVALID,
-                         "write s3://BUCKET/PREFIX, with letters, digits and . _ - /");
+                         "expected s3://BUCKET/PREFIX, using only letters, digits, and . _ - /");
 
     struct s3 *s3 = calloc(1, sizeof *s3);
     if (s3 != NULL)
@@ -186,7 +186,7 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
         region = s3->credentials.region[0] != '\0' ? s3->credentials.region : "us-east-1";
     if (status == VARVE_OK && !consists_of(region, NAME_CHARACTERS, REGION_BYTES))
         status = error_set(ret_error, VARVE_INVALID,
-                           "AWS_REGION, or the profile's region, is not the name of a region");
+                           "AWS_REGION or the profile's region is not a valid region name");
     if (status == VARVE_OK)
         status = client_open(s3, place, region, ret_error);
     if (status != VARVE_OK) {
@@ -292,14 +292,15 @@ static enum varve_status fail_with_response(struct s3 *s3)
         return request_no_memory(client);
 
     if (strcmp(code, "InvalidObjectState") == 0)
-        return request_fail(client, VARVE_CORRUPT,
-                            "it is archived; retrieve it first, as with aws s3api restore-object");
+        return request_fail(
+            client, VARVE_CORRUPT,
+            "the object is archived; retrieve it first, for example with aws s3api restore-object");
 
     const char *hint = "";
     if (strcmp(code, "ExpiredToken") == 0 && !s3->credentials.is_renewable)
-        hint = "; keys in the environment cannot be renewed, so use a profile";
+        hint = "; credentials in the environment cannot be renewed, so use a profile";
     else if (http_status == 401 || http_status == 403)
-        hint = "; check the keys, their rights, and this machine's clock";
+        hint = "; check the credentials, their permissions, and this machine's clock";
     else if (http_status == 301 || strcmp(code, "AuthorizationHeaderMalformed") == 0)
         hint = "; check AWS_REGION";
     return request_fail(client, status_of_response(http_status, code), "%s responded with %d %s%s",
@@ -357,7 +358,7 @@ static enum varve_status success_check(struct s3 *s3, const struct request *requ
     }
 
     if (is_false_success(client, request))
-        return request_fail(client, VARVE_UNREACHABLE, "%s sent a response that is not S3's",
+        return request_fail(client, VARVE_UNREACHABLE, "%s did not send a valid S3 response",
                             nodes_url(client->nodes));
     return VARVE_OK;
 }
@@ -406,8 +407,9 @@ static enum varve_status send_and_renew(struct s3 *s3, const struct request *req
 
     struct varve_error error = {0};
     if (credentials_update(s3, /* were_refused */ true, &error) != VARVE_OK)
-        return request_fail(s3->client, VARVE_UNREACHABLE, "the keys cannot be renewed: %s%s%s",
-                            error.path, error.path[0] != '\0' ? ": " : "", error.text);
+        return request_fail(s3->client, VARVE_UNREACHABLE,
+                            "the credentials cannot be renewed: %s%s%s", error.path,
+                            error.path[0] != '\0' ? ": " : "", error.text);
     return send_signed(s3, *request);
 }
 

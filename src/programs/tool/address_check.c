@@ -42,8 +42,8 @@ static enum varve_status check_certificate(const char *path, const char *name,
     if (path[0] == '\0' || !tls_lacks_host(path, host))
         return VARVE_OK;
     return error_set(ret_error, VARVE_INVALID,
-                     "the certificate in tls_cert_file is not for %s; give one of its names with "
-                     "--address, or remove tls_cert_file and tls_key_file from varved.conf",
+                     "the certificate in tls_cert_file is not valid for %s; pass one of its names "
+                     "to --address, or remove tls_cert_file and tls_key_file from varved.conf",
                      name);
 }
 
@@ -83,7 +83,7 @@ enum varve_status address_check_served(const struct local_service *service, cons
     if (service->has_unit && local_service_keeps_listen(service, is_node) &&
         config->listen_port != own->port)
         return error_set(ret_error, VARVE_INVALID,
-                         "the setting listen is %s; change its port, or give --address %s:%u",
+                         "listen is set to %s; change its port, or pass --address %s:%u",
                          config->listen, shell_quote(own->name, "HOST", word), config->listen_port);
     return check_certificate(config->tls_cert_file, own->name, ret_error);
 }

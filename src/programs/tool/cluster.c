@@ -21,7 +21,7 @@ static const struct flag flags[CLUSTER_FLAG_COUNT] = {
                               "how long to wait until the node is ready", 1, 0, "2m"},
     [CLUSTER_FLAG_AGAIN] = {"again", FLAG_SWITCH, NULL,
                             "init: replace the current cluster; join: fetch a new store"},
-    [CLUSTER_FLAG_YES] = {"yes", FLAG_SWITCH, NULL, "do not ask before earlier data is put aside",
+    [CLUSTER_FLAG_YES] = {"yes", FLAG_SWITCH, NULL, "move existing data aside without asking",
                           .letter = 'y'},
     [CLUSTER_FLAG_CLUSTER] = {"cluster", FLAG_TEXT, "NAME", "the cluster's name; by default varve"},
     [CLUSTER_FLAG_CONFIG] = {"config", FLAG_TEXT, "FILE",
@@ -36,7 +36,8 @@ static const struct flag flags[CLUSTER_FLAG_COUNT] = {
     [CLUSTER_FLAG_UNTIL] = {"until", FLAG_TEXT, "WHEN", "with --from: stop at a time or revision"},
     [CLUSTER_FLAG_HISTORY] = {"history", FLAG_TEXTS, "ID", "with --from: which store to restore"},
     [CLUSTER_FLAG_ABOVE] = {"above", FLAG_COUNT, "REVISION",
-                            "with --from: skip far past this revision", 0, (UINT64_C(1) << 52) - 1},
+                            "with --from: start new revisions far above this one", 0,
+                            (UINT64_C(1) << 52) - 1},
     [CLUSTER_FLAG_KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "with --from: the bucket's key"},
 };
 
@@ -48,7 +49,7 @@ static int print_text(enum varve_status status, struct buf *text, const struct v
         fwrite(text->data, 1, text->size, stdout); /* main reports a failure */
     buf_deinit(text);
     if (status != VARVE_OK)
-        return tool_fail("cannot print it", status, error);
+        return tool_fail("cannot print the result", status, error);
     return TOOL_OK;
 }
 
@@ -114,7 +115,7 @@ static int run_leave(const char *path, const struct flag_value *values)
     if (status != VARVE_OK)
         return tool_fail("cannot leave the cluster", status, &error);
     print_line(stdout, "%s has left its cluster, and begins a new history when it is opened", path);
-    print_line(stdout, "Writes that only other nodes have applied are lost to this store.");
+    print_line(stdout, "This store does not contain writes that only other nodes applied.");
     return TOOL_OK;
 }
 
@@ -235,7 +236,7 @@ static int run_cluster(char **operands, const struct flag_value *values)
             given |= 1u << i;
     }
     if ((given & ~action->allowed_flags) != 0)
-        return refuse(action, "an option does not belong to this action");
+        return refuse(action, "an option does not apply to this action");
     if ((given & WITH(FROM)) != 0 && (given & WITH(AGAIN)) == 0)
         return refuse(action, "--from replaces the store, so it needs --again");
     if ((given & WITH_RECOVERY) != 0 && (given & WITH(AGAIN)) == 0)

@@ -81,8 +81,8 @@ static enum varve_status ask_host(struct cluster_recovery *recovery, const struc
     /* The host is running. If it has moved, its certificate is still for its earlier address. */
     if (status != VARVE_OK && host_ask_moved(recovery->options, host, ret_answer) != VARVE_OK)
         return error_set(ret_error, VARVE_INVALID,
-                         "%s is running, but it and this machine do not accept each other; compare "
-                         "their secrets: %s",
+                         "%s is running, but it and this machine cannot authenticate each other; "
+                         "compare their secrets: %s",
                          host->name, error.text);
 
     const bool is_this_machine =
@@ -162,13 +162,13 @@ enum varve_status cluster_recovery_check_quorum(const struct cluster_recovery *r
         /* A node without a quorum may just have started, and not yet know that the others are gone.
          * Waiting is then enough. */
         const bool is_certain = must_be_off || json_is_true(etcd_field(answer, "has_quorum"));
-        return error_set(
-            ret_error, VARVE_INVALID,
-            "the node %s is running, and the present cluster may still have a quorum; %s",
-            tree_text_at(answer->view, "node"),
-            is_certain ? "to replace that cluster, first stop all other nodes (`systemctl "
-                         "stop varved`, or their containers)"
-                       : "it has none now, so run this again in ten seconds");
+        return error_set(ret_error, VARVE_INVALID,
+                         "node %s is running, and the current cluster may still have a quorum; %s",
+                         tree_text_at(answer->view, "node"),
+                         is_certain
+                             ? "to replace that cluster, first stop all other nodes (`systemctl "
+                               "stop varved`, or their containers)"
+                             : "it has no quorum right now, so try again in ten seconds");
     }
     return VARVE_OK;
 }
@@ -188,7 +188,7 @@ static const char *why_incomparable(const struct cluster_recovery *recovery, con
         if (found == history)
             return NULL;
         reason = found == 0 ? "has no open store"
-                            : "is in a new cluster already, which this machine could join";
+                            : "is already in a new cluster, which this machine could join";
     }
     return reason;
 }
@@ -206,7 +206,7 @@ static bool warn_of_unknown_stores(const struct cluster_recovery *recovery,
         const char *name = json_object_iter_key(at);
         const char *reason = why_incomparable(recovery, name, own->history);
         if (reason != NULL && strcmp(name, recovery->own_name) != 0) {
-            print_line(stderr, "varve-tool: warning: the node %s %s", name, reason);
+            print_line(stderr, "varve-tool: warning: node %s %s", name, reason);
             has_unknown = true;
         }
     }
@@ -231,11 +231,12 @@ enum varve_status cluster_recovery_compare(const struct cluster_recovery *recove
     }
 
     if (highest > own->revision)
-        return error_set(ret_error, VARVE_CONFLICT,
-                         "the node %s at %s has a newer store, with revision %" PRIu64
-                         "; a cluster from this store loses the writes after revision %" PRIu64,
-                         tree_text_at(recovery->answers[newest].view, "node"),
-                         recovery->hosts.at[newest].name, highest, own->revision);
+        return error_set(
+            ret_error, VARVE_CONFLICT,
+            "node %s at %s has a newer store, with revision %" PRIu64
+            "; a cluster created from this store would lose the writes after revision %" PRIu64,
+            tree_text_at(recovery->answers[newest].view, "node"), recovery->hosts.at[newest].name,
+            highest, own->revision);
     if (has_unknown)
         return error_set(ret_error, VARVE_UNREACHABLE,
                          "acknowledged writes may be lost: this store ends at revision %" PRIu64
@@ -244,10 +245,11 @@ enum varve_status cluster_recovery_compare(const struct cluster_recovery *recove
 
     /* Stores are synced once a second, so after a crash the last writes may be only in etcd's data,
      * which the new cluster does not use. */
-    print_line(stdout,
-               "No machine has a newer store than this one, at revision %" PRIu64 ". If machines "
-               "have crashed or lost power, the writes of their last seconds may be lost.",
-               own->revision);
+    print_line(
+        stdout,
+        "No machine has a newer store than this one, at revision %" PRIu64
+        ". If machines crashed or lost power, writes from their last few seconds may be lost.",
+        own->revision);
     return VARVE_OK;
 }
 
@@ -290,7 +292,7 @@ enum varve_status cluster_recovery_take_tokens(const struct cluster_recovery *re
     }
 
     if (status == VARVE_OK && source != NULL) {
-        print_line(stdout, "Taking the newer list of tokens from the node %s.", source);
+        print_line(stdout, "Using the newer list of tokens from node %s.", source);
         status = managed_file_write(&file, newest, ret_error);
     }
     if (status == VARVE_OK && !have_all_responded(recovery))

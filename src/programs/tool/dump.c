@@ -282,7 +282,7 @@ static void dump_entry(struct dump *dump, uint64_t offset, const struct entry_it
     if (!entry_key_is_valid(at->key)) {
         const bool is_newer = entry_key_is_newer(at->key);
         show_damage(dump, offset,
-                    is_newer ? "an entry of a newer version of varve" : "an invalid key");
+                    is_newer ? "an entry from a newer version of varve" : "an invalid key");
         return;
     }
 
@@ -292,7 +292,7 @@ static void dump_entry(struct dump *dump, uint64_t offset, const struct entry_it
     if (status != VARVE_OK) {
         const bool is_newer = status == VARVE_UNSUPPORTED;
         show_damage(dump, offset,
-                    is_newer ? "an attribute of a newer version of varve" : "invalid attributes");
+                    is_newer ? "an attribute from a newer version of varve" : "invalid attributes");
         return;
     }
 
@@ -467,7 +467,7 @@ static void dump_frame(struct dump *dump, const struct wal_frame *frame)
     }
 
     if (status == VARVE_UNSUPPORTED)
-        show_damage(dump, frame->offset, "an operation of a newer version of varve");
+        show_damage(dump, frame->offset, "an operation from a newer version of varve");
     else if (status != VARVE_END)
         show_damage(dump, frame->offset, "a batch that cannot be decoded");
 }

@@ -13,7 +13,7 @@
 #include "engine/recovery/verify.h"
 #include "programs/common/print_line.h"
 
-#define ADVICE "; name the server's data_dir"
+#define ADVICE "; specify the server's data_dir"
 
 struct survey {
     struct env *env;
@@ -55,10 +55,10 @@ enum varve_status replace_check_folder(struct env *env, const char *path,
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, path, "%s", status_reason(status));
     if (survey.has_other_file && !survey.has_store_file)
-        return error_set_path(ret_error, VARVE_INVALID, path, "this is no store" ADVICE);
+        return error_set_path(ret_error, VARVE_INVALID, path, "this is not a store" ADVICE);
     if (survey.other_folder[0] != '\0')
         return error_set_path(ret_error, VARVE_INVALID, path,
-                              "its folder %.200s is no part of a store; move that out first",
+                              "subdirectory %.200s is not part of a store; move it out first",
                               survey.other_folder);
     if (store_dir_is_foreign(env, path))
         return error_set_path(ret_error, VARVE_INVALID, path,
@@ -79,7 +79,7 @@ uint64_t replace_choose_above(struct env *env, const char *path, uint64_t above)
         print_line(stderr,
                    "varve-tool: warning: the revision of %s cannot be read (%s), so new revisions "
                    "may be lower than its last ones. If they are fencing tokens, restore with "
-                   "--above and the highest one that a client has seen",
+                   "--above set to the highest revision that a client has seen",
                    path, error.text[0] != '\0' ? error.text : varve_status_text(status));
     return status == VARVE_OK ? max_u64(revision, above) : above;
 }

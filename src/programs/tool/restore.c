@@ -26,16 +26,17 @@ enum { UNTIL, HISTORY, ABOVE, KEY_FILE, GROUP, SALVAGE, REPLACE, MAX_AGE = SALVA
     [UNTIL] = {"until", FLAG_TEXT, "WHEN",                                                         \
                "stop at a time (2026-03-01T14:05Z), an age (1h) or a revision"},                   \
     [HISTORY] = {"history", FLAG_TEXTS, "ID",                                                      \
-                 "which store or group to take, if there are several"},                            \
-    [ABOVE] = {"above",    FLAG_COUNT,                                                             \
-               "REVISION", "let new revisions continue far above this one",                        \
-               0,          REPLACE_ABOVE_MAX},                                                     \
+                 "which store or group to restore, if there are several"},                         \
+    [ABOVE] = {"above", FLAG_COUNT,       "REVISION", "start new revisions far above this one",    \
+               0,       REPLACE_ABOVE_MAX},                                                        \
     [KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "the key of an encrypted bucket"},                \
-    [GROUP] = {"group", FLAG_TEXT, "NAME", "of a sharded store: only this group, with its map"}
+    [GROUP] = {"group", FLAG_TEXT, "NAME",                                                         \
+               "restore only this group of a sharded store, with its map"}
 
 static const struct flag restore_flags[] = {
     COMMON_FLAGS,
-    [SALVAGE] = {"salvage", FLAG_SWITCH, NULL, "restore all that is intact in a damaged bucket"},
+    [SALVAGE] = {"salvage", FLAG_SWITCH, NULL,
+                 "restore everything that is intact in a damaged bucket"},
     [REPLACE] = {"replace", FLAG_SWITCH, NULL, "replace an existing store; keep it as STORE.old-N"},
 };
 static const struct flag drill_flags[] = {
@@ -114,9 +115,9 @@ static int restore_backup(struct restoration *job)
     if (needs_bucket && access(job->source, F_OK) == 0)
         return tool_refuse(
             job->command,
-            "--until, --history, --group, --key-file and --salvage need a bucket to which "
-            "`varve backup to` has sent its first base, not a single backup. If this "
-            "used to be a bucket, somebody has replaced it, so do not trust it");
+            "--until, --history, --group, --key-file and --salvage need a bucket to which `varve "
+            "backup to` has sent its first base, not a one-off backup. If this used to be a "
+            "bucket, somebody has replaced it, so do not trust it");
 
     /* Check the size first. If the backup cannot be read, the restore below says why. */
     const bool is_readable = varve_backup_read(job->source, &info, NULL) == VARVE_OK;
@@ -161,8 +162,8 @@ static void warn_of_gaps(const struct history *history, uint64_t base_revision, 
         char from[UTC_TEXT_BYTES], to[UTC_TEXT_BYTES];
         print_line(stderr,
                    "varve-tool: warning: %s has a gap from revision %" PRIu64 " (%s) to %" PRIu64
-                   " (%s). If the server was reset to a snapshot then, "
-                   "--until %" PRIu64 " gives the state that it has lost",
+                   " (%s). If the server was reset to a snapshot then, --until %" PRIu64
+                   " restores the state that it lost",
                    where, before.revision, utc_format(before.time_ms, from), chain.revision,
                    utc_format(chain.time_ms, to), before.revision);
     }
@@ -178,9 +179,9 @@ static void warn_of_missing_commits(const struct bucket_restore *restore,
     warn_of_gaps(&folder->timeline, folder->result.base_revision, where);
     if (folder->result.is_at_end && restore->request.until_ms != RESTORE_NO_LIMIT)
         print_line(stderr,
-                   "varve-tool: warning: %s has no commit after %s; if there were any "
-                   "before the time that you gave, they were not sent. A running backup sends "
-                   "them within its --interval, so then try again",
+                   "varve-tool: warning: %s has no commit after %s; if there were any before the "
+                   "requested time, they were not sent. A running backup sends them within its "
+                   "--interval; try again after that",
                    where, utc_format(folder->result.time_ms, time));
 }
 
@@ -294,7 +295,7 @@ static int restore_bucket(struct restoration *job)
         return report_failure("the restored store cannot be used", status, &error);
     if (status == VARVE_CORRUPT && !job->salvage)
         print_line(stderr, "varve-tool: the bucket is incomplete or damaged; restore --salvage "
-                           "gives all that is intact");
+                           "recovers everything that is intact");
     if (status != VARVE_OK)
         return report_failure("the restore failed", status, &error);
     return TOOL_OK;
@@ -356,7 +357,7 @@ static int replace_store(struct restoration *job, struct held_store *held)
     struct etcd_dir etcd;
     etcd_dir_locate(&etcd, job->store);
     if (etcd_dir_has_data(&etcd))
-        return tool_refuse(job->command, "this is the store of a cluster's node; restore that with "
+        return tool_refuse(job->command, "this store belongs to a cluster node; restore it with "
                                          "`varve-tool cluster init --again --from`");
 
     struct varve_error error = {0};
@@ -410,11 +411,11 @@ static int refuse_store_as_source(const struct restoration *job)
                ". `varve-tool backup` makes a backup of it, which you can then restore",
                job->source);
     if (job->values[REPLACE].given)
-        print_line(
-            stderr,
-            "varve-tool: to go back to it without a copy, stop varved, move %s away, and rename %s "
-            "to that. Unlike a restore, this lowers the revisions, and so any fencing tokens",
-            job->store, job->source);
+        print_line(stderr,
+                   "varve-tool: to go back to it without a copy, stop varved, move %s away, and "
+                   "rename %s to take its place. Unlike a restore, this lowers the revisions, and "
+                   "with them any fencing tokens",
+                   job->store, job->source);
     return TOOL_CANNOT;
 }
 
@@ -468,7 +469,7 @@ static int check_age(uint64_t time_ms, const struct flag_value *max_age)
         return TOOL_OK;
     print_line(stderr, "varve-tool: the backup is from %s, more than %s %s",
                utc_format(time_ms, time), max_age->text,
-               is_past ? "ago. Are backups still made?" : "ahead. Check the clocks");
+               is_past ? "ago. Are backups still being made?" : "ahead. Check the clocks");
     return TOOL_DAMAGED;
 }
 

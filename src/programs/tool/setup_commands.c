@@ -29,7 +29,7 @@ enum varve_status setup_leave_store(const char *path, struct varve_error *ret_er
     snprintf(copy, sizeof copy, "%s", path);
     if (strcmp(basename(copy), ".") == 0 || strcmp(basename(copy), "..") == 0)
         return error_set_path(ret_error, VARVE_INVALID, path,
-                              "give a path that ends with the name of the store's folder");
+                              "specify a path that ends with the name of the store's directory");
 
     /* Check etcd's folder first, so that the store stays unchanged if that cannot be cleared. */
     RETURN_UNLESS_OK(local_service_check_etcd(path, ret_error));
@@ -37,8 +37,8 @@ enum varve_status setup_leave_store(const char *path, struct varve_error *ret_er
 
     const enum varve_status status = checkpoints_clear(path);
     if (status != VARVE_OK)
-        return error_set_path(ret_error, status, path,
-                              "cannot remove its folder of checkpoints: %s", status_reason(status));
+        return error_set_path(ret_error, status, path, "cannot remove its checkpoint directory: %s",
+                              status_reason(status));
     return local_service_clear_etcd(path, ret_error);
 }
 
@@ -76,9 +76,7 @@ static bool lists_this_machine(struct setup_job *job, const struct cluster_membe
     if (member->id == job->membership.own_id || !host_of_member(member, &host))
         return false;
     if (host_ask(&job->options, &host, NULL, &answer, NULL) != VARVE_OK) {
-        print_line(stderr,
-                   "varve-tool: warning: the node %s does not respond, so this assumes "
-                   "that it is off",
+        print_line(stderr, "varve-tool: warning: node %s does not respond; assuming that it is off",
                    member->name);
         return false;
     }
@@ -96,8 +94,8 @@ static enum varve_status check_may_leave(struct setup_job *job)
     for (size_t i = 0; i < list->count; i++) {
         if (lists_this_machine(job, &list->at[i]))
             return REFUSE(job,
-                          "the node %s still counts on this one; first run `varve cluster "
-                          "remove-node`, for this node or for all others",
+                          "node %s still lists this machine as a member; first run `varve cluster "
+                          "remove-node` for this machine or for all other nodes",
                           list->at[i].name);
     }
     return VARVE_OK;
@@ -126,8 +124,8 @@ static enum varve_status restore_store(struct setup_job *job)
 
     RETURN_UNLESS_OK(held_store_open(&job->store, job->service.config.data_dir, &job->error));
     RETURN_UNLESS_OK(held_store_make_new(&job->store, MOUNT_ADVICE, &job->error));
-    print_line(stdout, "The new cluster has only what is restored, so later writes are lost. Nodes "
-                       "that do not respond must stay off until they have joined it.");
+    print_line(stdout, "The new cluster will contain only the restored data, so later writes are "
+                       "lost. Nodes that do not respond must stay off until they have joined it.");
 
     /* Run `varve-tool restore`. Our last four flags, from --until on, are its first four. Its other
      * three fall on the unused values behind ours, and so are unset. */
@@ -172,7 +170,9 @@ static enum varve_status read_own_position(struct setup_job *job,
     *ret_position = cluster_recovery_position_of(&answer);
     json_decref(answer.view);
     if (status != VARVE_OK || ret_position->history == 0)
-        return REFUSE(job, "varved does not say how new its store is; stop it, and run this again");
+        return REFUSE(
+            job,
+            "cannot get the store's revision from varved; stop varved and run this command again");
     return VARVE_OK;
 }
 
@@ -195,7 +195,8 @@ static enum varve_status check_is_newest(struct setup_job *job,
 
     /* VARVE_CONFLICT: a newer store is known to exist, so only the flag can accept the loss. */
     if (status == VARVE_CONFLICT && !GIVEN(job, ACCEPT_DATA_LOSS))
-        return REFUSE(job, "%s; run this there, or add --accept-data-loss", loss.text);
+        return REFUSE(job, "%s; run this command on that node, or add --accept-data-loss",
+                      loss.text);
 
     print_line(stderr, "varve-tool: warning: %s", loss.text);
     if (GIVEN(job, ACCEPT_DATA_LOSS))
@@ -204,7 +205,7 @@ static enum varve_status check_is_newest(struct setup_job *job,
     /* Some stores could not be compared, so a loss is only possible. A yes is enough for that. */
     if (ask_operator("Create the cluster from this store anyway?"))
         return VARVE_OK;
-    return REFUSE(job, "nothing was changed; start the other nodes, and give new addresses with "
+    return REFUSE(job, "nothing was changed; start the other nodes and pass any new addresses with "
                        "--hosts, or compare the stores with `varve-tool cluster position`; to "
                        "continue from this store, add --accept-data-loss");
 }
@@ -273,16 +274,17 @@ static enum varve_status check_may_init(struct setup_job *job)
     if (etcd_dir_has_data(&service->etcd_dir)) {
         if (strcmp(job->settings.cluster, service->config.cluster) == 0)
             return VARVE_OK;
-        return REFUSE(job, "this machine is in the cluster %s; another name needs --again",
+        return REFUSE(job,
+                      "this machine is already in cluster %s; to use a different name, add --again",
                       service->config.cluster);
     }
 
     /* A wiped node's cluster may still be running. varved cannot always find that out, because the
      * machine that has created a cluster has no other hosts in its settings. */
     if (!machine_has_store(service))
-        return REFUSE(job, "this machine has been a node, and has lost its data; to take its place "
-                           "again, run `varve-tool cluster join` with another node; for a new, "
-                           "empty cluster, first run `varve-tool cluster leave`");
+        return REFUSE(job, "this machine was a cluster node but has lost its data; to rejoin, run "
+                           "`varve-tool cluster join` with another node; for a new, empty cluster, "
+                           "first run `varve-tool cluster leave`");
     return VARVE_OK;
 }
 
@@ -307,9 +309,10 @@ static void print_next_steps(const struct setup_job *job)
 
     struct buf text = {0};
     if (job->has_new_secret && secret_append_text(&job->settings.secret, &text) == VARVE_OK)
-        printf("It asks for this secret. Whoever has it owns the cluster, so keep it safe:\n\n"
-               "    %s\n",
-               (const char *)text.data);
+        printf(
+            "It asks for this secret. Anyone who has it controls the cluster, so keep it safe:\n\n"
+            "    %s\n",
+            (const char *)text.data);
     print_line(stdout, "The secret is in %s.", job->service.secret_path);
     print_line(
         stdout,
@@ -326,7 +329,7 @@ static enum varve_status create_cluster(struct setup_job *job)
     RETURN_UNLESS_OK(setup_check_address(job));
     RETURN_UNLESS_OK(setup_check_etcd(job, NULL));
     if (!hosts_parse(&settings->hosts, job->service.config.cluster_join))
-        return REFUSE(job, "the setting cluster_join is malformed");
+        return REFUSE(job, "the cluster_join setting is malformed");
     if (GIVEN(job, AGAIN))
         RETURN_UNLESS_OK(abandon_old_cluster(job));
     else
@@ -352,8 +355,8 @@ int setup_run_init(const char *host, const struct flag_value *values)
 /* join */
 
 #define OTHER_CAUSES_OF_DISTRUST                                                                   \
-    "or init has printed another name for it, or it has a certificate of its own, whose CA must "  \
-    "be in peer_ca_file here"
+    "or init printed a different name for it, or it has its own certificate, whose CA must "       \
+    "be in this machine's peer_ca_file"
 
 /* Returns what the operator should check if the host that is to be joined cannot be asked. */
 static const char *advice_for(const struct setup_job *job, const struct varve_error *error)
@@ -363,8 +366,8 @@ static const char *advice_for(const struct setup_job *job, const struct varve_er
 
     /* A certificate was refused. The operator may not know that the machine's secret was used. */
     if (setup_has_cluster_secret(&job->service) && !GIVEN(job, SECRET_FILE))
-        return "either it has another secret than this machine, so give that with "
-               "--secret-file, " OTHER_CAUSES_OF_DISTRUST;
+        return "either its secret differs from this machine's (pass it with "
+               "--secret-file), " OTHER_CAUSES_OF_DISTRUST;
     return "either the secret is wrong, " OTHER_CAUSES_OF_DISTRUST;
 }
 
@@ -379,9 +382,9 @@ static enum varve_status discover_cluster(struct setup_job *job, const char *tex
     if (host_ask(&job->options, ret_host, NULL, ret_answer, &error) != VARVE_OK)
         return REFUSE(job, "%s: %s: %s", text, advice_for(job, &error), error.text);
     if (ret_answer->cluster_id == 0)
-        return REFUSE(job, "%s is in no cluster yet; run `varve-tool cluster init` there", text);
+        return REFUSE(job, "%s is not in a cluster yet; run `varve-tool cluster init` there", text);
     if (ret_answer->member_id == job->membership.own_id)
-        return REFUSE(job, "%s is this machine; name another node of the cluster", text);
+        return REFUSE(job, "%s is this machine; specify another node of the cluster", text);
 
     /* Remember all nodes, so that this one can rejoin through any of them if it loses its data. */
     struct hosts *hosts = &job->settings.hosts;
@@ -460,7 +463,7 @@ static enum varve_status put_data_aside(struct setup_job *job, const struct host
     RETURN_UNLESS_OK(replace_store(job));
     if (!is_vote_needed)
         return local_service_clear_etcd(job->service.config.data_dir, &job->error);
-    print_line(stdout, "etcd's data stays, because the others have no quorum without it.");
+    print_line(stdout, "Keeping etcd's data, because the other nodes have no quorum without it.");
     return VARVE_OK;
 }
 
@@ -477,24 +480,25 @@ static enum varve_status put_data_aside_if_needed(struct setup_job *job, const s
      * the wrong one, that would accept this machine, although its own cluster still needs it. */
     const bool changes_cluster = strcmp(job->settings.cluster, job->service.config.cluster) != 0;
     if (changes_cluster && check_may_leave(job) != VARVE_OK)
-        return REFUSE(job,
-                      "%s is in the cluster %s, but the cluster %s still counts on this machine; "
-                      "name a node of that one, or first run `varve cluster remove-node` there",
-                      host->name, job->settings.cluster, job->service.config.cluster);
+        return REFUSE(
+            job,
+            "%s is in cluster %s, but cluster %s still lists this machine as a member; specify a "
+            "node of that cluster, or first run `varve cluster remove-node` there",
+            host->name, job->settings.cluster, job->service.config.cluster);
 
     if (strcmp(tree_text_at(answer->view, "state"), "ready") != 0)
-        return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host->name,
-                      tree_text_at(answer->view, "reason"));
+        return REFUSE(job, "%s is not ready, so this machine keeps its data; that node reports: %s",
+                      host->name, tree_text_at(answer->view, "reason"));
 
     bool is_confirmed = GIVEN(job, YES) || GIVEN(job, AGAIN);
     if (!is_confirmed)
-        is_confirmed =
-            ask_operator("This machine has data, but is not in that cluster, as after a removal or "
-                         "a restore.\nPut its store aside, and fetch the cluster's?");
+        is_confirmed = ask_operator("This machine has data, but is not in that cluster (for "
+                                    "example, after a removal or a restore).\n"
+                                    "Move its store aside and fetch the cluster's store?");
     if (!is_confirmed)
         return REFUSE(job,
-                      "this machine has data, but is not in the cluster of %s, as after a removal "
-                      "or a restore; with --yes, its data is put aside",
+                      "this machine has data, but is not in the cluster of %s (for example, after "
+                      "a removal or a restore); add --yes to move the data aside",
                       host->name);
 
     const bool is_member = !has_foreign_data && etcd_dir_has_data(&job->service.etcd_dir);
@@ -506,7 +510,8 @@ static enum varve_status join_cluster(struct setup_job *job, const char *host_te
 {
     /* Check this first, because later errors would print the secret as the name of a host. */
     if (strstr(host_text, SECRET_PREFIX) != NULL)
-        return REFUSE(job, "that is the secret; give a host, and the secret when you are asked");
+        return REFUSE(job, "the argument is the secret, not a host; specify a host, and enter the "
+                           "secret when prompted");
     RETURN_UNLESS_OK(setup_begin(job, /* is_joining */ true));
     RETURN_UNLESS_OK(setup_check_address(job));
 
@@ -526,7 +531,7 @@ static enum varve_status join_cluster(struct setup_job *job, const char *host_te
         print_line(stdout, "The node %s of the cluster %s is ready.", job->settings.name,
                    job->settings.cluster);
     else
-        print_line(stdout, "Start varved, which then joins by its setting cluster_join.");
+        print_line(stdout, "Start varved, which then joins using its cluster_join setting.");
     return VARVE_OK;
 }
 
@@ -550,9 +555,9 @@ static void print_client_settings(const struct setup_job *job)
                has_own_certificate ? service->config.peer_ca_file : service->ca_path);
     printf("    a token   sudo varve token create NAME --scopes read,write\n\n");
     if (!has_own_certificate)
-        printf(
-            "Other host names and addresses work only if the setting server_names lists them.\n");
-    print_line(stdout, "Whoever has the secret in %s owns this server.", service->secret_path);
+        printf("Other host names and addresses work only if they are listed in server_names.\n");
+    print_line(stdout, "Anyone who has the secret in %s controls this server.",
+               service->secret_path);
 }
 
 static enum varve_status secure_server(struct setup_job *job)
@@ -628,8 +633,10 @@ static void print_backup_advice(const struct setup_job *job, bool was_last)
     if (job->is_single || !job->service.has_unit)
         printf("  1. Leave only this server in VARVE_URL.\n");
     else
-        printf("  1. Set VARVE_URL, VARVE_CACERT and VARVE_CLIENT_TOKEN as before the cluster.\n");
-    printf("  2. Restart varve-backup. It warns once of another store, and sends a new base.\n"
+        printf("  1. Set VARVE_URL, VARVE_CACERT and VARVE_CLIENT_TOKEN back to their pre-cluster "
+               "values.\n");
+    printf("  2. Restart varve-backup. It warns once about a different store and sends a new base "
+           "backup.\n"
            "  3. Add `--history ID` to DRILL_OPTIONS, or the drill fails. The ID is in the last\n"
            "     line of `varve backup ls BUCKET`, once that base is complete.\n");
 }

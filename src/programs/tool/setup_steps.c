@@ -34,7 +34,9 @@ static enum varve_status ask_for_secret(struct setup_job *job)
         text = NULL;
 
     if (text == NULL)
-        return REFUSE(job, "it needs the cluster's secret, on standard input or in --secret-file");
+        return REFUSE(
+            job,
+            "the cluster's secret is required; pass it on standard input or with --secret-file");
     return secret_parse(varve_slice_str(text), &job->settings.secret, &job->error);
 }
 
@@ -90,8 +92,10 @@ enum varve_status setup_copy_name(struct setup_job *job, const char *text, const
                                   char ret_name[CLUSTER_NAME_BYTES])
 {
     if (!replicated_log_name_is_valid(varve_slice_str(text)))
-        return REFUSE(job, "the name \"%s\" is not 1 to 32 of a-z, 0-9 and -; give one with %s",
-                      text, option);
+        return REFUSE(
+            job,
+            "the name \"%s\" must be 1 to 32 characters from a-z, 0-9, and -; specify one with %s",
+            text, option);
     memcpy(ret_name, text, strlen(text) + 1);
     return VARVE_OK;
 }
@@ -110,7 +114,7 @@ static enum varve_status choose_address_and_names(struct setup_job *job)
 
     const char *own = flag_or_setting(job, CLUSTER_FLAG_ADDRESS, config->peer_url, address);
     if (!host_parse(varve_slice_str(own), &settings->own))
-        return REFUSE(job, "\"%s\" is not HOST or HOST:PORT; give one with --address", own);
+        return REFUSE(job, "\"%s\" is not HOST or HOST:PORT; specify one with --address", own);
     if (job->is_single)
         return VARVE_OK;
 
@@ -125,7 +129,7 @@ static enum varve_status choose_address_and_names(struct setup_job *job)
 static enum varve_status check_without_unit(struct setup_job *job)
 {
     if (!config_is_node(&job->service.config))
-        return REFUSE(job, "these settings are not those of a node; see containers.md");
+        return REFUSE(job, "these settings do not configure a cluster node; see containers.md");
     if (GIVEN(job, NAME) || GIVEN(job, ADDRESS) || GIVEN(job, CLUSTER) || GIVEN(job, SECRET_FILE))
         return REFUSE(job, "without systemd, change node_name, peer_url, cluster and the secret in "
                            "varved's own settings");
@@ -133,7 +137,8 @@ static enum varve_status check_without_unit(struct setup_job *job)
     /* Folders that root creates would stay root's, since no systemd corrects their owner. */
     struct stat folder;
     if (stat(job->service.config.data_dir, &folder) == 0 && geteuid() == 0 && folder.st_uid != 0)
-        return REFUSE(job, "run this as the user %u, who owns the store", (unsigned)folder.st_uid);
+        return REFUSE(job, "run this command as user %u, who owns the store",
+                      (unsigned)folder.st_uid);
     return local_service_stop(&job->service, &job->error); /* only checks that varved is stopped */
 }
 
@@ -142,15 +147,16 @@ static enum varve_status check_settings(struct setup_job *job)
 {
     const struct service_config *config = &job->service.config;
     if (job->is_single && !job->service.has_unit)
-        return REFUSE(job, "without systemd, the setting secret_file does this; see access.md");
+        return REFUSE(job, "without systemd, use the secret_file setting instead; see access.md");
     if (job->is_single && config_is_node(config))
-        return REFUSE(job, "this machine is a node of a cluster, which has set up its access");
+        return REFUSE(
+            job, "this machine is a cluster node, so its access is already set up by the cluster");
     if (config->etcd_endpoints[0] != '\0')
         return REFUSE(job,
                       "etcd_endpoints is set, so this node uses an etcd that you run yourself");
     if (config->tls_cert_file[0] != '\0' && config->peer_ca_file[0] == '\0')
-        return REFUSE(job, "this machine has a certificate of its own (tls_cert_file); set "
-                           "peer_ca_file to its CA in varved.conf, on all machines");
+        return REFUSE(job, "this machine has its own certificate (tls_cert_file); set peer_ca_file "
+                           "to its CA in varved.conf, on all machines");
     return VARVE_OK;
 }
 
@@ -281,10 +287,10 @@ static void warn_of_differences(json_t *view)
     for (size_t i = 0; i < json_array_size(nodes); i++) {
         json_t *node = json_array_get(nodes, i), *names = json_object_get(node, "differs_in");
         for (size_t j = 0; json_is_string(json_array_get(names, j)); j++)
-            print_line(stderr,
-                       "varve-tool: warning: %s differs on the node %s; copy that setting, and "
-                       "restart varved",
-                       json_string_value(json_array_get(names, j)), tree_text_at(node, "name"));
+            print_line(
+                stderr,
+                "varve-tool: warning: %s differs on node %s; copy that setting and restart varved",
+                json_string_value(json_array_get(names, j)), tree_text_at(node, "name"));
     }
 }
 
@@ -383,13 +389,13 @@ void setup_revert(struct setup_job *job)
     struct varve_error error = {0};
     if (job->has_changed_store)
         print_line(stderr,
-                   "varve-tool: the store has changed, so the new settings stay; fix the "
-                   "cause below, and run this again%s",
+                   "varve-tool: the store has changed, so the new settings were kept; fix the "
+                   "error below and run this command again%s",
                    GIVEN(job, AGAIN) ? ", but without --again" : "");
     else if (local_service_revert(&job->service, &error) == VARVE_OK)
-        print_line(stderr, "varve-tool: the earlier settings are back");
+        print_line(stderr, "varve-tool: restored the previous settings");
     else
-        (void)tool_fail("cannot put the settings back", error.status, &error);
+        (void)tool_fail("cannot restore the previous settings", error.status, &error);
 }
 
 enum varve_status setup_start_varved(struct setup_job *job, bool creates_cluster)
@@ -418,7 +424,7 @@ enum varve_status setup_start_varved(struct setup_job *job, bool creates_cluster
 int setup_finish(struct setup_job *job, const char *what, enum varve_status status)
 {
     if (status == VARVE_BUSY) {
-        (void)tool_fail("the node is not ready in time", status, &job->error);
+        (void)tool_fail("timed out waiting for the node to become ready", status, &job->error);
         print_line(stderr,
                    "varve-tool: varved keeps trying; to wait for it, or to change --address, "
                    "run this command again%s",

@@ -154,10 +154,10 @@ static int verify_store(const char *path, bool json)
     if (json)
         return print_json_report(&findings, status, statistics, count);
     if (status == VARVE_CORRUPT) {
-        print_line(stdout, "only the first damage of each table is shown. The totals below leave "
-                           "damaged tables out, though most of their data may be readable");
+        print_line(stdout, "only the first error in each table is shown. The totals below exclude "
+                           "damaged tables, though most of their data may be readable");
         print_line(stdout,
-                   "restore a backup, or see all that is lost with varve-tool repair --dry-run");
+                   "restore a backup, or list what is lost with varve-tool repair --dry-run");
     }
     return print_text_summary(path, status, statistics, count);
 }

@@ -71,7 +71,8 @@ static enum varve_status check_room(const char *dir, uint64_t bytes, struct varv
         return VARVE_OK;
     return error_set_path(
         ret_error, VARVE_NO_SPACE, dir,
-        "%" PRIu64 " MiB more would leave less than a tenth of the disk free (free now: %" PRIu64
+        "using %" PRIu64
+        " MiB more would leave less than a tenth of the disk free (free now: %" PRIu64
         " of %" PRIu64 " MiB)",
         bytes >> 20, free_bytes >> 20, total_bytes >> 20);
 }
@@ -91,7 +92,7 @@ static enum varve_status link_or_copy(struct service *service, const char *name,
 
     /* VARVE_UNSUPPORTED: hard links are impossible, for example between two mounts. */
     snprintf(ret_note, BACKUP_NOTE_BYTES,
-             "the backup is a full copy, because hard links to the store fail (%.60s)",
+             "the backup is a full copy because the store's files cannot be hard-linked (%.60s)",
              ret_error->text);
     logger_print(service->logger, VARVE_LOG_INFO, "backup %s: %s", name, ret_note);
 
@@ -108,7 +109,7 @@ static enum varve_status link_or_copy(struct service *service, const char *name,
         status = varve_backup_create(db, path, flags, ret_info, ret_error);
     else
         snprintf(ret_note + strlen(ret_note), BACKUP_NOTE_BYTES - strlen(ret_note),
-                 ", and is refused: %.120s", ret_error->text);
+                 ", and was rejected: %.120s", ret_error->text);
     atomic_fetch_sub(&service->backups.copying_bytes, bytes);
     return status;
 }
@@ -243,8 +244,9 @@ void backup_dir_clear_bases(const struct service *service)
 {
     const enum varve_status status = checkpoints_clear(service->config->data_dir);
     if (status != VARVE_OK)
-        logger_print(service->logger, VARVE_LOG_WARNING, "cannot remove the old bases in %s: %s",
-                     service->config->data_dir, status_reason(status));
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "cannot remove the old base backups in %s: %s", service->config->data_dir,
+                     status_reason(status));
 }
 
 void backup_dir_open(struct service *service)

@@ -48,7 +48,7 @@ static const char *put_hint(struct varve_slice name)
         slice_is(name, "lease"))
         return "; a PUT takes \"ttl\" or \"ttl_ms\"";
     if (slice_is(name, "modified_at_ms"))
-        return "; only a put in a batch can give the time of change";
+        return "; only a put in a batch can set the modification time";
     if (slice_is(name, "revision"))
         return "; for a condition, send If-Match";
     if (slice_is(name, "key") || slice_is(name, "key64"))
@@ -151,9 +151,9 @@ enum varve_status request_body_parse_pair(struct varve_slice body, struct buf *b
     json_t *key = json_object_get(root, "key"), *value = json_object_get(root, "value");
     if (json_object_size(root) != 2 || !json_is_string(key) || !json_is_string(value) ||
         json_string_length(key) == 0) {
-        status =
-            problem_set(ret_problem, PROBLEM_INVALID_BODY,
-                        "the body must have \"key\" and \"value\", both text, and nothing else");
+        status = problem_set(
+            ret_problem, PROBLEM_INVALID_BODY,
+            "the body must contain \"key\" and \"value\", both strings, and nothing else");
     } else {
         /* The tree is freed below, so copy the key and then the value into `bytes`. */
         status = buf_assign(bytes, tree_slice(key));
@@ -196,11 +196,11 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
     }
 
     if (name == NULL)
-        validator_report(&validator, "", NULL, "the member \"name\" is missing");
+        validator_report(&validator, "", NULL, "the \"name\" field is missing");
     else if (!json_is_string(name) || !backup_name_is_valid(tree_slice(name)))
         validator_report(&validator, "", "name",
-                         "\"name\" must have 1 to %u characters of A-Z a-z 0-9 . _ - : +, and not "
-                         "begin with a dot or end with .partial",
+                         "\"name\" must be 1 to %u characters from A-Z a-z 0-9 . _ - : +, and must "
+                         "not begin with a dot or end with .partial",
                          BACKUP_NAME_BYTES - 1);
     if (validator.status == VARVE_OK) {
         memcpy(ret_name, json_string_value(name), json_string_length(name));

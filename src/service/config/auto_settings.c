@@ -219,8 +219,8 @@ void auto_settings_resolve_reloadable(struct service_config *config,
         connection_files(config, machine->files) - auto_settings_extra_connections(config, machine);
     if (config->max_connections > room) {
         log_write(log, VARVE_LOG_WARNING,
-                  "the process may open only %zu files (ulimit -n), and gave %zu to tables when it "
-                  "started, so max_connections is %zu instead of %zu",
+                  "the process may open only %zu files (ulimit -n) and reserved %zu for tables at "
+                  "startup, so max_connections is %zu instead of %zu",
                   machine->files, config->engine.max_open_tables, room, config->max_connections);
         config->max_connections = room;
     }

@@ -83,10 +83,10 @@ static const char *find_clash(const struct cache_rule *rule, struct varve_slice 
         if (rule->size_bytes == 0 || other.size_bytes == 0)
             continue; /* only rules with a size must not overlap, and are limited in number */
         if (slice_begins(rule->prefix, other.prefix) || slice_begins(other.prefix, rule->prefix))
-            return "overlaps another prefix that has a size";
+            return "overlaps another prefix that has a size limit";
         sizes++;
     }
-    return sizes < CACHES_MAX ? NULL : "exceeds the number of prefixes that may have a size";
+    return sizes < CACHES_MAX ? NULL : "exceeds the maximum number of prefixes with a size limit";
 }
 
 bool cache_rules_check(const char *list, char *ret_reason)

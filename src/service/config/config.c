@@ -133,7 +133,7 @@ static bool set_text(char *ret_value, const char *text, char *ret_reason)
             return refuse(ret_reason, "it contains a control character or a ';'");
     }
     if (text[0] == ' ' || text[size - 1] == ' ')
-        return refuse(ret_reason, "it begins or ends with a blank");
+        return refuse(ret_reason, "it begins or ends with a space");
     memcpy(ret_value, text, size + 1);
     return true;
 }

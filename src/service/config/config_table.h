@@ -58,7 +58,7 @@ enum config_kind {
       "accept remote connections even without TLS or tokens")                                      \
     X(BOOL, simple_paths, simple_paths, "false", 0, 0, NULL,                                       \
       "also serve POST /set and GET /get?key=, like simple key-value servers")                     \
-    X(BOOL, console, console, "true", 0, 0, NULL, "serve the console for browsers at /ui")         \
+    X(BOOL, console, console, "true", 0, 0, NULL, "serve the web console at /ui")                  \
     X(HOSTS, server_names, server_names, "none", 0, 0, NULL,                                       \
       "names of this server besides localhost, separated by commas")                               \
     X(ORIGINS, cors_origins, cors_origins, "none", 0, 0, NULL,                                     \
@@ -70,16 +70,16 @@ enum config_kind {
     X(OPTIONAL_TEXT, tls_key_file, tls_key_file, "none", 0, 0, NULL,                               \
       "PEM file with the certificate's private key")                                               \
     X(OPTIONAL_TEXT, token_file, token_file, "none", 0, 0, NULL,                                   \
-      "file with tokens and their scopes, besides those of varve token")                           \
+      "file with tokens and their scopes, in addition to those managed by varve token")            \
     X(TEXT, data_dir, data_dir, "data", 0, 0, NULL, "directory of the store; created if missing")  \
     X(BOOL, create_if_missing, engine.create_if_missing, "true", 0, 0, NULL,                       \
       "create the store if it is missing")                                                         \
     X(OPTIONAL_TEXT, backup_dir, backup_dir, "none", 0, 0, NULL,                                   \
-      "existing folder for backups; none: backups are disabled")                                   \
+      "existing directory for backups; none: backups are disabled")                                \
     X(BOOL, sync, engine.sync_writes, "true", 0, 0, NULL,                                          \
       "sync each write to disk before responding; requests can override this")                     \
     X(CHOICE, recovery_mode, engine.recovery_mode, "tail", 0, 0, "tail|strict|missing-tables",     \
-      "tail truncates a torn write at the end of the WAL; strict refuses any damage; "             \
+      "tail truncates a torn write at the end of the WAL; strict rejects any corruption; "         \
       "missing-tables opens a store even if table files are missing")                              \
     X(CACHES, cache, cache, "none", 0, 0, NULL,                                                    \
       "cache prefixes, each with a size limit, a TTL for /raw/, or both: ccache/ 20GiB 14d, ...")  \
@@ -98,16 +98,16 @@ enum config_kind {
       "lowest level of messages that are logged")                                                  \
     X(CHOICE, log_format, log_format, "text", 0, 0, "text|json", "format of log lines")            \
     X(CHOICE, request_log, request_log, "slow", 0, 0, "none|slow|writes|all",                      \
-      "which requests get a line in the log; each choice includes those before it")                \
+      "which requests are logged; each choice includes those before it")                           \
     X(OPTIONAL_TEXT, cluster, cluster, "none", 0, 0, NULL,                                         \
       "name of the cluster that this node belongs to; none: a single node")                        \
     X(OPTIONAL_TEXT, node_name, node_name, "none", 0, 0, NULL, "name of this node in the cluster") \
     X(OPTIONAL_TEXT, cluster_join, cluster_join, "none", 0, 0, NULL,                               \
-      "some machines of the cluster: HOST[:PORT], separated by commas")                            \
+      "some of the cluster's machines: HOST[:PORT], separated by commas")                          \
     X(OPTIONAL_TEXT, etcd_endpoints, etcd_endpoints, "none", 0, 0, NULL,                           \
       "URLs of an etcd that you run, nearest first; none: varved runs its own")                    \
     X(BOOL, cluster_create, cluster_create, "false", 0, 0, NULL,                                   \
-      "with etcd_endpoints: create the cluster if etcd holds none yet")                            \
+      "with etcd_endpoints: create the cluster if it does not exist in etcd yet")                  \
     X(OPTIONAL_TEXT, etcd_ca_file, etcd_ca_file, "none", 0, 0, NULL,                               \
       "PEM file with the CA of etcd's certificates; none: the system's")                           \
     X(OPTIONAL_TEXT, etcd_cert_file, etcd_cert_file, "none", 0, 0, NULL,                           \
@@ -119,7 +119,7 @@ enum config_kind {
     X(OPTIONAL_TEXT, peer_ca_file, peer_ca_file, "none", 0, 0, NULL,                               \
       "PEM file with the CA of other nodes' certificates; none: the system's")                     \
     X(OPTIONAL_TEXT, peer_token_file, peer_token_file, "none", 0, 0, NULL,                         \
-      "file with a token of scope peer, for requests to other nodes")                              \
+      "file with a token that has the peer scope, for requests to other nodes")                    \
     X(MILLISECONDS, cluster_timeout, cluster_timeout_ms, "5s", 300, 3600000, NULL,                 \
       "how long a request waits for etcd's log")                                                   \
     X(SIZE, etcd_keep_bytes, etcd_keep_bytes, "256MiB", CONFIG_KIB(64), CONFIG_GIB(64), NULL,      \
@@ -133,7 +133,7 @@ enum config_kind {
     X(AUTO_COUNT, max_connections, max_connections, "auto", 1, CONFIG_CONNECTIONS_MAX, NULL,       \
       "connections beyond this number get a 503; auto: 4096, or fewer with little memory")         \
     X(COUNT, max_streams, max_streams, "64", 1, 100000, NULL,                                      \
-      "limit on concurrent streams, and a separate one on other long scans; further ones wait")    \
+      "limit on concurrent streams, and separately on other long scans; extra requests wait")      \
     X(MILLISECONDS, stream_timeout, stream_timeout_ms, "1h", 100, 604800000, NULL,                 \
       "maximum duration of a scan, or of a stream after its first byte")                           \
     X(MILLISECONDS, stream_idle, stream_idle_ms, "30s", 100, 86400000, NULL,                       \

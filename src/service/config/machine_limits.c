@@ -61,12 +61,12 @@ enum varve_status machine_check_node_memory(const struct service_config *config,
     const uint64_t needed = etcd_memory_bytes(entry_bytes) + NODE_MEMORY_MIN;
     if (has_nominal_memory(memory, needed))
         return VARVE_OK;
-    return error_set(ret_error, VARVE_INVALID,
-                     "%" PRIu64 " MiB of memory are too little, so etcd may be killed under load: "
-                     "a node needs %" PRIu64
-                     " MiB with this version of etcd and entries of %zu KiB; "
-                     "see cluster.md",
-                     memory >> 20, needed >> 20, entry_bytes >> 10);
+    return error_set(
+        ret_error, VARVE_INVALID,
+        "%" PRIu64
+        " MiB of memory is not enough, so etcd may be killed under load: a node needs %" PRIu64
+        " MiB with this version of etcd and entries of %zu KiB; see cluster.md",
+        memory >> 20, needed >> 20, entry_bytes >> 10);
 }
 
 /* Returns the bytes of memory that the process may use beside its etcd; UINT64_MAX: not known. */

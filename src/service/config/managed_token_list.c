@@ -131,14 +131,13 @@ static enum varve_status check_permissions(const char *path, const char *data_di
     if (!has_trusted_owner(entry, data_dir))
         return error_set_path(
             ret_error, VARVE_INVALID, path,
-            "the list of tokens belongs to user %u, who owns neither varved nor the "
-            "store; check its lines, and then give it to user %u with chown -R",
+            "the list of tokens belongs to user %u, who is neither varved's user nor the store's "
+            "owner; review its contents, then change its owner to user %u with chown -R",
             (unsigned)entry->st_uid, (unsigned)geteuid());
     if ((target.st_mode & S_IWOTH) != 0)
         return error_set_path(
             ret_error, VARVE_INVALID, path,
-            "every user may change the list of tokens; check its lines, and then run "
-            "chmod -R o-w");
+            "the list of tokens is world-writable; review its contents, then run chmod -R o-w");
     return VARVE_OK;
 }
 
@@ -271,8 +270,8 @@ enum varve_status managed_file_write(const struct managed_file *file, struct var
 {
     if (text.size > 0 && lacks_durable_folder(file))
         return error_set(ret_error, VARVE_IO,
-                         "data_dir is a mount point, so create or mount the folder %s, for the "
-                         "list of tokens",
+                         "data_dir is a mount point, so you must create or mount the directory %s "
+                         "to hold the list of tokens",
                          file->dir);
 
     enum varve_status status = VARVE_OK;

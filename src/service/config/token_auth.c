@@ -29,7 +29,7 @@
 #define ANONYMOUS "anonymous"
 #define PREFIX_NAME "prefix="
 #define EXPIRES_NAME "expires="
-#define WRONG_PREFIX_SIZE "a prefix must have 1 to 256 bytes"
+#define WRONG_PREFIX_SIZE "a prefix must be 1 to 256 bytes long"
 #define RANDOM_BYTES 32u
 #define REQUIRED_FIELDS 3
 #define FIELDS 5 /* with the prefix and the expiry */
@@ -128,8 +128,8 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
         has_comma = name.size < size; /* so a final comma gives an empty name, which is refused */
         unsigned scope = token_scope_find(name);
         if (scope == 0 || (scopes & scope) != 0)
-            return "expected a comma-separated list of different scopes (read, write, admin, "
-                   "backup, metrics, peer)";
+            return "expected a comma-separated list of scopes without duplicates (read, write, "
+                   "admin, backup, metrics, peer)";
         scopes |= scope;
     }
     *ret_scopes = scopes;
@@ -150,7 +150,7 @@ static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOK
 {
     if (!slice_begins(field, varve_slice_str(DIGEST_PREFIX)) ||
         !hex_decode(slice_skip(field, strlen(DIGEST_PREFIX)), ret_digest, TOKEN_DIGEST_BYTES))
-        return "a digest must be sha256: and 64 hexadecimal digits";
+        return "a digest must be sha256: followed by 64 hexadecimal digits";
     return is_digest_of_nothing(ret_digest) ? "this is the digest of an empty token" : NULL;
 }
 
@@ -188,7 +188,8 @@ static const char *parse_expiry(struct varve_slice field, struct token *token)
     /* 0 would mean "never", and a year of five digits could not be read back from the list. */
     const bool is_time = utc_parse(slice_skip(field, strlen(EXPIRES_NAME)), &token->expires_at_ms);
     if (!is_time || token->expires_at_ms == 0 || token->expires_at_ms >= YEAR_10000_MS)
-        return "expected a time with its zone, as in " EXPIRES_NAME "2027-03-01T12:00:00Z";
+        return "expected a timestamp with a time zone, such as " EXPIRES_NAME
+               "2027-03-01T12:00:00Z";
     return NULL;
 }
 
@@ -210,11 +211,11 @@ bool token_expiry_has_passed(uint64_t expires_at_ms)
 const char *token_list_add(struct token_list *list, const struct token *token)
 {
     if (list->count == LIMIT_TOKENS)
-        return "there are too many tokens; a server has at most 128";
+        return "there are too many tokens; the limit is 128 per server";
     if (token->prefix.size > 0 && (token->scopes & ~(unsigned)(TOKEN_READ | TOKEN_WRITE)) != 0)
-        return "a token with a prefix cannot have the scope admin, backup, metrics or peer";
+        return "a token with a prefix cannot have the admin, backup, metrics, or peer scope";
     if (token->is_anonymous && (token->scopes != TOKEN_READ || token->prefix.size == 0))
-        return "an " ANONYMOUS " line must have a prefix, and only the scope read";
+        return "an " ANONYMOUS " line must have a prefix and only the read scope";
     if (token->is_anonymous && token->expires_at_ms != 0)
         return "an " ANONYMOUS " line cannot expire";
     if (token->is_anonymous && token_list_anonymous(list) != NULL)
@@ -240,8 +241,8 @@ static const char *parse_line(struct varve_slice line, struct token *ret_token)
     if (count == 0 || fields[0].data[0] == '#')
         return NULL;
     if (count < REQUIRED_FIELDS || count > FIELDS)
-        return "a line must have a name, scopes and a digest, separated by blanks, and may have a "
-               "prefix and an expiry";
+        return "a line must have a name, scopes, and a digest, separated by whitespace, and may "
+               "have a prefix and an expiry";
     const char *wrong = parse_token(fields, ret_token);
     for (size_t i = REQUIRED_FIELDS; wrong == NULL && i < count; i++)
         wrong = parse_limit(fields[i], ret_token);
@@ -453,7 +454,7 @@ const char *token_generate(struct varve_slice name, unsigned scopes, struct varv
 
     uint8_t bytes[RANDOM_BYTES];
     if (gnutls_rnd(GNUTLS_RND_KEY, bytes, sizeof bytes) != 0)
-        return "the server has no random numbers";
+        return "the server cannot get random numbers";
     snprintf(ret_text, TOKEN_TEXT_BYTES, "varve-");
     hex_encode(bytes, sizeof bytes, ret_text + strlen(ret_text));
 

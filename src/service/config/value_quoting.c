@@ -134,7 +134,7 @@ static bool read_plain(const char *text, enum config_source source, char *ret_va
         const bool touches_comment = mark[1] != '\0' && mark[1] != '#' && !is_blank(mark[1]);
         if (touches_value || touches_comment)
             return refuse(ret_reason, "it is ambiguous whether the # begins a comment: put quotes "
-                                      "around the value, or blanks around the #");
+                                      "around the value, or spaces around the #");
         while (size > 0 && is_blank(text[size - 1]))
             size--;
     }

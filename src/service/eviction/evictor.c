@@ -431,7 +431,7 @@ static void run_pass(struct evictor *evictor, unsigned index)
     /* Log a failure once, and not at each retry. */
     if (status != VARVE_OK && status != VARVE_CANCELLED && status != estimate->status)
         logger_print(evictor->service->logger, VARVE_LOG_WARNING,
-                     "cache %.*s: no keys can be evicted for now: %s", (int)pass.rule->prefix.size,
+                     "cache %.*s: cannot evict keys right now: %s", (int)pass.rule->prefix.size,
                      (const char *)pass.rule->prefix.data, varve_status_text(status));
     estimate->status = status;
 }
@@ -536,7 +536,7 @@ void evictor_start_if_needed(struct service *service, struct evictor **evictor)
         return;
     const enum varve_status status = evictor_start(service, evictor);
     if (status != VARVE_OK)
-        logger_print(service->logger, VARVE_LOG_ERROR, "caches are not kept within their sizes: %s",
+        logger_print(service->logger, VARVE_LOG_ERROR, "cannot enforce cache size limits: %s",
                      status_reason(status));
 }
 

@@ -35,7 +35,7 @@ static const char *find_conflict(const struct feed_query *feed, const struct que
     if (feed->initial && query_find(query, "since") != NULL)
         return "\"initial\" and \"since\" cannot be combined";
     if (feed->physical && (feed->form != FEED_NDJSON || feed->initial || feed->one_key))
-        return "\"physical\" is only for streams of NDJSON, without \"initial\" or \"key\"";
+        return "\"physical\" is only for NDJSON streams, without \"initial\" or \"key\"";
     if (feed->form != FEED_POLL && query_find(query, "limit") != NULL)
         return "\"limit\" is only for long polls (\"wait\")";
     if (feed->form == FEED_POLL && (feed->initial || query_find(query, "heartbeat") != NULL))

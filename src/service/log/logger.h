@@ -51,7 +51,8 @@ void logger_print(const struct logger *logger, enum varve_log_level level, const
     PRINTF_LIKE(3, 4);
 
 /* The fields that request lines and audit lines share, on either port. All is borrowed, and long
- * values are truncated. */
+ * values are truncated. No field of either line ever holds a stored value, a password, or a token
+ * itself. */
 struct logger_access {
     struct varve_slice id, target;
     const char *method, *peer, *outcome;

@@ -102,14 +102,15 @@ enum varve_status access_identify_by_query(const struct token_list *tokens, stru
     /* URLs end up in the history of browsers and in the logs of proxies. */
     if ((*ret_token)->scopes != TOKEN_READ)
         return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(0),
-                      "a token in the query must have no other scope than read");
+                      "a token in the query must have only the read scope");
     return VARVE_OK;
 }
 
 enum varve_status access_ask_for_token(struct problem *ret_problem)
 {
-    return refuse(ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
-                  "send Authorization: Bearer with a token, or Basic with it as the password");
+    return refuse(
+        ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
+        "send a token in Authorization: Bearer, or as the password in Basic authentication");
 }
 
 bool access_may_offer_basic(const struct fields *fields)
@@ -137,10 +138,10 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
      * nobody hands out admin just for backups, or read just for monitoring. */
     if (scopes == (TOKEN_ADMIN | TOKEN_BACKUP))
         return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(TOKEN_ADMIN),
-                      "this needs a token with the scope backup, or the scope admin");
+                      "token must have the backup or admin scope");
     if (scopes == (TOKEN_READ | TOKEN_METRICS))
         return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(TOKEN_READ),
-                      "this needs a token with the scope metrics, or the scope read");
+                      "token must have the metrics or read scope");
 
     /* Only varve's own programs use the scopes backup and peer, so leave them out of the message if
      * another scope would do. */
@@ -148,7 +149,7 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
     if (usual != 0)
         scopes = usual;
     char detail[96];
-    snprintf(detail, sizeof detail, "this needs a token with the scope %s",
+    snprintf(detail, sizeof detail, "token must have the %s scope",
              scopes == (TOKEN_READ | TOKEN_WRITE) ? "read or write" : token_scopes_text(scopes));
     return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(scopes), detail);
 }
@@ -239,8 +240,8 @@ static enum varve_status check_host(const struct browser_request *request,
     if (host->is_address && (request->config->insecure || request->is_open))
         return VARVE_OK;
     return problem_set(ret_problem, PROBLEM_UNKNOWN_HOST,
-                       "\"%.*s\" is not a known name of this server; if it is one, add it to the "
-                       "setting server_names",
+                       "\"%.*s\" is not a known name of this server; if it should be, add it to "
+                       "the server_names setting",
                        shown_size(host->host), (const char *)host->host.data);
 }
 
@@ -279,7 +280,7 @@ static enum varve_status check_origin(const struct browser_request *request,
             return VARVE_OK;
         if (!is_own_origin(request, origin, host))
             return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
-                               "the setting cors_origins does not list the origin \"%.*s\"",
+                               "origin \"%.*s\" is not listed in the cors_origins setting",
                                shown_size(origin), (const char *)origin.data);
     }
 
@@ -297,8 +298,8 @@ static enum varve_status check_origin(const struct browser_request *request,
      * means another subdomain or port. */
     if (slice_is_any_case(site, "cross-site") || slice_is_any_case(site, "same-site"))
         return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
-                           "the request comes from a web page of another origin; to allow it, add "
-                           "its origin to the setting cors_origins");
+                           "the request comes from a web page on a different origin; to allow it, "
+                           "add that origin to the cors_origins setting");
     return VARVE_OK;
 }
 
@@ -328,5 +329,5 @@ enum varve_status browser_check_anonymous(const struct browser_request *request,
     /* Respond with 401 instead of 421: a client that has a password sends it only after a 401. */
     return refuse(
         ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
-        "send a token; for anonymous reads, the setting server_names must list this Host");
+        "send a token; for anonymous reads, the server_names setting must list this Host");
 }

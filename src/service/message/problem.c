@@ -156,9 +156,9 @@ static const char *detail_of(enum varve_status status)
     if (status == VARVE_IO)
         return "a store file cannot be read or written; if this persists, see the server log";
     if (status == VARVE_NO_SPACE)
-        return "the server is out of disk space; deletes still work, and /health says more";
+        return "the server is out of disk space; deletes still work; see /health for details";
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
-        return "the changes after this position cannot be sent; begin again with initial=true";
+        return "the changes after this position cannot be sent; start over with initial=true";
     return varve_status_text(status);
 }
 

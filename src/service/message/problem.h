@@ -38,8 +38,8 @@
     X(METHOD_NOT_ALLOWED, "method_not_allowed", 405, false, 0, "The method is not allowed here")   \
     X(NOT_ACCEPTABLE, "not_acceptable", 406, false, 0, "No representation satisfies Accept")       \
     X(CONFLICT, "conflict", 409, false, 0, "The resource already exists")                          \
-    X(NO_BACKUP_DIR, "no_backup_dir", 409, false, 0, "No folder for backups is configured")        \
-    X(LOCK_NOT_HELD, "lock_not_held", 409, false, 0, "The lock does not have this ID")             \
+    X(NO_BACKUP_DIR, "no_backup_dir", 409, false, 0, "No backup directory is configured")          \
+    X(LOCK_NOT_HELD, "lock_not_held", 409, false, 0, "The lock is not held with this ID")          \
     X(NOT_A_NUMBER, "not_a_number", 409, false, 0, "The sum is not a 64-bit integer")              \
     X(WRONG_MOVE, "wrong_move", 409, false, 0, "The request is not part of this group's move")     \
     X(HISTORY_GONE, "history_gone", 410, false, 0, "These changes are no longer kept")             \
@@ -73,11 +73,11 @@
     X(RECOVERING, "recovering", 503, false, 1, "The store is being recovered")                     \
     X(NO_QUORUM, "no_quorum", 503, false, 1, "The node cannot reach its cluster")                  \
     X(SLOT_MOVING, "slot_moving", 503, false, 1, "The slot is being moved")                        \
-    X(GROUP_UNAVAILABLE, "group_unavailable", 503, false, 1, "A group does not serve its keys")    \
+    X(GROUP_UNAVAILABLE, "group_unavailable", 503, false, 1, "A group is not serving its keys")    \
     X(DRAINING, "draining", 503, true, 1, "The server is shutting down")                           \
     X(READ_ONLY, "read_only", 503, false, 0, "The store is read-only")                             \
     X(OUTCOME_UNKNOWN, "outcome_unknown", 503, false, 0, "The write may or may not have happened") \
-    X(BACKUP_FAILED, "backup_failed", 503, false, 60, "The backup could not be made")              \
+    X(BACKUP_FAILED, "backup_failed", 503, false, 60, "The backup could not be created")           \
     X(NO_SPACE, "no_space", 507, false, 0, "There is no room for the write")
 
 enum problem_code {

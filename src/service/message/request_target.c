@@ -401,7 +401,7 @@ static const char *hint_for_unknown(const struct target *target, struct varve_sl
     static const char *const of_conditions[] = {"cas", "if_absent", "if_revision", NULL};
     static const char *const of_body[] = {"encoding", "ttl", "ttl_ms", NULL};
     if (target->kind == TARGET_BATCH && is_among(name, of_body))
-        return "; in a batch, it is a member of each operation";
+        return "; in a batch, it is a field of each operation";
     if (target->kind != TARGET_KEY && target->kind != TARGET_RAW)
         return "";
 

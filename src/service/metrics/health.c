@@ -49,24 +49,24 @@ static void report_store_fault(const struct varve_stats *stats, bool is_node, st
         health_set(health, HEALTH_NO_SPACE, stats->state_reason);
     } else if (stats->writes_failure != VARVE_OK) {
         health->state = stats->writes_failure == VARVE_NO_SPACE ? HEALTH_NO_SPACE : HEALTH_STALLED;
-        snprintf(health->reason, sizeof health->reason, "writes are refused: %s",
+        snprintf(health->reason, sizeof health->reason, "writes are rejected: %s",
                  varve_status_text(stats->writes_failure));
     } else if (stats->writes_wait_ms >= LIMIT_STALL_MS) {
         health->state = HEALTH_STALLED;
         bool stopped = stats->stall == VARVE_STALL_STOPPED;
-        snprintf(health->reason, sizeof health->reason, "writes have waited for %" PRIu64 " s%s%s",
-                 stats->writes_wait_ms / 1000, stopped ? ", stalled by " : "",
+        snprintf(health->reason, sizeof health->reason,
+                 "writes have been waiting for %" PRIu64 " s%s%s", stats->writes_wait_ms / 1000,
+                 stopped ? ", stalled by " : "",
                  stopped ? metrics_stall_cause_name(stats->stall_cause) : "");
     } else if (stats->tables_damaged > 0) {
         health->state = HEALTH_DAMAGED;
-        snprintf(
-            health->reason, sizeof health->reason,
-            "damaged tables: %" PRIu64 "; reads of some keys fail, everything else works, and the "
-            "server log names the files; %s",
-            stats->tables_damaged,
-            is_node
-                ? "the node heals itself while two others are ready; else, " CLUSTER_DAMAGE_ADVICE
-                : "restore a backup, or see what varve discard-damaged would lose");
+        snprintf(health->reason, sizeof health->reason,
+                 "damaged tables: %" PRIu64 " (the server log lists the files); reads of some keys "
+                 "fail, but everything else works; %s",
+                 stats->tables_damaged,
+                 is_node ? "the node heals itself as long as two others are ready; "
+                           "otherwise, " CLUSTER_DAMAGE_ADVICE
+                         : "restore a backup, or see what varve discard-damaged would lose");
     }
 }
 
@@ -85,7 +85,7 @@ static bool report_stalled_reads(struct service *service, struct health *health)
     if (health_state_serves(health->state)) {
         health->state = HEALTH_STALLED;
         snprintf(health->reason, sizeof health->reason,
-                 "a read has waited for the disk for %" PRIu64 " s", wait_ms / 1000);
+                 "a read has been waiting for the disk for %" PRIu64 " s", wait_ms / 1000);
     }
     return true;
 }

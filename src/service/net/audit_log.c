@@ -89,8 +89,8 @@ void audit_log_report_suppressed(struct audit_log *audit, uint64_t now_ms)
         uint64_t count = log_limit_take_left_out(&audit->denials[denial], now_ms);
         if (count == 0)
             continue;
-        snprintf(text, sizeof text, "%" PRIu64 " more similar refusals were not logged: %s", count,
-                 meter_denial_name((enum meter_denial)denial));
+        snprintf(text, sizeof text, "%" PRIu64 " more similar rejections were not logged: %s",
+                 count, meter_denial_name((enum meter_denial)denial));
         logger_write(audit->logger, VARVE_LOG_WARNING, text);
     }
 

@@ -152,8 +152,7 @@ static enum varve_status share_inherited(const struct service_config *config, in
     int inherited = SYSTEMD_FIRST_FD;
     if (inherited_count > 1)
         return error_set(ret_error, VARVE_INVALID,
-                         "systemd has passed %d sockets, but varved can use only one",
-                         inherited_count);
+                         "systemd passed %d sockets, but varved can use only one", inherited_count);
     if (!config_allows_others(config) && listener_is_exposed(inherited))
         return error_set(
             ret_error, VARVE_INVALID,

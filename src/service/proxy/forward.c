@@ -160,7 +160,8 @@ static void give_up_if_silent(struct exchange *exchange, struct forward_part *pa
     if (is_timed_out || can_go_elsewhere ||
         quota_is_awaited(exchange->work.quotas, RESOURCE_FORWARDED,
                          &exchange->work.held[RESOURCE_FORWARDED]))
-        peer_call_give_up(&part->call, "the node is silent, and fails its health checks");
+        peer_call_give_up(&part->call,
+                          "the node is not responding and is failing its health checks");
 }
 
 void forward_check_silence(struct exchange *exchange)

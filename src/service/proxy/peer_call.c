@@ -413,7 +413,8 @@ void peer_call_start(struct peer_calls *calls, const struct peer_request *reques
     const struct peer_calls_options *options = &calls->options;
     if (!url_may_carry_secret(request->url, options->insecure) ||
         (!options->insecure && url_is_downgrade(options->own_url, request->url))) {
-        peer_call_give_up(call, "the request would go unencrypted; use https://, or set insecure");
+        peer_call_give_up(call,
+                          "the request would be sent unencrypted; use https://, or set insecure");
         return;
     }
 

@@ -120,7 +120,7 @@ static enum exchange_outcome send_to_owner(struct exchange *exchange)
     struct shard owner;
     if (forward_find_owner(exchange, &owner) != VARVE_OK) {
         (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
-                          "this node knows no group that serves the slot; see /health");
+                          "this node does not know of a group that serves the slot; see /health");
         return retry_or_refuse(exchange);
     }
     return finish_sending(exchange, forward_to_one(exchange, &owner));
@@ -138,9 +138,10 @@ static enum exchange_outcome send_to_all(struct exchange *exchange)
      * range would be deleted only in part. */
     const bool is_down = owners.down[0] != '\0', is_moving = owners.moving[0] != '\0';
     if (exchange->forward->combine == COMBINE_DELETE_EVERYWHERE && (is_down || is_moving)) {
-        (void)problem_set(
-            &exchange->problem, PROBLEM_GROUP_UNAVAILABLE, "group %s %s, so nothing was deleted",
-            is_down ? owners.down : owners.moving, is_down ? "is down" : "takes part in a move");
+        (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
+                          "group %s %s, so nothing was deleted",
+                          is_down ? owners.down : owners.moving,
+                          is_down ? "is down" : "is involved in a slot move");
         return retry_or_refuse(exchange);
     }
     return finish_sending(exchange, forward_to_each(exchange, &owners));

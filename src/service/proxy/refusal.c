@@ -61,15 +61,17 @@ enum exchange_outcome refusal_respond(struct exchange *exchange)
         enum problem_code code;
         const char *detail;
     } problems[] = {
-        [REFUSAL_UNKNOWN_GROUP] = {PROBLEM_INVALID_PARAMETER,
-                                   "\"group\" names no group of the map at /cluster/slots"},
-        [REFUSAL_CROSS_SLOT] = {PROBLEM_CROSS_SLOT,
-                                "give the keys one tag, as in {user1}/name, or add group=NAME if "
-                                "all their slots belong to that group; nothing was applied"},
+        [REFUSAL_UNKNOWN_GROUP] =
+            {PROBLEM_INVALID_PARAMETER,
+             "\"group\" does not match any group in the map at /cluster/slots"},
+        [REFUSAL_CROSS_SLOT] =
+            {PROBLEM_CROSS_SLOT,
+             "use the same tag in all keys, as in {user1}/name, or add group=NAME if all their "
+             "slots belong to that group; nothing was applied"},
         [REFUSAL_NEEDS_GROUP] = {PROBLEM_NEEDS_GROUP,
-                                 "use a prefix with a whole tag, as in {user1}/, or ask each group "
-                                 "with group=NAME"},
-        [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this id"},
+                                 "use a prefix that includes a complete tag, as in {user1}/, or "
+                                 "query each group with group=NAME"},
+        [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this ID"},
         [REFUSAL_FROZEN] =
             {PROBLEM_SLOT_MOVING,
              "the key's slot is still being moved; nothing was written, so try again"},
@@ -77,8 +79,8 @@ enum exchange_outcome refusal_respond(struct exchange *exchange)
                                  "the group has slots that are not confirmed; "
                                  "see varve cluster status"},
         [REFUSAL_RANGE_IN_MOVE] = {PROBLEM_SLOT_MOVING,
-                                   "while the group takes part in a move, a range can be deleted "
-                                   "only within a tag whose slot stays"},
+                                   "while the group is involved in a slot move, a range can be "
+                                   "deleted only within a tag whose slot is not moving"},
     };
     const enum refusal refusal = exchange->work.routing.refusal;
     if (refusal == REFUSAL_MAP_LOST)

@@ -469,11 +469,11 @@ static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
     const struct forward_part *failed = forward_find_failure(forward);
     if (failed != NULL)
         (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
-                          "the range may be deleted only in part, because group %s has failed",
+                          "the range may be only partly deleted because group %s failed",
                           failed->group);
     else
         (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
-                          "the range may be deleted only in part, because slots have moved");
+                          "the range may be only partly deleted because slots have moved");
 
     json_t *committed = json_array();
     for (size_t i = 0; i < forward->count; i++) {

@@ -114,7 +114,7 @@ void slots_reply_refusal(struct call *call)
     else if (routing->refusal == REFUSAL_FROZEN)
         reply_error(call->reply, "TRYAGAIN slot %u is being moved", routing->slot);
     else if (routing->refusal == REFUSAL_RANGE_IN_MOVE)
-        reply_error(call->reply, "TRYAGAIN the group takes part in a move of slots");
+        reply_error(call->reply, "TRYAGAIN the group is involved in a slot move");
     else if (routing->refusal == REFUSAL_UNCONFIRMED)
         reply_error(call->reply, "CLUSTERDOWN the group has slots that are not confirmed");
     else if (routing->refusal == REFUSAL_MAP_LOST)

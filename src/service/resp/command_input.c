@@ -237,7 +237,7 @@ static enum input_result read_put(struct command_input *input, struct varve_slic
     const size_t key_size = length_at - 1 - key_at;
     if (key_size == 0 || key_size > VARVE_KEY_BYTES_MAX) {
         input->drop_bytes = input->size;
-        return refuse(input, INPUT_REFUSED, "a key must have 1 to 4096 bytes");
+        return refuse(input, INPUT_REFUSED, "a key must be 1 to 4096 bytes long");
     }
     if (input->size > limits->argument_bytes) {
         input->drop_bytes = input->size;

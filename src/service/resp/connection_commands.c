@@ -101,7 +101,7 @@ static bool authenticate(struct call *call, struct varve_slice user, struct varv
             tokens != NULL && token == NULL &&
             service_may_lack_tokens(session->loop->service, session->loop->settings);
         if (may_be_valid)
-            call_refuse_loading(call, "this node is not ready, and does not know the token");
+            call_refuse_loading(call, "this node is not ready and does not recognize the token");
         else if (has_expired)
             reply_error(call->reply, "WRONGPASS the token has expired");
         else
@@ -142,7 +142,7 @@ static bool check_name(struct call *call, struct varve_slice name)
     for (size_t i = 0; i < name.size; i++)
         is_valid = is_valid && name.data[i] > ' ' && name.data[i] < 0x7f;
     if (!is_valid)
-        reply_error(call->reply, "ERR a client's name can have up to %u characters, without blanks",
+        reply_error(call->reply, "ERR a client name can have up to %u characters and no spaces",
                     NAME_BYTES_MAX);
     return is_valid;
 }

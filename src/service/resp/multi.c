@@ -68,8 +68,8 @@ enum varve_status multi_queue(struct call *call, const struct command *command)
     if (writes && reports > REPORTS_MAX) {
         queue->has_errors = true;
         reply_error(call->reply,
-                    "ERR a transaction that writes can have at most %u of INFO, CONFIG, COMMAND "
-                    "and CLUSTER",
+                    "ERR a transaction that writes can contain at most %u INFO, CONFIG, COMMAND, "
+                    "and CLUSTER commands in total",
                     REPORTS_MAX);
         return VARVE_OK;
     }

@@ -206,8 +206,8 @@ static enum varve_status apply_cursor(struct range_query *range, struct varve_sl
         return problem_set_status(ret_problem, status);
     if (!cursor_matches_request(&cursor, range, given))
         return problem_set(ret_problem, PROBLEM_INVALID_CURSOR,
-                           "the cursor is from a scan with other bounds, direction or delimiter; "
-                           "send it with all parameters of the first request");
+                           "the cursor is from a scan with different bounds, direction, or "
+                           "delimiter; send it with all the parameters of the first request");
 
     range->reverse = cursor.reverse;
     range->behind_hash = cursor.behind_hash;

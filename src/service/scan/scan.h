@@ -2,6 +2,11 @@
  * service/scan/scan.h: a scan over a range for a page, a count or a stream. Scanners (the threads
  * of a pool) run it in steps, so that many scans share them. A scan accesses the store, but not the
  * request. One thread at a time may use a scan.
+ *
+ * A scan whose client has disconnected ends at its next step. Between steps the iterator is paused,
+ * so the store's budget limits what it pins. The iterator never loads a value on its own: a stream
+ * calls scan_read_value, which charges a large value to the response memory. See "Streams" in
+ * service/quota/README.md.
  */
 #ifndef SERVICE_SCAN_SCAN_H
 #define SERVICE_SCAN_SCAN_H

@@ -137,8 +137,8 @@ bool scheduler_abandon_if_hot(struct scheduler *scheduler, const struct transact
 
 /* What a client is told when a node has given up. */
 #define CONFLICTS_TEXT                                                                             \
-    "concurrent changes to the keys that the request reads kept it from committing until "         \
-    "request_timeout; nothing was applied"
+    "the request could not commit within request_timeout because the keys it reads kept "          \
+    "changing; nothing was applied"
 
 /* For a scheduler that serves several requests, one after the other. Call the first after a commit
  * that is not repeated. Call the second when a request arrives, or reads again after a sleep: an

@@ -99,12 +99,12 @@ static void track_write_stall(struct service *service)
 
     if (has_ended)
         logger_print(service->logger, VARVE_LOG_WARNING,
-                     "the write stall has ended after %" PRIu64 " s, and writes are accepted again",
+                     "the write stall ended after %" PRIu64 " s, and writes are accepted again",
                      before_ms / 1000);
     if (is_due)
         logger_print(service->logger, VARVE_LOG_WARNING,
                      "writes are %sstalled: none has been committed for %" PRIu64
-                     " s, so new ones are refused; check the disk",
+                     " s, so new ones are rejected; check the disk",
                      logged_ms != 0 ? "still " : "", stall_ms / 1000);
 }
 

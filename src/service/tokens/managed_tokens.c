@@ -24,8 +24,8 @@ static enum varve_status check_saved_list(struct varve_slice text, const char *p
 {
     if (managed_list_version(text) == 0)
         return error_set_path(ret_error, VARVE_INVALID, path,
-                              "the list of tokens is damaged, or was edited; move the file away, "
-                              "start varved, and give the right lines to `varve token import`");
+                              "the list of tokens is damaged or was edited; move the file away, "
+                              "start varved, and pass the correct lines to `varve token import`");
 
     struct token_list *list = NULL;
     struct varve_error error = {0};
@@ -37,7 +37,7 @@ static enum varve_status check_saved_list(struct varve_slice text, const char *p
     /* The checksum is right, so a varved has written what this one does not understand. */
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, path,
-                              "a later release has written the list of tokens; run that release, "
+                              "the list of tokens was written by a later release; run that release "
                               "and revoke the token in %s",
                               error.text);
     return VARVE_OK;
@@ -77,7 +77,7 @@ void managed_tokens_reserve(struct service *service)
     mutex_unlock(&service->managed.lock);
     if (status != VARVE_OK)
         logger_print(service->logger, VARVE_LOG_WARNING,
-                     "cannot write %s, so a full disk would stop the revocation of tokens: %s",
+                     "cannot write %s, so tokens cannot be revoked if the disk fills up: %s",
                      file.spare, status_reason(status));
 }
 
@@ -91,8 +91,9 @@ static void publish_locked(struct service *service, struct settings *settings)
 
     /* Until a node has read etcd's list it has only its mirror, which nobody needs to repair. */
     if (settings->managed == NULL && settings->token_generation == 0)
-        logger_print(service->logger, VARVE_LOG_WARNING,
-                     "this node's copy of the tokens is damaged; it takes the cluster's list");
+        logger_print(
+            service->logger, VARVE_LOG_WARNING,
+            "this node's copy of the tokens is damaged; it will use the cluster's list instead");
     else if (settings->managed == NULL)
         logger_print(service->logger, VARVE_LOG_ERROR, MANAGED_DAMAGE_ADVICE);
     for (size_t i = 0; uses_list && i < token_list_count(settings->managed); i++) {
@@ -100,8 +101,8 @@ static void publish_locked(struct service *service, struct settings *settings)
         if (!token_list_has(settings->tokens, token) &&
             !token_expiry_has_passed(token->expires_at_ms))
             logger_print(service->logger, VARVE_LOG_ERROR,
-                         "the managed token %s is ignored: token_file has its name or its digest, "
-                         "or there are over %u tokens",
+                         "ignoring managed token %s: token_file has a token with the same name or "
+                         "digest, or there are more than %u tokens",
                          token->name, LIMIT_TOKENS);
     }
     service_set_settings(service, settings);
@@ -164,8 +165,9 @@ static void write_mirror_locked(struct service *service) REQUIRES(service->manag
 
     /* After a restart without a quorum, the outdated file would bring revoked tokens back. */
     const bool is_gone = managed_file_write(&file, (struct varve_slice){0}, NULL) == VARVE_OK;
-    logger_print(service->logger, VARVE_LOG_ERROR, "%s; until that works, this machine has %s",
-                 error.text, is_gone ? "no copy of the tokens" : "an outdated copy of the tokens");
+    logger_print(service->logger, VARVE_LOG_ERROR,
+                 "%s; until the write succeeds, this machine has %s", error.text,
+                 is_gone ? "no copy of the tokens" : "an outdated copy of the tokens");
 }
 
 /* Saves a list that is newer than the cluster's, since this may be its only copy. */
@@ -177,9 +179,9 @@ static void keep_newer_list_locked(struct service *service) REQUIRES(service->ma
     const bool is_kept =
         managed_file_write(&file, buf_slice(&service->managed.text), &error) == VARVE_OK;
     logger_print(service->logger, VARVE_LOG_WARNING,
-                 "the cluster's list of tokens replaces a newer one of this machine, so check "
+                 "the cluster's list of tokens is replacing a newer list on this machine, so check "
                  "`varve token ls`; %s%s",
-                 is_kept ? "that one is now in " : "", is_kept ? file.path : error.text);
+                 is_kept ? "the replaced list is saved in " : "", is_kept ? file.path : error.text);
 }
 
 enum varve_status managed_tokens_take(void *context, struct varve_slice text, uint64_t generation)
@@ -222,17 +224,18 @@ static enum varve_status check_grant(struct token_change *change, const struct t
 
     if ((token->scopes & TOKEN_PEER) != 0 || token->is_anonymous)
         return REFUSE(change, VARVE_DENIED,
-                      "%s: only token_file can have the scope peer, or an anonymous line",
+                      "%s: the peer scope and anonymous lines are allowed only in token_file",
                       token->name);
     if ((token->scopes & ~allowed) != 0)
-        return REFUSE(change, VARVE_DENIED, "%s: the token %s cannot grant a scope that it lacks",
-                      token->name, change->caller.name);
+        return REFUSE(change, VARVE_DENIED,
+                      "%s: token %s cannot grant a scope that it does not have", token->name,
+                      change->caller.name);
 
     /* Otherwise a temporary administrator could give itself permanent access. */
     const uint64_t limit_ms = change->caller.expires_at_ms;
     if (limit_ms != 0 && (token->expires_at_ms == 0 || token->expires_at_ms > limit_ms))
         return REFUSE(change, VARVE_DENIED,
-                      "%s: the token %s expires, and cannot create one that outlives it",
+                      "%s: token %s has an expiry and cannot create a token that outlives it",
                       token->name, change->caller.name);
     return VARVE_OK;
 }
@@ -257,9 +260,10 @@ static enum varve_status check_withdrawn(struct token_change *change, const stru
 {
     if (line == NULL || !line->is_withdrawn)
         return VARVE_OK;
-    return REFUSE(change, VARVE_CONFLICT,
-                  "%s was in token_file, which cannot be used now; correct that file first",
-                  line->name);
+    return REFUSE(
+        change, VARVE_CONFLICT,
+        "%s was defined in token_file, which currently cannot be loaded; fix that file first",
+        line->name);
 }
 
 /* Adds the token to `managed`, and to `all` the server's tokens. A list that has the very same
@@ -290,7 +294,7 @@ static enum varve_status add_token(struct token_change *change, const struct tok
     if (change->kind == TOKENS_IMPORT && token_expiry_has_passed(token->expires_at_ms))
         return VARVE_OK;
     if (token_list_named(all, token->name) != NULL)
-        objection = "a token of this name exists; choose another name";
+        objection = "a token with this name already exists; choose another name";
     return REFUSE(change, VARVE_CONFLICT, "%s: %s", token->name, objection);
 }
 
@@ -304,8 +308,8 @@ static enum varve_status check_other_files(struct token_change *change, const st
         for (size_t i = 0; i < node->settings.file_token_count; i++) {
             if (node->settings.file_tokens[i] == token_fingerprint(token))
                 return REFUSE(change, VARVE_CONFLICT,
-                              "%s is also in the token_file of the node %s; delete its line there "
-                              "and reload varved, or remove that node",
+                              "%s is also in the token_file of node %s; delete its line there and "
+                              "reload varved, or remove that node",
                               token->name, node->name);
         }
     }
@@ -332,11 +336,12 @@ static enum varve_status remove_token(struct token_change *change, struct token_
     if (!change->leaves_namesake)
         RETURN_UNLESS_OK(check_withdrawn(change, unmanaged));
     if (unmanaged != NULL && !change->leaves_namesake)
-        return REFUSE(change, VARVE_CONFLICT, "%s %s%s", unmanaged->name,
-                      unmanaged->source == TOKEN_FROM_SECRET
-                          ? "follows from the secret, so only a new secret revokes it"
-                          : "is in token_file; delete its line on every machine, and reload varved",
-                      token != NULL ? "; it is a managed token too, so then revoke it again" : "");
+        return REFUSE(
+            change, VARVE_CONFLICT, "%s %s%s", unmanaged->name,
+            unmanaged->source == TOKEN_FROM_SECRET
+                ? "is derived from the secret, so it can be revoked only by changing the secret"
+                : "is in token_file; delete its line on every machine, and reload varved",
+            token != NULL ? "; it is also a managed token, so revoke it again afterward" : "");
 
     if (token == NULL && is_retry) /* the earlier attempt may have removed it */
         return VARVE_OK;
@@ -419,7 +424,7 @@ static enum varve_status change_single_server(struct token_change *change)
     if (status == VARVE_OK &&
         use_text_locked(service, buf_slice(&text), service->managed.generation + 1) != VARVE_OK)
         status = REFUSE(change, VARVE_OUTCOME_UNKNOWN,
-                        "out of memory: the change is saved, but not in effect; repeat it");
+                        "out of memory: the change was saved but is not in effect; repeat it");
     mutex_unlock(&service->managed.lock);
 
     buf_deinit(&text);
@@ -513,11 +518,12 @@ static enum varve_status explain_failure(struct token_change *change, const char
                                          const struct varve_error *error)
 {
     if (change->is_dry_run)
-        return REFUSE(change, error->status, "nothing was changed, because of group %s: %s", group,
+        return REFUSE(change, error->status,
+                      "nothing was changed because the check on group %s failed: %s", group,
                       error->text);
 
     /* Nobody gets the text of a token that was created only in part, but it occupies its name. */
-    const char *advice = change->kind == TOKENS_CREATE ? "revoke the name, and repeat" : "repeat";
+    const char *advice = change->kind == TOKENS_CREATE ? "revoke the token, then repeat" : "repeat";
     return REFUSE(change, VARVE_OUTCOME_UNKNOWN,
                   "group %s has not confirmed the change, so %s it: %s", group, advice,
                   error->text);
@@ -577,7 +583,7 @@ enum varve_status managed_tokens_change(struct token_change *change)
     /* A token of the same name from token_file or the secret still works. The caller may have meant
      * that one, so this is no success. */
     return REFUSE(change, VARVE_CONFLICT,
-                  "the shadowed token %s is revoked, but the one of that name that is not managed "
+                  "the shadowed token %s was revoked, but an unmanaged token with the same name "
                   "still works; see `varve token ls`",
                   change->name);
 }

@@ -10,8 +10,8 @@
 #include "service/state/service.h"
 
 #define MANAGED_DAMAGE_ADVICE                                                                      \
-    "the list of managed tokens is damaged, so none of them is valid; "                            \
-    "`varve token import` begins a new list"
+    "the list of managed tokens is damaged, so none of them is valid; `varve token import` "       \
+    "starts a new list"
 
 /* These three are for the main thread. */
 

@@ -115,7 +115,7 @@ static enum varve_status execute_touch(struct transaction *transaction, struct v
     /* A commit has room for the request's body and for one value of the largest size. */
     if (transaction->copied_bytes + old.data.size >
         transaction->max_value_bytes + COPY_SLACK_BYTES) {
-        result->refusal = "the values that the batch touches are larger than max_value_bytes";
+        result->refusal = "the values that the batch touches exceed max_value_bytes plus 1 MiB";
         status = status_raise(VARVE_TOO_LARGE);
     }
 

@@ -14,8 +14,8 @@ void work_explain(const struct work *work, enum varve_status status, char *text,
                  escape_short(access_prefix(work->access), prefix));
     } else if (status == VARVE_NO_SPACE && work->cache_waiter.outcome == CACHE_OVERDUE) {
         snprintf(text, size,
-                 "the key belongs to a cache that is above its size (setting cache), and eviction "
-                 "does not keep up; try again later");
+                 "the key belongs to a cache that is over its size limit (the cache setting), and "
+                 "eviction is not keeping up; try again later");
     } else if (status == VARVE_BUSY && work->is_refused_by_stall) {
         snprintf(text, size, "writes are stalled, so nothing was written; try again later");
     }

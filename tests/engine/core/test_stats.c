@@ -501,7 +501,7 @@ TEST(end_of_a_stall_is_logged_only_after_5_seconds_without_another)
     ck_assert_str_eq(
         stall_log,
         "writes are slowed down: level 0 has too many runs\n"
-        "writes are no longer stalled: in a period of 64999 ms, they waited 0 ms in total\n");
+        "writes are no longer stalled: over a period of 64999 ms, they waited 0 ms in total\n");
     fixture_close_and_deinit(&f);
 }
 
@@ -636,9 +636,9 @@ TEST(refused_write_is_logged_once_and_reported_for_10_seconds)
         continue; /* until the WAL needs a new segment */
     ck_status(put_memtable_sized_value(&f), VARVE_NO_FILES);
 
-    const char *refusal = strstr(stall_log, "writes are refused");
+    const char *refusal = strstr(stall_log, "writes are rejected");
     ck_assert_ptr_nonnull(refusal);
-    ck_assert_ptr_null(strstr(refusal + 1, "writes are refused"));
+    ck_assert_ptr_null(strstr(refusal + 1, "writes are rejected"));
     expect_reported_write_failure(&f, VARVE_NO_FILES);
     clock_us += 10 * SECOND_US - 1;
     expect_reported_write_failure(&f, VARVE_NO_FILES);

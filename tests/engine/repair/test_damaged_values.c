@@ -174,7 +174,7 @@ TEST_EACH(salvage_scan_skips_the_damaged_value_and_logs_its_key, direction, dire
                               .skips = 1});
 
     fixture_deinit(&f);
-    expect_reported("skips the key \"b\"");
+    expect_reported("skipped key \"b\"");
 }
 
 TEST(verification_and_backup_fail_and_name_the_key_of_the_damaged_value)

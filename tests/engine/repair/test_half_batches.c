@@ -93,7 +93,7 @@ static void damage_batch_in_a_copy_and_repair(void *context)
                       "it shows %zu keys, not %zu or %zu", found.count, watch->deletion.keys_before,
                       watch->deletion.keys_after);
     } else {
-        ck_assert_msg(strstr(error.text, "a part of lost batches") != NULL, "%s", error.text);
+        ck_assert_msg(strstr(error.text, "parts of lost batches") != NULL, "%s", error.text);
         expect_open_fails(&image, VARVE_CORRUPT, "varve-tool repair", ANY_OFFSET);
         expect_other_repair_warns(&image);
         watch->refused++;

@@ -24,19 +24,19 @@ on a 'echo "listen = 127.0.0.1:7070" >>/etc/varve/varved.conf; systemctl restart
 on a varve-tool secure | grep -q 'only this machine can connect'
 shop --timeout 1s 2>&1 | grep -q connect
 on a "sed -i 's/^listen = .*/listen = 0.0.0.0:7071/' /etc/varve/varved.conf"
-refused a 'give --address a.example:7071' init
+refused a 'pass --address a.example:7071' init
 on a "sed -i '/^listen = /d' /etc/varve/varved.conf"
 
 # The unit's limit counts as the machine's memory.
 limit=/etc/systemd/system/varved.service.d/limit.conf
 on a "printf '[Service]\nMemoryMax=$((256 << 20))\n' >$limit; systemctl daemon-reload"
-refused a '256 MiB of memory are too little' init
+refused a '256 MiB of memory is not enough' init
 on a "rm $limit; systemctl daemon-reload"
 
 on a varve-tool cluster init
 shop
 on a cat /etc/varve/cluster.secret >"$MACHINES/secret"
-on a varve-tool secure 2>&1 | grep -q 'is a node'
+on a varve-tool secure 2>&1 | grep -q 'is a cluster node'
 
 # A secured machine that joins gives up its own secret and tokens.
 on b varve-tool secure

@@ -98,18 +98,18 @@ is_new=1
 refused d 'the secret is wrong' 'join a.example' wrong
 refused d 'check the name' 'join e.example'
 refused d 'cannot resolve' 'join --address nowhere.invalid a.example'
-refused d 'that is the secret' "join $(cat wrong)"
+refused d 'argument is the secret' "join $(cat wrong)"
 refused d 'has the same name or address' 'join --name b a.example'
 on d 'cd /etc/varve && cp -p varved.conf before &&
     openssl req -x509 -newkey ed25519 -nodes -subj /CN=db -addext subjectAltName=IP:10.70.0.5 \
         -keyout own.key -out own.pem 2>/dev/null &&
     printf "%s = $PWD/own.%s\n" tls_cert_file pem tls_key_file key peer_ca_file pem >>varved.conf'
-refused d 'is not for d.example' init
-refused d 'is not for d.example' 'join a.example'
+refused d 'is not valid for d.example' init
+refused d 'is not valid for d.example' 'join a.example'
 refused d 'check the name' 'join --address 10.70.0.5 e.example'
 on d mv /etc/varve/before /etc/varve/varved.conf
 on f varve put own data
-refused f 'has data of its own' 'join a.example'
+refused f 'already contains data' 'join a.example'
 [ "$(on f varve get own)" = data ]
 on f 'systemctl stop varved && rm -r /var/lib/varve/* && systemctl start varved'
 is_new=
@@ -117,16 +117,16 @@ on f 'systemctl stop varved && rm -r /var/lib/varve/*'
 refused f 'has no store' 'init --again'
 on f 'umask 077 && cat >/run/secret &&
     varve-tool cluster init --cluster other --secret-file /run/secret' <"$MACHINES/secret"
-refused b 'still counts on this machine' 'join --again f.example'
+refused b 'is in cluster .* still lists this machine' 'join --again f.example'
 on f 'systemctl stop varved && rm -r /var/lib/varve/* /var/lib/private/varve-etcd/*'
 refused f 'has lost its data' init
 on f varve-tool cluster leave
 refused a 'systemctl stop varved' 'init --again'
-refused a 'do not accept each other' 'init --again --secret-file /dev/stdin' wrong
-refused a 'needs --again' 'init --cluster other'
+refused a 'cannot authenticate each other' 'init --again --secret-file /dev/stdin' wrong
+refused a 'different name, add --again' 'init --cluster other'
 refused b 'remove-node' leave
 on b 'cd /etc/varve && cp -p varved.conf before && echo "server_names = db.example" >>varved.conf'
-on b varve-tool cluster join a.example 2>&1 | grep 'server_names differs on the node a'
+on b varve-tool cluster join a.example 2>&1 | grep 'server_names differs on node a'
 on b mv /etc/varve/before /etc/varve/varved.conf
 on b varve-tool cluster join a.example
 """
@@ -174,7 +174,7 @@ stop_writer
 # The others have no quorum without f, so it must keep its vote while it replaces its store.
 NEEDED_VOTE = r"""
 on e systemctl stop varved
-on f varve-tool cluster join --again a.example | grep -q "etcd's data stays"
+on f varve-tool cluster join --again a.example | grep -q "Keeping etcd's data"
 on e systemctl start varved
 until varve cluster status >/dev/null; do sleep 0.2; done
 check_keys

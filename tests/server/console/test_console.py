@@ -150,7 +150,7 @@ class Keys(ConsoleCase):
         self.show(source)
 
         self.submit_new_name("Rename", taken)
-        tab.wait_for_text("A key with this name exists")
+        tab.wait_for_text("A key with this name already exists")
         tab.click("Cancel", "dialog button")
 
         # Write the source just before the page sends its batch.
@@ -462,7 +462,7 @@ class Values(ConsoleCase):
         for invalid in (" ", "90", "0s", "1h x"):
             tab.type(".ttl", invalid)
             tab.click("Save")
-            tab.wait_for_text("with units", "#problem")
+            tab.wait_for_text("with a unit", "#problem")
         self.assertEqual(self.sent_writes(), [])
 
         tab.type(".ttl", "2w 36h")

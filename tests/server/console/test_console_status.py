@@ -31,7 +31,7 @@ class Status(ConsoleCase):
         self.assertIn("Ready", tab.text("h1"))
         self.assertIn(self.request("GET", "/version").json()["version"], tab.text(".state"))
         self.assertNotRegex(tab.text("main"), "NaN|undefined|null|Infinity")
-        self.assertRegex(tab.text("main"), r"Table files\d+ B" + r"Live data in themabout \d+ B")
+        self.assertRegex(tab.text("main"), r"Table files\d+ B" + r"Live data in tablesabout \d+ B")
 
         # An offsite backup reports that it is three days and a minute old.
         history = self.request("GET", "/changes?wait=0").json()["history"]
@@ -40,7 +40,7 @@ class Status(ConsoleCase):
 
         # While the server is down, the figures stay and are marked as old.
         self.daemon.kill()
-        tab.wait_for_text("These figures are", ".state")
+        tab.wait_for_text("These statistics are", ".state")
         tab.wait_for_text("7 entries", ".stale")
         self.daemon.start()
         tab.wait_for_text("Ready", "h1")
@@ -75,7 +75,7 @@ class Status(ConsoleCase):
         self.open()
 
         titles = tab.run("""import("/ui/status_headline.js").then(({findTroubles}) => findTroubles({
-            health: {status: "ok", slots: "the slots 0-99 have two owners"},
+            health: {status: "ok", slots: "slots 0-99 have two owners"},
             m: {disk_free_bytes: 5, disk_size_bytes: 100},
             cluster: {cluster: "x", node: "a", state: "ready", groups_down: ["y", "z"],
                       etcd: {members: [{id: "1", name: "a", state: "down"}]}},
@@ -189,7 +189,7 @@ class Clusters(ConsoleCase):
         tab.click("Status")
         tab.wait_for_text("Group east is down", "h1.bad")
         tab.wait_for_text("About 50 % of the keys")
-        self.assertEqual(tab.texts(".groups td:first-child"), ["east down", "west this one"])
+        self.assertEqual(tab.texts(".groups td:first-child"), ["east down", "west this group"])
 
     def test_metrics_token_sees_statistics_of_one_node(self):
         """Such a token may not read /cluster, so the page says that it can't show the others."""
@@ -251,5 +251,5 @@ class Clusters(ConsoleCase):
         self.sign_in_at(self.daemon)
 
         tab.wait_for_text("No quorum on node n0", "h1.bad")
-        self.assertIn("refused", tab.texts("dd"))
+        self.assertIn("rejected", tab.texts("dd"))
         self.assertNotIn("accepted", tab.texts("dd"))

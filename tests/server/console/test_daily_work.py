@@ -541,7 +541,7 @@ class Filter(LargeStoreCase):
         self.addCleanup(tab.call, "Network.setBlockedURLs", urls=[])
         tab.run("release()")
 
-        tab.wait_for_text("does not respond", "#problem")
+        tab.wait_for_text("is not responding", "#problem")
         tab.wait_for_text("Stopped. 2,000 keys searched")
         # When the server responds again, the search can continue.
         tab.call("Network.setBlockedURLs", urls=[])
@@ -625,7 +625,7 @@ class Copying(LargeStoreCase):
 
         tab.click("Copy")
 
-        tab.wait_for_text("does not let this page copy", "#problem")
+        tab.wait_for_text("blocked clipboard access", "#problem")
         self.assertEqual(tab.text("#copied"), "")
 
     def start_store_with_tokens(self):

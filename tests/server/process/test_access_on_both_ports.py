@@ -480,7 +480,7 @@ class LastToken(BothPortsCase):
         # A reload removes the last token.
         self.reload_tokens("# none\n")
         self.assertIn(
-            "has no token, so every client is refused",
+            "contains no tokens, so every client without a managed token is rejected",
             self.daemon.wait_for_log_lines(" warning " + self.token_path)[0],
         )
         self.assertEqual(session.read_to_end(), b"")
@@ -534,7 +534,7 @@ class AuditOfCommands(BothPortsCase):
         self.resp("reader").pipeline([("del", "a")] * refusals)
         self.daemon.stop()  # completes the log
 
-        unlogged = count_unlogged(self.daemon, "similar refusals")
+        unlogged = count_unlogged(self.daemon, "similar rejections")
         self.assertGreater(unlogged, 0)
         self.assertEqual(self.daemon.log().count(" audit ") + unlogged, refusals)
 

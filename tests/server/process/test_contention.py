@@ -380,7 +380,7 @@ class Reruns(ContentionCase):
         self.assertEqual(len(self.resp().pipeline(transaction(*reports))[-1]), len(reports))
         *_, refusal, result = self.resp().pipeline(transaction(("incr", "k"), *reports))
 
-        self.assertIn("at most 100 of INFO", str(refusal))
+        self.assertIn("at most 100 INFO", str(refusal))
         self.assertIn("EXECABORT", str(result))
 
     def test_a_short_rerun_does_not_wait_for_all_the_long_ones_before_it(self):

@@ -106,7 +106,7 @@ class Refusals(AccessCase):
             self.assertEqual(self.daemon.request("POST", "/admin/flush").status, 401)
         self.daemon.stop()  # completes the log
 
-        summary = "similar refusals were not logged: missing_token\n"
+        summary = "similar rejections were not logged: missing_token\n"
         self.assertRegex(self.daemon.log(), r" warning \d+ more " + summary)
         logged = self.daemon.log().count("outcome=unauthorized")
         unlogged = count_unlogged(self.daemon, summary)

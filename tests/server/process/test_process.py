@@ -363,7 +363,7 @@ class HangingDisk(unittest.TestCase):
             self.daemon.until(lambda: self.health().status != 200)
             health = self.health().json()
             self.assertEqual(health["status"], "stalled")
-            self.assertIn("a read has waited", health["reason"])
+            self.assertIn("a read has been waiting", health["reason"])
 
             self.switches.clear()
             self.assertEqual(reader.response().status, 200)

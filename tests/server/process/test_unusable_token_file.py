@@ -211,4 +211,4 @@ class Shadowing(TokenFileCase):
             self.send("DELETE", "tokens/shop"),
         ):
             self.assertEqual(answer.status, 409, answer)
-            self.assertIn("correct that file first", answer.json()["detail"])
+            self.assertIn("fix that file first", answer.json()["detail"])

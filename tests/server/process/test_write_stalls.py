@@ -153,10 +153,10 @@ class LongStall(StallCase):
 
         self.daemon.wait_for_log_lines("writes are still stalled")
         self.switches.clear()
-        self.daemon.wait_for_log_lines("the write stall has ended")
+        self.daemon.wait_for_log_lines("the write stall ended")
 
         # Each event loop checks the stall, but only one of them logs it.
-        lines = re.findall("writes are (?:still )?stalled|stall has ended", self.daemon.log())
+        lines = re.findall("writes are (?:still )?stalled|stall ended", self.daemon.log())
         self.assertEqual(lines[0], "writes are stalled")
         self.assertEqual(set(lines[1:-1]), {"writes are still stalled"})
 

@@ -158,11 +158,13 @@ class Clusters(unittest.TestCase):
 
     def assert_only_puts_into_the_cache_time_out(self, node):
         node.until(lambda: node.request("PUT", "/raw/c/small", b"").status == 507)
-        self.assertIn("above its size", node.request("PUT", "/raw/c/small", b"").json()["detail"])
+        self.assertIn(
+            "over its size limit", node.request("PUT", "/raw/c/small", b"").json()["detail"]
+        )
         self.assertEqual(node.request("PUT", "/raw/other", b"").status, 200)
         self.assertEqual(node.request("DELETE", "/raw/c/old").status, 200)
         with node.resp() as client:
-            with self.assertRaisesRegex(ReplyError, "above its size"):
+            with self.assertRaisesRegex(ReplyError, "over its size limit"):
                 client.call("MSET", "lost", "1", "c/small", "1")
             self.assertIsNone(client.call("GET", "lost"))
 

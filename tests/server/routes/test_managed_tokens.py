@@ -286,7 +286,7 @@ class Commands(Secured):
 
         error = self.create_token("node", "peer", token=FILE_TOKEN, exits=VarveExit.REFUSED)
 
-        self.assertIn("only token_file can have the scope peer", error)
+        self.assertIn("peer scope and anonymous lines are allowed only in token_file", error)
 
     def test_an_export_restores_a_token_with_any_prefix_and_can_be_imported_twice(self):
         prefix = 'a b\n#%41"\u20ac'  # with each character that means something in a token file
@@ -397,7 +397,7 @@ class Commands(Secured):
 
         self.assert_start_fails(reason="a later release")
 
-        self.assertRegex(self.daemon.log(), "a later release .* line 2")
+        self.assertRegex(self.daemon.log(), "a later release; .* line 2")
 
     def test_a_revocation_that_cannot_be_saved_fails_and_has_no_effect(self):
         token = self.create_token("app")
@@ -494,7 +494,7 @@ class Mistakes(SharedSecured):
     def test_only_a_managed_token_with_exactly_that_name_can_be_revoked(self):
         for case, name, status, reason in (
             ("in token_file", "from-file", VarveExit.REFUSED, "delete its line"),
-            ("from the secret", "cluster-admin", VarveExit.REFUSED, "new secret"),
+            ("from the secret", "cluster-admin", VarveExit.REFUSED, "changing the secret"),
             ("a part of the name", "ap", VarveExit.NO_SUCH_KEY, "no token ap"),
             ("a query in the name", "app?local=true", VarveExit.REFUSED, "a name must"),
         ):
@@ -515,7 +515,7 @@ class Mistakes(SharedSecured):
             "exists": valid + "app read %s\n" % digest("other"),
             "same digest": valid + "twin read %s\n" % digest(self.admin_token),
             "anonymous": "all read anonymous prefix=a\n",
-            "at most %d" % TOKENS_MAX: one_too_many,
+            "the limit is %d" % TOKENS_MAX: one_too_many,
         }.items():
             error = self.varve("token", "import", stdin=lines, exits=VarveExit.REFUSED)
 

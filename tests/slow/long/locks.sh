@@ -11,7 +11,7 @@ title="fifty holders of one lock"
 
 prepare
 . "$root/config/packaging/dependencies.sh"
-install_packages python3-urllib3 || fail "urllib3 cannot be installed"
+install_packages python3-httptools || fail "httptools cannot be installed"
 log=$build/locks.log
 VARVE=${VARVE:-$build/src/programs/varve} HOLDERS=50 HOLDERS_FAULTS=${1:-120} \
     run_pytest clients/test_lock_contention.py >"$log" 2>&1 || fail "the details are in $log"

@@ -74,7 +74,9 @@ def main(mib):
                 lambda key=key, value=value: nodes[2].request("GET", key).body == value
             )
         log = nodes[2].log()
-        rounds = 1 + log.count("fetching what has changed") + log.count("discards its store")
+        rounds = (
+            1 + log.count("fetching the latest changes") + log.count("discarding the local store")
+        )
         print(
             "%d MiB at %.0f MiB/s without a refusal; a wiped node was ready after %.0f s and %d "
             "rounds of fetching" % (mib, mib / (loaded - began), fetched - loaded, rounds)

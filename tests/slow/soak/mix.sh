@@ -9,7 +9,7 @@ title="all features at once"
 . "$(dirname "$0")/../../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
 
-install_packages python3-pytest python3-urllib3 || fail "tools are missing"
+install_packages python3-pytest python3-httptools || fail "tools are missing"
 prepare
 export VARVE_SEED="${VARVE_SEED:-$(new_seed)}"
 [ $# -gt 0 ] || set -- server crowded cluster groups

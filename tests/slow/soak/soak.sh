@@ -5,7 +5,7 @@
 
 # soak server|cluster: leaves the samples and their plots in the build directory, also if it fails.
 soak() {
-    install_packages python3-pytest python3-urllib3 python3-matplotlib || fail "tools are missing"
+    install_packages python3-pytest python3-httptools python3-matplotlib || fail "tools are missing"
     prepare
     if ! command -v prometheus >/dev/null; then
         extract_packages "$work/package" prometheus || fail "Prometheus is missing"

@@ -92,7 +92,7 @@ shop put shop/2 Grace
 for table in a/*.sst; do printf '%040d' 0 1<>"$table"; done
 start a
 wait_for varve get shop/1
-grep 'starts again' a.log
+grep 'restarting to fetch' a.log
 wait_for varve cluster status
 [ "$(varve get shop/2)" = Grace ]
 for name in c b a; do stop $name; done

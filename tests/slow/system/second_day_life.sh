@@ -151,7 +151,7 @@ fail_to_create_cluster() {
     fi
     cat /output
     grep 'journal: .*Permission denied' /output
-    grep 'the earlier settings are back' /output
+    grep 'restored the previous settings' /output
     rmdir $store-etcd
     wait_until varve health
     use_token after-failure

@@ -36,6 +36,7 @@ UNDONE_KEY = STAYING + "undone/key"
 # In its round N, a client puts NAME/N, reads it, raises the counter NAME, and prints N. It retries
 # nothing, so a call that fails ends it. Python's also holds a lock, follows its own changes, and
 # writes a value that needs several entries of the log. JavaScript's puts and adds in one batch.
+# Both check that a get shows the key's times, which an old node doesn't send with a raw value.
 CLIENTS = {
     "python": [
         sys.executable,
@@ -49,8 +50,10 @@ next(commits)
 with db.lock(name + "-lock", ttl=30) as lock:
     for number in itertools.takewhile(lambda _: not os.path.exists("enough"), itertools.count(1)):
         key = f"{name}/{number}"
-        db.put(key, str(number))
-        assert db.get(key).text == str(number) and db.add(name) == number
+        db.put(key, str(number), ttl=86400)
+        item = db.get(key)
+        assert item.text == str(number) and item.expires_at > item.modified_at
+        assert db.add(name) == number
         while key not in [change.key for change in next(commits).changes]:
             pass
         if number % 10 == 0:
@@ -70,8 +73,11 @@ import { existsSync } from "node:fs";
 const { connect } = await import(process.env.SOURCES + "/api/clients/js/src/index.js");
 const name = process.env.NAME, db = connect();
 for (let number = 1; !existsSync("enough"); number++) {
-  const { sums } = await db.batch().put(`${name}/${number}`, `${number}`).add(name).commit();
-  assert.equal((await db.get(`${name}/${number}`)).text(), number);
+  const key = `${name}/${number}`;
+  const { sums } = await db.batch().put(key, `${number}`, { ttlMs: 86400e3 }).add(name).commit();
+  const item = await db.get(key);
+  assert.equal(item.text(), number);
+  assert(item.modifiedAt && item.expiresAt > item.modifiedAt);
   assert.equal(sums[0], number);
   console.log(`${number}`);
 }
@@ -438,7 +444,8 @@ class RollingUpgrade(UpgradeCase):
                 wait_until_healthy(group)
                 load.wait_for_progress()
 
-            self.assertNotIn("another store", sender.log())  # as if its reports were rejected
+            # As if its reports were rejected. The wording depends on the release.
+            self.assertNotRegex(sender.log(), "(another|different) store")
             sender.stop()
             sender = self.start_backup_with(release, nodes)
 

@@ -71,14 +71,14 @@ KINDS = {
     "power_cut_during_join": (3, "all %s copies" % EVERYTHING),
     "power_cut_during_removal": (2, "all %s copies" % EVERYTHING),
 }
-OUTVOTED = "differs from a majority"  # a node logs this if it finds its etcd damaged
+OUTVOTED = "differs from that of a majority"  # a node logs this if it finds its etcd damaged
 STORE_DIFFERS = re.compile(r"(this store|the store of \S+) differs from")  # no fault may cause that
 # What a wiped machine logs before each step of joining.
 JOIN_STEPS = (
-    "replaces an earlier one",
+    "will replace an earlier node",
     "removed the earlier member",
     "joining etcd as",
-    "do not reach this one's etcd yet|receives the log|: fetching",
+    "cannot reach this node's etcd yet|is receiving the log|: fetching",
     ": fetching",
 )
 

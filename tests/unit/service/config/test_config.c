@@ -171,8 +171,8 @@ TEST(invalid_value_of_a_flag_is_refused_with_a_helpful_error)
         {"--data-dir=", "empty"},
         {"--data-dir=a;b", "--data-dir"},
         {"--data-dir=a\nb", "control"},
-        {"--data-dir= a", "blank"},
-        {"--data-dir=a ", "blank"},
+        {"--data-dir= a", "a space"},
+        {"--data-dir=a ", "a space"},
     };
 
     for (size_t i = 0; i < COUNT_OF(cases); i++)
@@ -471,9 +471,9 @@ TEST(invalid_config_file_is_refused_with_the_line_of_its_first_error)
     ck_file_refused(L("log_level = info\ncolour = blue\n"), "line 2: colour: there is no such");
     ck_file_refused(L("\n\nlog_level = loud\n"), "line 3: log_level: \"loud\"");
     ck_file_refused(L("log_level = info\n\nlog_level = info\n"),
-                    "line 3: log_level: it is already set");
+                    "line 3: log_level: already set on line 1");
     ck_file_refused(L("log_level = info\n  log_level = debug\n"),
-                    "line 2: log_level: it is already set");
+                    "line 2: log_level: already set on line 1");
     ck_file_refused(L("[http]\nlog_level = info\n"), "line 1: sections");
     ck_file_refused(L("\n [x] data_dir=a\n"), "line 2: sections");
     ck_file_refused(L("\xef\xbb\xbf[] data_dir=a"), "line 1: sections");
