@@ -2,7 +2,7 @@ varve(1)
 
 # NAME
 
-varve - client of varved, the key-value store
+varve - command-line client for the varve key-value store
 
 # SYNOPSIS
 
@@ -10,222 +10,233 @@ varve - client of varved, the key-value store
 
 # DESCRIPTION
 
-*varve* reads and writes the keys of a server, or of a store's directory without a server. It prints
-the exact bytes of a value, except that it escapes control characters on a terminal.
+*varve* reads and writes keys, either on a server or directly in a store's directory. It prints
+values byte for byte, except that it escapes control characters on a terminal.
 
 # OPTIONS
 
-These work with every command, before or after its name. Write *--* before a key or value that
-begins with a dash.
+These options work with every command, and can come before or after the command name. Put *--*
+before a key or value that begins with a dash.
 
-Only a value may be empty. An empty key, prefix, bound, option or variable is a usage error. So a
-shell variable that you forgot to set never means "all keys", or "the default".
+Only values may be empty. An empty key, prefix, bound, option, or variable is a usage error, so a
+shell variable that you forgot to set never means "all keys" or "the default".
 
 *--url* _URL_
 	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_.
 
-	Without this option, *varve* looks up the local server's address in that server's settings, or
-	else uses http://127.0.0.1:7070. If you can read the server's secret, *varve* derives the CA
-	from it, and also the administrator's token unless you give a token. The derived token is never
-	sent to any other address.
+	Without this option, *varve* looks up the local server's address in that server's settings, and
+	falls back to http://127.0.0.1:7070. If you can read the server's secret, *varve* derives the CA
+	from it. Unless you supply a token, it also derives the administrator's token, which it never
+	sends to any other address.
 
 	_URL_ may also be the directory of a store that no other process has open. *put*, *incr*, *batch*
 	and *import* create the store if it is missing. In that case the path must contain a slash, as
 	in *./data*.
 
-	For a cluster, give the addresses of several nodes with commas between them. *varve* tries the
-	next one if there is no connection, or if a node is starting, stopping or cut off. It never
-	repeats a write that may have happened.
+	For a cluster, list the addresses of several nodes, separated by commas. *varve* tries the next
+	node if it can't connect, or if a node is starting, stopping, or cut off. It never retries a
+	write that may have been applied.
 
 *--token-file* _FILE_
-	A file whose first line is the token for the server. It may be a pipe: *<(pass show varve)*, or
-	*/dev/stdin*. No option takes the token itself, because other users can see command lines; see
-	*VARVE_CLIENT_TOKEN*. *varve* warns if all users can read the file (unless it is read-only).
-	When the server refuses the token, *varve* reads a regular file again, and continues if it has a
-	new token. So *backup to*, *watch* and *lock* can outlive their first token.
+	Read the token from the first line of _FILE_, which may be a pipe such as *<(pass show varve)*,
+	or */dev/stdin*. No option takes the token itself, because other users can see command lines;
+	see *VARVE_CLIENT_TOKEN*. *varve* warns if the file is world-readable, unless it is read-only.
+
+	If the server rejects the token and _FILE_ is a regular file, *varve* rereads it and continues
+	if the token has changed. This lets *backup to*, *watch*, and *lock* outlive their first token.
 
 *--cacert* _FILE_
-	Certificates to trust, in PEM, in place of the system's. Each new connection reads the file.
+	Trust the certificates in this PEM file instead of the system's. The file is reread for each new
+	connection.
 
 *--insecure*
-	Send the token to another machine even over *http://*, where the network can read it. Without
-	this, *varve* refuses such an address. Unlike in *curl*(1), certificates are still verified.
+	Allow sending the token to another machine over *http://*, where it can be read on the network.
+	Without this option, *varve* rejects such an address. Unlike with *curl*(1), certificates are
+	still verified.
 
 *--timeout* _TIME_
-	How long to wait for a connection, and then for any data to be transferred: *500ms*, *10s* (the
-	default) or *1m*. To allow for slow links, it grows by a second for every 32 KB sent.
-	Commands whose time depends on the store's size, such as *backup*, wait as long as the server can
-	be reached.
+	How long to wait for a connection, and then for any data to be transferred, such as *500ms*,
+	*10s* (the default), or *1m*. To allow for slow links, the timeout grows by one second for every
+	32 KB sent. Commands whose duration depends on the store's size, such as *backup*, wait as long
+	as the server is reachable.
 
 *--json*
-	Print JSON, for programs.
+	Print JSON, for use by programs.
 
 *--key64*
-	Keys on the command line are in base64url, so that they can contain any bytes.
+	Read keys on the command line as base64url, so that they can contain any bytes.
 
 *-h*, *--help*
-	Print all commands and options, or those of the command or subcommand that is given.
+	List all commands and options, or those of the specified command or subcommand.
 
 *--version*
-	Print the version, without a command.
+	Print the version. Use this option without a command.
 
 # COMMANDS
 
-The names that other clients use work too: *set* for *put*, *rm* and *delete* for *del*, *list* and
-*keys* for *ls*, *status* for *health*, and *info* for *stats*. A _PREFIX_ is the beginning of keys,
-never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix* _PREFIX_.
+Command names from other clients also work: *set* for *put*, *rm* and *delete* for *del*, *list* and
+*keys* for *ls*, *status* for *health*, and *info* for *stats*. A _PREFIX_ matches the beginning of
+a key, and is never a pattern. *ls*, *count*, *watch*, and *export* also accept it as *--prefix*
+_PREFIX_.
 
 ## Read and write keys
 
 *get* _KEY_ [*--raw*]
-	Print a value: its exact bytes, and nothing added. On a terminal, control characters are escaped
-	and a line feed is added, unless you give *--raw*.
+	Print a value byte for byte, with nothing added. On a terminal, control characters are escaped
+	and a newline is added, unless you pass *--raw*.
 
 *put* _KEY_ [_VALUE_] [*--file* _FILE_] [*--ttl* _TIME_] [*--if-absent*] [*--if-revision* _N_] [*--no-sync*]
-	Write a value. Without _VALUE_ it is the content of _FILE_, or of standard input. The command
-	returns when the value is on stable storage, or with *--no-sync* when the server has it. With
-	*--ttl* the key expires after that time: *250ms*, *90s*, *1h30m*, *30d* or *2w*.
+	Write a value. If you omit _VALUE_, it is read from _FILE_ or standard input. The command
+	returns once the value is on stable storage or, with *--no-sync*, once the server has it. With
+	*--ttl*, the key expires after a time such as *250ms*, *90s*, *1h30m*, *30d*, or *2w*.
 
-	The value *-* is refused, and so is *@*_FILE_ if that file exists, because other programs read
-	them as input. To store any text as it is, write *put* _KEY_ *--* _VALUE_. _KEY_=_VALUE_ with an
-	empty input is refused too.
+	The value *-* is rejected, as is *@*_FILE_ if that file exists, because other programs treat
+	these as instructions to read input. To store any text literally, use *put* _KEY_ *--* _VALUE_.
+	The form _KEY_=_VALUE_ is also rejected if the input is empty.
 
 *incr* _KEY_ [*--by* _N_] [*--ttl* _TIME_] [*--no-sync*]
-	Add 1 or _N_ to a decimal value, and print the sum. An absent key counts as 0. *--ttl* applies only
-	if the key was absent.
+	Add _N_ (1 by default) to a decimal value and print the result. A missing key counts as 0.
+	*--ttl* applies only if the key didn't exist.
 
 *touch* _KEY_ [*--ttl* _TIME_] [*--no-sync*]
-	Make the key expire _TIME_ from now. Without *--ttl*, it never expires. It keeps its value and
-	its modification time, and gets a new revision. If there is no such key, the exit status is 5.
+	Make the key expire _TIME_ from now, or never if you omit *--ttl*. The key keeps its value and
+	modification time, and gets a new revision. If the key doesn't exist, the exit status is 5.
 
 *ttl* _KEY_
-	Print the seconds until the key expires, by the server's clock, or -1 if it never does. If there
-	is no such key, the exit status is 1.
+	Print the number of seconds until the key expires, by the server's clock, or -1 if it never
+	expires. If the key doesn't exist, the exit status is 1.
 
 *del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
-	Delete these keys, or all keys that begin with _PREFIX_, or all keys. For a prefix or all keys,
-	it shows how many there are and asks for confirmation, unless you give *--yes*. They are deleted
-	in one commit. Deleting a key that is absent succeeds, with a warning if it looks like a
-	folder or a pattern.
+	Delete the listed keys, all keys that begin with _PREFIX_, or all keys. With *--prefix* or
+	*--all*, the command shows the number of keys and asks for confirmation, unless you pass
+	*--yes*. The keys are deleted in one commit. Deleting a key that doesn't exist succeeds, but
+	prints a warning if the key looks like a folder or a pattern.
 
 *cp* _KEY_ _NEW_, *cp* *--prefix* _PREFIX_ _NEW_ [*--overwrite*] [*--dry-run*] [*--no-sync*]
-	Copy a key. With *--prefix*, copy all keys that begin with _PREFIX_, and replace that beginning by
+	Copy a key. With *--prefix*, copy all keys that begin with _PREFIX_, replacing that prefix with
 	_NEW_. Neither prefix may begin with the other. A copy expires at the same time as its original.
-	If there is no such key, or no key has the prefix, the exit status is 1.
+	If the key doesn't exist, or no key has the prefix, the exit status is 1.
 
-	The source is always on the left: here *--prefix* is a switch, and may stand anywhere. The form
-	*--prefix=*_PREFIX_ _NEW_ works too.
+	The source always comes first. For this command, *--prefix* is a switch that can appear
+	anywhere. The form *--prefix=*_PREFIX_ _NEW_ also works.
 
-	A prefix is read from one snapshot into a temporary file, and nothing is written unless that has
-	succeeded. The file is in *TMPDIR*, or else in /var/tmp, and needs room for all keys and values. It
-	has no name, so it goes away with the command. The copies are then written in many commits.
+	To copy a prefix, the command first reads the keys from one snapshot into a temporary file, and
+	writes nothing unless that succeeds. It then writes the copies in multiple commits. The file is
+	created in *TMPDIR* (by default /var/tmp), which needs room for all the keys and values. The
+	file has no name, so it disappears when the command exits.
 
-	A key is skipped if it is too large for a batch, or if its destination exists and you do not give
-	*--overwrite*. Each such key is reported, the others are still copied, and the exit status is 5.
-	*--dry-run* shows the first five old and new names, counts the keys, and reports the collisions. It
-	does not check the sizes of values.
+	A key is skipped if it is too large for a batch, or if its destination exists and you didn't
+	pass *--overwrite*. The command reports each skipped key, copies the others, and exits with
+	status 5. *--dry-run* shows the first five old and new names, counts the keys, and reports
+	collisions. It doesn't check value sizes.
 
 *mv* _KEY_ _NEW_, *mv* *--prefix* _PREFIX_ _NEW_ [*--overwrite*] [*--dry-run*] [*--no-sync*]
-	Rename keys, by the rules of *cp*. They also keep their modification times, except with
-	*--overwrite*, so that a cache notices a replaced value. Each key moves atomically, but a prefix
-	is read in pages and takes many commits. If the command is interrupted, run it again. A prefix
-	without keys is not an error.
+	Rename keys, following the same rules as *cp*. The keys also keep their modification times,
+	except with *--overwrite*, where a new time lets caches notice a replaced value. Each key moves
+	atomically, but a prefix is read in pages and moved in multiple commits. If the command is
+	interrupted, run it again. A prefix with no keys is not an error.
 
-	If another client changes or creates a key during the move, that key stays, and the exit status
-	is 5. It is also 5 if a key expires or is deleted just before it would have moved.
+	If another client changes or creates a key during the move, that key is left in place and the
+	exit status is 5. The status is also 5 if a key expires or is deleted just before it would have
+	moved.
 
 *ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*-v*] [*--dirs*] [*-0*]
-	Print keys in sorted order, one per line. *-l* adds the value's size, the revision, and the
-	modification and expiry times in UTC; on a terminal it also prints a heading. *--dirs* lists keys
-	like folders, up to the next slash. *-0* ends each key with a NUL byte, for *xargs -0*.
+	Print keys in sorted order, one per line. *-l* adds the value size, the revision, and the
+	modification and expiry times in UTC, with a header row on a terminal. *--dirs* groups keys into
+	folders, which end at the next slash. *-0* ends each key with a NUL byte, for *xargs -0*.
 
-	The prefix and the bounds can be combined, and each narrows the range. *--after* continues after
-	a key, or with *--dirs* after a folder, in the direction of the listing. To get the next page,
-	pass the last line of a page to *--after*; this also works with *-r*.
+	You can combine the prefix and the bounds; each narrows the range. *--after* continues in the
+	direction of the listing after a key or, with *--dirs*, after a folder. To get the next page,
+	pass the last line of the current page to *--after*. This also works with *-r*.
 
-	*-v*, *--values* adds a tab and the value. In the value, control characters and bytes that are
-	not text are escaped as \\xNN, and in a file or pipe so is the backslash. With *-0* key and value
-	are exact, and each ends with a NUL byte. With *--json* a value is text if it can be, and
-	*encoding* says which.
+	*-v*, *--values* adds a tab and the value. Control characters and non-text bytes in the value
+	are escaped as \\xNN. In a file or pipe, backslashes are escaped too. With *-0*, the key and
+	value are printed byte for byte, each followed by a NUL byte. With *--json*, a value is printed
+	as text where possible, and the *encoding* field says which encoding was used.
 
-	In a file or pipe, each line has the exact bytes of one key. A key that a script would read as
-	another key is reported on standard error instead, the listing continues, and the exit status is
-	7. This applies to a key with a line break or a NUL byte, and with *-v* to one with a tab. With
-	*-0*, it applies only to a NUL byte in the key or the printed value. *--json* lists every key, and
-	so does a terminal, which shows such bytes as \\xNN. Line breaks include a carriage return, a form
-	feed, and Unicode's line separators.
+	In a file or pipe, each line contains the exact bytes of one key. If a script would misread a
+	key as a different one, the command reports that key on standard error instead, continues the
+	listing, and exits with status 7. This applies to keys that contain a line break or a NUL byte
+	and, with *-v*, to keys that contain a tab. With *-0*, it applies only if the key or the printed
+	value contains a NUL byte. Line breaks include carriage returns, form feeds, and Unicode line
+	separators. Every key is listed with *--json*, and on a terminal, where such bytes appear as
+	\\xNN.
 
 *count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_]
-	Print how many keys there are.
+	Print the number of keys.
 
 *du* [_PREFIX_]
-	Print the bytes and the number of keys in each folder under _PREFIX_, and then the total. A
-	folder ends at the next slash. Keys that are in no folder share one row, so that the rows add up.
-	In JSON, that row has "outside_folders". The bytes are those of keys and values, before
-	compression. In a file or pipe, a folder with a line break or a NUL byte is reported as in *ls*.
+	Print the size and number of keys of each folder under _PREFIX_, followed by the total. A folder
+	ends at the next slash. Keys outside any folder share one row, so that the rows add up to the
+	total. In JSON, that row is marked with "outside_folders". Sizes are the bytes of keys and
+	values before compression. In a file or pipe, a folder whose name contains a line break or a NUL
+	byte is reported as it is by *ls*.
 
-## Follow changes, and take locks
+## Watch changes and take locks
 
 *watch* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--since* _POSITION_|*--initial*] [*--expirations*] [*--exec* _COMMAND_] [*--group* _NAME_]
-	Print each change on a server as a line of JSON, as *GET /changes* sends it, until interrupted.
-	A key that expires is reported only with *--expirations*.
+	Print each change on a server as a line of JSON, in the format of *GET /changes*, until
+	interrupted. Expiring keys are reported only with *--expirations*.
 
-	It begins now, or after _POSITION_. A position is _HISTORY_._REVISION_: take *history* from the
-	first line, and *revision* from the last line that has no member *more*.
+	The command starts from now, or after _POSITION_. A position has the form _HISTORY_._REVISION_.
+	Take *history* from the first line of output, and *revision* from the last line without a *more*
+	field.
 
-	*--initial* prints the current keys first, and then a line *synced*. If the connection breaks
-	before that line, it prints a line *start*, and all keys again.
+	*--initial* prints the current keys first, followed by a *synced* line. If the connection breaks
+	before that line, the command prints a *start* line and then all the keys again.
 
-	Once it has connected, it resumes automatically, even after a server restart or on another node,
-	without missing or repeating a change. If the server no longer has the changes that it needs,
-	the exit status is 4.
+	Once it has connected, *watch* resumes automatically without missing or repeating a change, even
+	after a server restart or on another node. If the server no longer has the required changes, the
+	exit status is 4.
 
-	*--exec* runs _COMMAND_ with *sh*(1) instead of printing: once for the current keys, and once for
-	each commit, with the lines on standard input and the position after them in *$1*. If it fails,
-	*watch* exits with status 7 and names the position from which to try again.
+	*--exec* runs _COMMAND_ with *sh*(1) instead of printing the lines: once for the current keys,
+	and once per commit. _COMMAND_ receives the lines on standard input, and the position after them
+	in *$1*. If it fails, *watch* prints the position to retry from and exits with status 7.
 
-	*--expirations* adds a line {"op":"expire","key":...} for each key that expires while it runs,
-	also for keys that were there before. *--exec* runs once for each such line. The line comes
-	within about two seconds, once the server has confirmed that the key is gone and was not
-	deleted. This machine's clock is not used. If a key is written again around the time at which it
-	expires, *watch* relies on the timestamps in the feed, so keep the clocks of a cluster's nodes
-	synchronized. *watch* keeps the names of all keys with a time to live in memory.
+	*--expirations* adds an {"op":"expire","key":...} line for each key that expires while *watch*
+	is running, including keys that existed before it started. *--exec* runs once for each such
+	line. The line appears within about two seconds, once the server has confirmed that the key is
+	gone and wasn't deleted. This machine's clock is not used. If a key is rewritten around the time
+	it expires, *watch* relies on the timestamps in the feed, so keep the clocks of a cluster's
+	nodes synchronized. *watch* keeps the name of every key that has a time to live in memory.
 
-	Unlike commits, expirations are not stored. After *--since*, a key that has expired while no
-	*watch* was running is reported only if it was written after _POSITION_.
+	Unlike commits, expirations are not stored. When you resume with *--since*, a key that expired
+	while no *watch* was running is reported only if it was written after _POSITION_.
 
 *lock* _KEY_ [*--ttl* _TIME_] [*--wait* _TIME_] [*--at-least* _TIME_] *--* _COMMAND_...
-	Take the lock _KEY_, run _COMMAND_, release the lock, and exit with the command's status. Waiters
-	get the lock in the order in which they arrived. If somebody else still has it after *--wait*,
-	the command does not run, and the exit status is 5. Without *--wait* there is no limit. If you
-	leave out *--*, an option after _COMMAND_ is a usage error.
+	Acquire the lock _KEY_, run _COMMAND_, release the lock, and exit with the command's status.
+	Waiters get the lock in order of arrival. If someone else still holds the lock after *--wait*,
+	the command doesn't run and the exit status is 5. Without *--wait*, there is no time limit. If
+	you omit *--*, an option after _COMMAND_ is a usage error.
 
 	The lock is renewed until the command and all its descendants, including daemons, have exited.
-	If this machine fails, the lock is free again after *--ttl*, by default 15s. If it cannot be
-	renewed in time, all these processes get SIGTERM, and then SIGKILL before the lock expires, and
-	the exit status is 6. The time between the two signals is a sixth of *--ttl*, but at most 10s.
-	The signals are also sent if *varve* is killed or stays stopped, and if a renewal finds that
-	somebody has deleted or overwritten the key. Only root can kill another user's processes, so put
-	*sudo* before *varve*, and not inside the command.
+	If this machine fails, the lock becomes free after *--ttl* (15s by default).
 
-	With *--at-least*, the lock stays taken for that time from the command's start, even if the
-	command fails. *varve* does not wait for that; it leaves the key to expire. Together with
+	If the lock can't be renewed in time, all these processes receive SIGTERM and then, before the
+	lock expires, SIGKILL. The exit status is 6. The time between the two signals is a sixth of
+	*--ttl*, up to 10s. The signals are also sent if *varve* is killed or remains suspended, or if a
+	renewal finds that someone has deleted or overwritten the key. Only root can kill another user's
+	processes, so put *sudo* before *varve*, not inside the command.
+
+	*--at-least* keeps the lock held for that long from the start of the command, even if the
+	command fails. *varve* doesn't wait for the time to pass; it lets the key expire. Combined with
 	*--wait 0*, this lets a cron job run on only one of several machines.
 
-	The command keeps the terminal. It and its descendants get the signals that are sent to *varve*.
-	The command finds the fencing token in *VARVE_LOCK_REVISION*, and the lock's value,
-	_HOST_:_PID_:_RANDOM_, in *VARVE_LOCK_ID*.
+	The command keeps the terminal. Signals sent to *varve* are forwarded to the command and its
+	descendants. *VARVE_LOCK_REVISION* contains the fencing token, and *VARVE_LOCK_ID* contains the
+	lock's value, _HOST_:_PID_:_RANDOM_.
 
 ## Batches, export and import
 
 *batch* [_FILE_] [*--no-sync*]
-	Apply operations atomically: all of them, or none. Each line has one, as in the HTTP API:
-	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*. The other operations are *add*,
-	*touch*, *delete*, *get*, *check* and *delete_range*.
+	Apply operations atomically: either all take effect or none do. Each line contains one
+	operation, as in the HTTP API: *{"op":"put","key":"k","value":"text","encoding":"utf8"}*. The
+	other operations are *add*, *touch*, *delete*, *get*, *check*, and *delete_range*.
 
-	A batch has at most 10,000 operations, and must fit the server's *max_body_bytes* and
-	*max_value_bytes*. The command stops reading once the input exceeds these limits. If the token may
-	not read */stats*, it assumes the highest settings, 1 GiB and 64 MiB.
+	A batch can contain up to 10,000 operations, and must fit within the server's *max_body_bytes*
+	and *max_value_bytes*. The command stops reading once the input exceeds these limits. If the
+	token isn't allowed to read */stats*, the command assumes the highest possible settings, 1 GiB
+	and 64 MiB.
 
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*--encoding* *base64*|*utf8*|*json*] [*--skip-damaged*] [*--stale*]
 	Print keys from one consistent snapshot, as one line of JSON each, with value, revision,
@@ -318,167 +329,176 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	Print all statistics.
 
 *top* [*-n* _N_]
-	Show the most important statistics every second, until you press *q*, or _N_ times.
+	Show the most important statistics every second, either _N_ times or until you press *q*.
 
 ## Tokens
 
-These commands need the scope admin, and apply to all nodes and groups. Nodes that do not respond
-are named on standard error.
+These commands require the *admin* scope, and apply to all nodes and groups. Nodes that don't
+respond are listed on standard error.
 
 *token create* _NAME_ *--scopes* _SCOPES_ [*--prefix* _PREFIX_] [*--ttl* _TIME_]
-	Create a token and print it. It cannot be shown again. _SCOPES_ are any of read, write, admin,
-	backup and metrics, separated by commas. You cannot grant more than you have. With *--ttl* the
-	token expires after that time, such as *12h* or *30d*, and standard error says when.
+	Create a token and print it. It cannot be shown again. _SCOPES_ is a comma-separated list of any
+	of read, write, admin, backup, and metrics. You can grant only the scopes that you have, except
+	that read also lets you grant backup and metrics. With *--ttl*, the token expires after a time
+	such as *12h* or *30d*, and the expiry time is printed on standard error.
 
 *token ls* [*--stale*]
-	List the names, scopes and prefixes of all tokens, and where each comes from. It marks managed
-	tokens that the token file shadows, and those that only some groups of a sharded store have. With
-	*--stale* it asks no other group. A token with a time to live shows when it expires, or expired.
+	List the name, scopes, prefix, and source of every token. The list marks managed tokens that are
+	shadowed by the token file, and those that exist in only some groups of a sharded store. For a
+	token with a time to live, it shows when the token expires or expired. With *--stale*, other
+	groups are not contacted.
 
 *token revoke* _NAME_
-	Make a token invalid. Tokens that come from the server's token file or from its secret cannot be
-	revoked with this command.
+	Revoke a token. This command can't revoke tokens that come from the server's token file or its
+	secret.
 
 *token export* [*--stale*], *token import* [_FILE_] [*--dry-run*]
-	Print the digests of the managed tokens as a token file, or add all lines of such a file.
-	*import* prints the names that are new.
+	*export* prints the digests of the managed tokens in token file format. *import* adds every line
+	of such a file and prints the names that are new.
 
 ## Clusters and shards
 
-The guides are _cluster.md_ and _shards.md_.
+See _cluster.md_ and _shards.md_.
 
 *cluster status*
-	Print the nodes of a cluster: their state, how many entries of etcd's log they are behind, when
-	they were last heard from, their version, and their member of etcd. Also print how many machines
-	the cluster can lose. For a sharded store, print each group, with its slots, bytes and move.
-	It also names the nodes whose token files or settings differ; this does not affect the exit
+	Print each node's state, how many etcd log entries it is behind, when it was last heard from,
+	its version, and its etcd member. Also print how many machines the cluster can afford to lose.
+	For a sharded store, print each group with its slots, its size in bytes, and any move in
+	progress. Nodes whose token files or settings differ are also listed, but don't affect the exit
 	status.
 
-	The exit status is 0 if all nodes are ready, and 5 if the cluster serves without some nodes or
-	members. It is 4 if none of the given nodes serves, or if the cluster is split. For a sharded
-	store, the exit status is that of the least healthy group.
+	The exit status is 0 if all nodes are ready, and 5 if the cluster is serving with some nodes or
+	etcd members missing. It is 4 if none of the specified nodes is serving, or if the cluster is
+	split. For a sharded store, the exit status is that of the least healthy group.
 
-	The node that responds knows the others from their last reports, which it trusts for ten
-	seconds. So to wait for a node that you have just restarted, give only its URL.
+	The responding node describes the others from their latest reports, which it trusts for ten
+	seconds. If you're waiting for a node that you just restarted, pass only that node's URL.
 
 *cluster init*
-	Create a cluster at the first host of the setting *cluster_join*. This is for containers; with
-	systemd, use *cluster init* of *varve-tool*(1).
+	Create a cluster on the first host in the *cluster_join* setting. This command is for
+	containers. With systemd, use *cluster init* in *varve-tool*(1).
 
 *cluster remove-node* _NAME_
-	Remove a node and its member of etcd, whether it is lost or running. It is refused if the others
-	would have no quorum.
+	Remove a node and its etcd member, whether the node is lost or still running. The request is
+	rejected if the remaining nodes wouldn't have a quorum.
 
 *cluster raise-format*
-	After a rolling upgrade, let the cluster write the newest format. Nodes cannot go back to the
-	older version afterwards.
+	After a rolling upgrade, allow the cluster to write the newest format. After that, nodes cannot
+	be downgraded to the older version.
 
 *cluster shard* _URL_...
-	Combine several clusters into one sharded store. Each _URL_ names one cluster, which becomes a
-	group. The first gets all 16,384 slots, and the others must be empty. If the first is empty too,
-	the command rebalances. The store can stay in use. Locks under /raw/ change their names, so the
-	command reads all key names and refuses while one is held. Take none until it has ended.
+	Combine several clusters into one sharded store. Each _URL_ identifies one cluster, which
+	becomes a group. The first gets all 16,384 slots, and the others must be empty. If the first is
+	also empty, the command rebalances the slots. The store can remain in use.
+
+	Sharding changes the names of locks under /raw/, so the command reads all key names and refuses
+	to proceed while such a lock is held. Don't acquire one until the command completes.
 
 *cluster add* _URL_...
-	Add empty clusters as groups without slots. Groups that were restored are joined to the store at
-	their new addresses, and get its managed tokens if they have never had any. That works even if
-	some of their slots have two owners or none.
+	Add empty clusters as groups with no slots. Restored groups are joined to the store at their new
+	addresses, and receive its managed tokens if they have never had any. This works even if some of
+	their slots have two owners or none.
 
 *cluster remove* _GROUP_
-	Remove a group that has no slots. It need not be running.
+	Remove a group that has no slots. The group doesn't have to be running.
 
 *cluster move* _FIRST_-_LAST_ *--to* _GROUP_ [*--abort*]
-	Move a range of slots from one group to another, while they are in use. Writes to them pause only
-	for the last steps. The nodes do the work, and continue if the command exits; run it again to wait
-	for them. *--abort* undoes the move, unless the slots have been handed over. A move reads all keys
-	of the old group twice, so move many slots at once. It is refused if only the old group has a
-	Redis port.
+	Move a range of slots from one group to another while the slots are in use. Writes to them pause
+	only during the final steps. The nodes do the work, and continue if the command exits; run it
+	again to wait for them. *--abort* undoes the move, unless the slots have already been handed
+	over. A move reads every key in the source group twice, so move many slots at a time. The move
+	is rejected if the source group has a Redis port and the destination doesn't.
 
 *cluster rebalance* [*--empty* _GROUP_,...] [*--dry-run*]
-	Move slots until all groups have equal shares, and the groups named in *--empty* have none. It
-	first waits for every move that it finds, so it can be run again after a failure.
+	Move slots until all groups have equal shares, except that the groups listed in *--empty* have
+	none. The command first waits for any moves in progress, so you can rerun it after a failure.
 
 *cluster confirm* _GROUP_ [*--drop*]
-	A group that was restored serves its slots only when all other groups have confirmed that they
-	do not own those slots. This command makes it stop waiting for groups that do not respond.
-	*--drop* gives up the slots that others claim, and confirms the rest only if all groups respond.
-	Also use *--drop* if two groups claim the same slots, and both have stopped serving them.
+	A restored group serves its slots only after all other groups have confirmed that they don't own
+	those slots. This command tells it to stop waiting for groups that don't respond. *--drop* gives
+	up the slots that other groups claim, and confirms the rest only if all groups respond. Also use
+	*--drop* if two groups claim the same slots and both have stopped serving them.
 
 *cluster assign* _FIRST_-_LAST_ *--to* _GROUP_
-	Give slots that have no owner to _GROUP_. No keys are copied, so the slots contain only the keys
-	that this group still holds. The group serves the slots once all other groups have confirmed
-	that they do not own them.
+	Assign unowned slots to _GROUP_. No keys are copied, so the slots contain only the keys that
+	this group still holds. The group serves the slots once all other groups have confirmed that
+	they don't own them.
 
 ## Backups
 
-The guide is _backup.md_.
+See _backup.md_.
 
 *backup create* [_NAME_] [*--salvage*] [*--stale*]
-	Make a backup, and print where it is. _NAME_ is a directory in the server's folder for backups; by
-	default it is the time in UTC. Without a server, _NAME_ is a path.
+	Create a backup and print its location. _NAME_ is a subdirectory of the server's backup
+	directory, and defaults to the current time in UTC. Without a server, _NAME_ is a path.
 
-	The backup of a damaged store fails. With *--salvage*, it copies what can be read of damaged
-	tables, and prints their number on standard error. It starts over whenever it finds new damage.
+	Backing up a damaged store fails. With *--salvage*, the command copies the readable parts of
+	damaged tables, and prints the number of those tables on standard error. It starts over whenever
+	it finds new corruption.
 
-	*--stale* backs up a node without quorum, as for *export*.
+	*--stale* backs up a node that has no quorum, as described for *export*.
 
 *backup ls*, *backup get* _NAME_ _DIR_, *backup rm* _NAME_
 	List the server's backups, download one, or remove one. Each node of a cluster has its own
-	backups, so give *--url* only one node.
+	backups, so specify only one node in *--url*.
 
 	_DIR_ must be new or empty, and becomes a backup that *varve-tool* can restore. Each file's
-	checksum is verified. If a download is interrupted, run it again; it keeps the files that are
-	complete.
+	checksum is verified. If a download is interrupted, run it again; files that are already
+	complete are kept.
 
 *backup to* _BUCKET_ *--keep* _TIME_ [*--interval* _TIME_] [*--every* _TIME_] [*--group* _NAME_]
-	Back up continuously, until SIGINT or SIGTERM. It sends a full backup (a base) every 24 hours
-	(*--every*), and the changes in between every 10 seconds (*--interval*). *varve-tool restore*
-	can then restore to any time within the period *--keep*, such as 14d. Older data is removed.
+	Back up continuously until SIGINT or SIGTERM. The command sends a full backup (a base backup)
+	every 24 hours (*--every*), and the changes in between every 10 seconds (*--interval*).
+	*varve-tool restore* can then restore to any time within the retention period set by *--keep*,
+	such as 14d. Older data is removed.
 
-	*--keep* is required. It refuses the unit *m*, which could mean minutes or months, and a period
-	that is shorter than both *--every* and one hour.
+	*--keep* is required. The unit *m* is rejected, because it could mean minutes or months. A
+	period that is shorter than both *--every* and one hour is also rejected.
 
-	_BUCKET_ is a folder or *s3://*_NAME_*/*_PREFIX_. It must be empty or hold such a backup, and lie
-	outside any store and outside the folders of another backup. The token needs the scope *backup*,
-	and the server a *backup_dir*.
+	_BUCKET_ is a directory or *s3://*_NAME_*/*_PREFIX_. It must be empty or already contain a
+	continuous backup, and it must not be inside a store or inside another backup's directories. The
+	token needs the *backup* scope, and the server must have a *backup_dir*.
 
-	List all nodes of a cluster in *--url*. In a sharded store, the command finds all groups by
-	itself; with *--group*, it backs up only that one, at the nodes in *--url*. The command exits if it
-	fails at startup. It logs later failures, and retries. The unit *varve-backup.service* runs it.
+	For a cluster, list all nodes in *--url*. In a sharded store, the command discovers all groups
+	automatically. With *--group*, it backs up only that group, using the nodes in *--url*. A
+	failure at startup makes the command exit; later failures are logged and retried. The
+	*varve-backup.service* unit runs this command.
 
 *backup ls* _BUCKET_
-	List the periods that can be restored: the store's history id, the first and last time, the size,
-	and the revisions. It needs no server. It finds missing objects, and damage in the last changes of
-	each period, but only *varve-tool drill* finds other altered objects. The exit status is 1 if there
-	is nothing, and 7 if a base is incomplete, or a clone of the store has written to its folder.
+	List the periods that can be restored, each with the store's history ID, start and end times,
+	size, and revisions. This command doesn't need a server. It detects missing objects, and
+	corruption in the last changes of each period, but only *varve-tool drill* detects other altered
+	objects. The exit status is 1 if there is nothing to list, and 7 if a base backup is incomplete
+	or a clone of the store has written to the store's directory in the bucket.
 
 *backup undo* _BUCKET_ _PREFIX_|*--all* *--until* _WHEN_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
-	Restore the keys with _PREFIX_, or all keys, on the server to their state at _WHEN_. _WHEN_ is a
-	duration such as 1h (that long ago by the server's clock), a time with its zone, or a revision.
-	The command shows how many keys are missing, changed and new, and asks for confirmation, unless
-	you give *--yes*. It restores the missing ones, and with *--overwrite* the changed ones too. The
-	exit status is 1 if no key matches _PREFIX_, either at _WHEN_ or now.
+	Restore the server's keys that begin with _PREFIX_, or all its keys, to their state at _WHEN_.
+	_WHEN_ is a duration such as 1h (that long ago by the server's clock), a time with a time zone,
+	or a revision. The command shows how many keys are missing, changed, and new, and asks for
+	confirmation unless you pass *--yes*. It restores the missing keys and, with *--overwrite*, the
+	changed ones. The exit status is 1 if no key matches _PREFIX_, either at _WHEN_ or now.
 
 	A missing key gets its old modification time back. An overwritten key gets a new one, so that
 	clients such as *curl -z* download it again.
 
-	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The
-	token must allow reading and writing _PREFIX_. The command downloads only the tables that may
-	contain these keys, into *TMPDIR* or else _/var/tmp_, and refuses if they would nearly fill that
-	disk. It restores from the server's own history, unless *--history* names another store's
-	history. It refuses a time that the bucket may not have reached yet; a revision in the bucket
-	always works.
+	The command deletes nothing, and skips keys that have expired or that someone writes in the
+	meantime. The token must allow reading and writing _PREFIX_. Only the tables that may contain
+	these keys are downloaded, into *TMPDIR* (by default _/var/tmp_), and the command refuses to
+	proceed if they would nearly fill that disk. It restores from the server's own history, unless
+	*--history* selects another store's. It rejects a time that the bucket may not have reached yet;
+	a revision in the bucket always works.
 
 *backup undo* _NAME_ _PREFIX_|*--all* [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
-	The same, from a single backup. _NAME_ is its directory, or else its name on the server, for
-	which the token also needs the scope *admin*.
+	Do the same from a one-off backup. _NAME_ is the backup's directory or, failing that, its name
+	on the server. In the second case, the token also needs the *admin* scope.
 
 *backup versions* _BUCKET_ _KEY_ [*--since* _WHEN_] [*--history* _ID_] [*--group* _NAME_]
-	List the key's value at _WHEN_, and each later change, with its time and revision: *put*, *delete*
-	or *delete_range*. *absent* means that the key did not exist, and *gap* marks a period whose
-	changes are missing from the bucket. The default for _WHEN_ is the oldest state. *--json* prints
-	one object on each line, with the whole value. It needs no server, and disk space only for the
-	tables that may contain the key. The exit status is 7 if damage has left the list incomplete.
+	List the key's value at _WHEN_ and each later change (*put*, *delete*, or *delete_range*), with
+	its time and revision. *absent* means that the key didn't exist, and *gap* marks a period whose
+	changes are missing from the bucket. _WHEN_ defaults to the oldest state. *--json* prints one
+	object per line, including the full value. The command doesn't need a server, and needs disk
+	space only for the tables that may contain the key. The exit status is 7 if the list is
+	incomplete because of corruption.
 
 *backup key*
 	Print a new key for an encrypted bucket. Keep it in a private file, and pass that file as
@@ -488,95 +508,98 @@ The guide is _backup.md_.
 ## Maintenance
 
 *flush*
-	Write the memtable to a table file, and wait until that is done.
+	Write the memtable to a table file and wait for the flush to complete.
 
 *compact* [*--start* _KEY_] [*--end* _KEY_]
-	Compact the store or a range, and wait until that is done. This frees the space of deleted keys.
+	Compact the store or a key range and wait for the compaction to complete. This frees the space
+	used by deleted keys.
 
 *discard-damaged* [*--accept-data-loss*]
-	Print the ranges of keys that cannot be read in damaged tables. With *--accept-data-loss*, discard
-	them, so that scans and backups work again. That needs the scopes *admin* and *write*.
+	Print the unreadable key ranges in damaged tables. With *--accept-data-loss*, discard them so
+	that scans and backups work again. Discarding requires the *admin* and *write* scopes.
 
-	Keys that could not be read are absent afterwards; an older value never takes their place. A key
-	that you have written since the damage is kept, even if the output lists it. The damaged files
-	and lists of the deleted keys are saved in the store's folder _lost/_.
+	Afterward, the unreadable keys no longer exist; an older value never takes their place. A key
+	that you have written since the corruption occurred is kept, even if the output lists it. The
+	damaged files and lists of the deleted keys are saved in the store's _lost/_ directory.
 
-	An empty list does not prove that the store is intact, because the command looks only at damage
-	that a read has already found. *backup create* reads everything. _troubleshooting.md_ has the
-	steps.
+	An empty list doesn't prove that the store is intact, because the command considers only
+	corruption that a read has already found. *backup create* reads everything. See
+	_troubleshooting.md_ for the steps.
 
 ## Other commands
 
 *shell*
-	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in
-	*sh*(1). A JSON object or array needs no quotes, and is taken as it is typed, as in
-	*PUT user:1 {"name": "Alice"}*. Lines may end with CR LF. To leave, type *quit* or Ctrl-D.
+	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as
+	in *sh*(1). A JSON object or array doesn't need quotes and is used exactly as typed, as in
+	*PUT user:1 {"name": "Alice"}*. Lines may end with CR LF. To exit, type *quit* or press Ctrl-D.
 
-	A line has at most 1,000,000 words. From a pipe or file, it may be four times as long as the store's
-	largest value, plus 1 MiB, which is 65 MiB by default. In a line of more than 1 MiB, JSON needs
-	quotes if it has duplicate names or more than 64 levels.
+	A line can contain up to 1,000,000 words. A line from a pipe or file can be up to four times the
+	store's maximum value size plus 1 MiB, which comes to 65 MiB by default. In a line longer than 1
+	MiB, JSON must be quoted if it has duplicate names or more than 64 levels of nesting.
 
-	A line that begins with # is a comment. Each other line is exactly one command, so *del* rejects
-	an unquoted word that looks like a comment or an operator, such as # or &&.
+	A line that begins with # is a comment. Every other line is exactly one command, so *del*
+	rejects an unquoted word that looks like a comment or an operator, such as # or &&.
 
-	*STATS*, in upper case, prints a summary of one screen. It begins with *memtable_size*, in bytes,
-	and *num_sstables*. *stats* prints all statistics.
+	Uppercase *STATS* prints a one-screen summary, starting with *memtable_size* (in bytes) and
+	*num_sstables*. Lowercase *stats* prints all statistics.
 
-	Ctrl-C clears the line, or stops the running command. If that command is still waiting, a second
-	Ctrl-C leaves the shell.
+	Ctrl-C clears the line or stops the running command. If the command is still waiting, a second
+	Ctrl-C exits the shell.
 
-	A script from a pipe or file stops at the first command that fails or line that cannot be parsed,
-	and exits with that status. It continues only after a *get* or *ttl* of an absent key. The exit
-	status is then 1, unless the command was *GET* in upper case, which prints (nil).
+	A script from a pipe or file stops at the first command that fails or line that can't be parsed,
+	and exits with that status. The only exception is a *get* or *ttl* of a missing key. The script
+	continues, and its exit status is then 1. An uppercase *GET* prints (nil) instead, and doesn't
+	cause that status.
 
 *serve* [*--*_SETTING_=_VALUE_...]
-	Start a server in this terminal, with the settings of *varved*.
+	Start a server in this terminal. It takes the same settings as *varved*.
 
 *completion* *bash*|*zsh*|*fish*, *help* [_COMMAND_ [_SUBCOMMAND_]], *version*
-	Print completion for a shell, help, or the version.
+	Print a shell completion script, help, or the version.
 
 # SHARDED STORES
 
-*--url* may name nodes of any group: *varve* finds the group of each key. *ls*, *count*, *export*,
-*import* and *del --prefix* cover all groups, with a separate snapshot or commit in each, and fail
-if any group is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group. The
-keys of a *batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ with a tag, or
-*--group*. Single backups, *flush*, *compact*, *health*, *stats* and *top* concern only the node and
-its group.
+*--url* can point to nodes of any group, and *varve* finds the right group for each key. *ls*,
+*count*, *export*, *import*, and *del --prefix* cover all groups, with a separate snapshot or commit
+in each, and fail if any group is down. With *--group* _NAME_, *ls*, *count*, and *export* read only
+that group. The keys in a *batch* must share a tag, such as *{user1}*. *watch* needs either a
+_PREFIX_ with a tag or *--group*. One-off backups, *flush*, *compact*, *health*, *stats*, and *top*
+apply only to the node and its group.
 
-*backup undo* takes all groups in the bucket, or with *--group* the keys that this group had at that
-time, wherever they are now. It needs *--group* for a revision, and for the single backup of one
-group. *--history* may be given once for each group. *backup versions* asks the server which group
-has the key, unless *--group* names one.
+*backup undo* covers all groups in the bucket. With *--group*, it covers the keys that this group
+held at the time, wherever they are now. *--group* is required if you specify a revision, or a
+one-off backup of one group. You can pass *--history* once per group. *backup versions* asks the
+server which group holds the key, unless you pass *--group*.
 
-*mv* stops with exit status 4 if a key would change its slot, so both names need the same tag. *cp*
-works between any slots, and reads one snapshot of each group.
+*mv* stops with exit status 4 if a key would move to a different slot, so both names need the same
+tag. *cp* works between any slots, and reads one snapshot per group.
 
 # EXIT STATUS
 
 *0*	success++
-*1*	there is no such key++
-*2*	wrong usage++
-*3*	the server cannot be reached, or another process has the directory++
-*4*	the server refuses: the token, the request, or writes for now++
-*5*	a condition does not hold, and nothing was written; or *cp* or *mv* has skipped a key++
+*1*	the key doesn't exist++
+*2*	usage error++
+*3*	the server is unreachable, or another process has the directory open++
+*4*	the server rejected the token or the request, or is temporarily rejecting writes++
+*5*	a condition wasn't met and nothing was written; or *cp* or *mv* skipped a key++
 *6*	a write may or may not have happened++
-*7*	another failure
+*7*	any other failure
 
 # ENVIRONMENT
 
 *AWS_ACCESS_KEY_ID*, *AWS_SECRET_ACCESS_KEY*, *AWS_SESSION_TOKEN*
-	The keys for a bucket in S3. They are read once, so temporary ones are not renewed.
+	The credentials for an S3 bucket. They are read once, so temporary credentials are not renewed.
 
 *AWS_PROFILE*, *AWS_SHARED_CREDENTIALS_FILE*, *AWS_CONFIG_FILE*
-	The profile, and its files. The default is *default* in _~/.aws/credentials_ and
-	_~/.aws/config_. A profile that you name must exist. Its *region* and *endpoint_url* always apply.
-	Its keys or its *credential_process* are used if the keys above are not set. The profile is read
-	again before its keys expire, and when they are refused.
+	The profile and the files that define it. The default is the *default* profile in
+	_~/.aws/credentials_ and _~/.aws/config_. If you specify a profile, it must exist. The profile's
+	*region* and *endpoint_url* always apply. Its credentials or *credential_process* are used if
+	the credential variables above are not set. The profile is reread before its credentials expire,
+	and when they are rejected.
 
 *AWS_REGION*, *AWS_ENDPOINT_URL*, *AWS_CA_BUNDLE*
-	The bucket's region (by default us-east-1), the URL of a server other than Amazon's, and the
-	certificates to trust. *AWS_DEFAULT_REGION* and *AWS_ENDPOINT_URL_S3* are understood too.
+	The bucket's region (us-east-1 by default), the URL of a non-Amazon server, and the certificates
+	to trust. *AWS_DEFAULT_REGION* and *AWS_ENDPOINT_URL_S3* are also supported.
 
 *http_proxy*, *https_proxy*, *no_proxy*
 	As for *curl*(1), but localhost, its subdomains and loopback addresses are always reached
@@ -587,7 +610,7 @@ works between any slots, and reads one snapshot of each group.
 	*VARVE_TOKEN_FILE* is the server's list of digests, which a client cannot use.
 
 *VARVE_CLIENT_TOKEN*
-	The token itself, if no token file is named. *varved* ignores it.
+	The token itself, used if no token file is specified. *varved* ignores it.
 
 *VARVE_CLIENT_INSECURE*
 	*true* is the same as *--insecure*. *varved* ignores it.
@@ -598,12 +621,12 @@ works between any slots, and reads one snapshot of each group.
 # FILES
 
 _~/.varve_history_
-	What was typed in *varve shell*.
+	The command history of *varve shell*.
 
 _/usr/libexec/varve/_, _/usr/local/libexec/varve/_
-	Compatibility aliases for the commands of other stores: *db*, *lsm*, *lsm-cli*, *olive-cli*,
-	*lsm-stress*, *lsm-dump* and *lsm-wal-dump*. Put the folder into *PATH* to use them. Each takes
-	*--help*.
+	Commands from tutorials on building a store: *db*, *lsm*, *lsm-cli*, *olive-cli*,
+	*lsm-stress*, *lsm-dump*, and *lsm-wal-dump*. To use them, add the directory to *PATH*. Each
+	accepts *--help*.
 
 # EXAMPLES
 

@@ -6,14 +6,14 @@ varved - ordered, durable key-value store over HTTP and JSON
 
 # DESCRIPTION
 
-*varved* keeps keys and values in a directory, and serves them over HTTP and optionally to Redis
-clients. It stays in the foreground, and writes its server log to standard error. GET /openapi.json
-describes the interface, and /ui is a console for browsers.
+*varved* stores keys and values in a directory and serves them over HTTP and, optionally, to Redis
+clients. It runs in the foreground and writes the server log to standard error. GET /openapi.json
+describes the API, and /ui is the web console.
 
-Each setting of *varved.conf*(5) is also an option and an environment variable: log_level
-can also be set with --log-level or VARVE_LOG_LEVEL. Options override the environment, which
-overrides the file. There is one exception: listen in the file overrides a VARVE_LISTEN that
-*varve-tool*(1) has set.
+Every setting in *varved.conf*(5) is also available as an option and an environment variable. For
+example, you can set log_level with --log-level or VARVE_LOG_LEVEL. Options override the
+environment, which overrides the file. There is one exception: a listen setting in the file
+overrides a VARVE_LISTEN that was set by *varve-tool*(1).
 
 # OPTIONS
 
@@ -22,24 +22,24 @@ overrides the file. There is one exception: listen in the file overrides a VARVE
 # SIGNALS
 
 *SIGHUP*
-	Read the settings, the tokens and the certificate again. If any of them is invalid, only the
-	token file takes effect, and an invalid token file can only revoke tokens. A changed token file
-	or certificate also comes into use without this signal, within a minute.
+	Reload the settings, tokens, and certificate. If any of them is invalid, only the token file
+	takes effect, and an invalid token file can only revoke tokens. Even without this signal, a
+	changed token file or certificate takes effect within a minute.
 
 *SIGTERM*, *SIGINT*
-	Finish the running requests, close the store, and exit.
+	Finish the requests in progress, close the store, and exit.
 
 # FILES
 
-These are the paths of the Debian packages. An installation from the sources uses _/usr/local/etc_
-and _/usr/local/share_ instead, and one from the archive uses _/usr/local/share_.
+These are the paths used by the Debian packages. An installation from source uses _/usr/local/etc_
+and _/usr/local/share_ instead, and an installation from the archive uses _/usr/local/share_.
 
 _/etc/varve/varved.conf_
-	The settings of the systemd service. *varved* reads a file only if *--config* or
-	*VARVE_CONFIG* names it.
+	The systemd service's settings. *varved* reads a configuration file only if you specify one with
+	*--config* or *VARVE_CONFIG*.
 
 _/var/lib/varve_, _/var/lib/varve-backups_, _/var/lib/varve-tokens_
-	The store, the backups and the managed tokens of the systemd service.
+	The systemd service's store, backups, and managed tokens.
 
 _/usr/share/doc/varve/config/_
 	The guides. Start with _operate.md_, or with _troubleshooting.md_ if something is failing.
@@ -50,17 +50,17 @@ _/usr/share/doc/varve/config/_
 	stopped by SIGTERM or SIGINT
 
 *1*
-	another failure; the last line of the server log has the reason
+	any other failure; the last line of the server log gives the reason
 
 *2*
-	a mistake in the settings; in a cluster also a node whose name is used twice, or that was removed
+	invalid settings; in a cluster, also a node that has a duplicate name or was removed
 
 *3*
 	the directory or the address is in use
 
 *4*
-	the data is damaged or has a newer format; in a cluster also data that may
-	differ from that of the other nodes
+	the data is damaged or in a newer format; in a cluster, also data that may differ from the other
+	nodes' data
 
 # EXAMPLE
 
