@@ -89,7 +89,9 @@ class Source:
             first = begin - 1
             while first > 0 and lines[first - 1].strip() and lines[first - 1][0] not in "#}":
                 first -= 1
-            head = " ".join(lines[first : begin - 1])
+            # Skip any statement directly above the function, and its attributes.
+            head = " ".join(lines[first : begin - 1]).rpartition(";")[2]
+            head = re.sub(r"\[\[.*?\]\]", "", head).strip()
             name = re.search(r"(\w+)\s*\(", head)
             if name and not re.match(r"static (?!inline\b)", head):
                 yield name[1]

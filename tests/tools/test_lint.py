@@ -220,6 +220,18 @@ class OrderWithinALayer(LintCase):
         self.write("src/programs/cli/low.c", declaration + "const int *at = sizes;\n")
         self.assert_lint_fails_only("order")
 
+    def test_assertions_and_static_functions_with_attributes_are_not_exports(self):
+        self.write("src/programs/meson.build", "files('cli/low.c', 'cli/high.c')\n")
+        self.write("src/programs/cli/low.c", EMPTY_C + "static_assert(sizeof(quit));\n")
+
+        self.write(
+            "src/programs/cli/high.c",
+            EMPTY_C + "static_assert(1);\nvoid run(void)\n{\n}\n\n"
+            "[[noreturn]] static void quit(void)\n{\n}\n",
+        )
+
+        self.assert_lint_passes()
+
     def test_meson_build_must_list_the_files_in_the_order_of_their_folders(self):
         """In house_rules.FOLDERS, the engine's `core` stands before `wal`."""
         self.write_module("engine/core/low")
