@@ -35,9 +35,9 @@ if [ -n "${VARVED:-}" ]; then
 fi
 mkdir -p "${BUILD_DIR:=$top}"
 cd "$BUILD_DIR"
+. "$top/config/packaging/shared_build.sh"
 PATH=$PWD/build-tools:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 
-. "$top/config/packaging/shared_build.sh"
 # shellcheck disable=SC2317 # with_build_lock calls it
 prepare() {
     if [ -z "${VARVED:-}" ]; then

@@ -5,19 +5,21 @@
 # arguments, `varve backup create` writes to ./backups. On a Linux without apt, it installs
 # nothing: it names all that is missing, and stops.
 #
-# BUILD_DIR names another folder for build and data, for sources that cannot be written to. CC names
-# another compiler, and CFLAGS gives it further flags. tests/run.sh uses the same build.
+# It needs GCC 16 or later, and uses the gcc in the path unless CC selects another compiler. CFLAGS
+# adds flags. BUILD_DIR selects another directory for build and data, for read-only sources.
+# tests/run.sh uses the same build.
 set -eu
 unset CDPATH # with it, cd prints the folder
 top=$(cd "$(dirname "$0")/.." && pwd)
 mkdir -p "${BUILD_DIR:=$top}"
 cd "$BUILD_DIR"
 
-# Debian's own programs, whatever else the machine has in its path.
+. "$top/config/packaging/shared_build.sh"
+
+# Except for the compiler, use Debian's own programs, whatever else the machine has in its path.
 PATH=/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 export PATH
 
-. "$top/config/packaging/shared_build.sh"
 prepare() {
     build_to_try_out || return 1
     # Only the examples need curl.

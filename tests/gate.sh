@@ -44,8 +44,7 @@ linters=$BUILD_DIR/build-tools/linters/node_modules
 packages_of() {
     case $1 in
     format | lint) # they build nothing
-        echo clang-format-19
-        has_node || echo nodejs npm
+        echo clang-format-19 nodejs npm
         [ "$1" = format ] || echo python3 python3-yaml python3-pytest shellcheck
         return
         ;;
@@ -61,13 +60,10 @@ packages_of() {
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
         echo jq # for the guide to moving in
         [ "$suite" = gate ] || echo golang-go # for the guide to other languages
-        has_node || echo nodejs npm
+        echo nodejs npm
         ;;
-    install) echo check clang-19 python3 bash-completion zsh fish ;;
-    readme)
-        echo python3 curl openssl zsh mount
-        has_node || echo nodejs
-        ;;
+    install) echo check clang-19 nodejs python3 bash-completion zsh fish ;;
+    readme) echo python3 curl openssl zsh mount nodejs ;;
     cluster) packages_of integration ;;
     systemd) echo check python3 systemd procps iproute2 curl openssl ;;
     coverage) echo gcovr && packages_of integration ;;
@@ -97,12 +93,6 @@ fetch_haproxy() {
     # shellcheck disable=SC2046 # a list of names
     fetch_server haproxy &&
         install_packages $(apt-cache depends haproxy | sed -n 's/^ *Depends: \(lib.*\)/\1/p')
-}
-
-# Whether Node.js 18 or later and npm are installed.
-has_node() {
-    command -v npm >/dev/null &&
-        node -e 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)' 2>/dev/null
 }
 
 # install_from_npm SOURCE NAME: installs into build-tools/NAME exactly the versions in the lock file
@@ -151,13 +141,14 @@ step() {
 set_up() {
     directory=$1 compiler=$2
     shift 2
-    if [ "$(cat "$directory/run-options" 2>/dev/null)" != "$compiler $*" ]; then
+    options="$compiler $($compiler -dumpversion) $*"
+    if [ "$(cat "$directory/run-options" 2>/dev/null)" != "$options" ]; then
         rm -rf "$directory"
         output=$(CC=$compiler meson setup "$directory" "$top" "$@" 2>&1) || {
             echo "$output"
             return 1
         }
-        echo "$compiler $*" >"$directory/run-options"
+        echo "$options" >"$directory/run-options"
     fi
     output=$(ninja -C "$directory" build.ninja 2>&1) || {
         echo "$output"

@@ -3,6 +3,10 @@ cc = meson.get_compiler('c')
 if cc.sizeof('void *') != 8 or host_machine.endian() != 'little'
   error('varve needs a 64-bit, little-endian machine, such as amd64 or arm64.')
 endif
+if not cc.version().version_compare(cc.get_id() == 'clang' ? '>= 19' : '>= 16')
+  error('varve needs GCC 16 or later, or clang 19 or later, but the compiler is @0@ @1@.'.format(
+    cc.get_id(), cc.version()), 'Set CC to choose another one.')
+endif
 
 add_project_arguments(cc.get_supported_arguments([
     '-D_GNU_SOURCE',
@@ -11,10 +15,13 @@ add_project_arguments(cc.get_supported_arguments([
     '-Wshadow', '-Wstrict-prototypes', '-Wmissing-prototypes', '-Wpointer-arith',
     '-Wundef', '-Wvla', '-Wformat=2', '-Wno-unused-parameter',
     '-Wno-missing-field-initializers',
-    # clang checks the locks; see src/os/README.md. Without the second flag, it would take a lock
-    # that is reached through a local pointer for another one.
-    '-Wthread-safety', '-Wno-thread-safety-precise',
   ]), language: 'c')
+# clang 19 checks the locks; see src/os/README.md. Without the second flag, it would take a lock
+# that is reached through a local pointer for another one. clang 22 can't do this check, because it
+# reports each use of a lock in a GUARDED struct as an unlocked read.
+if cc.get_id() == 'clang' and cc.version().version_compare('< 20')
+  add_project_arguments('-Wthread-safety', '-Wno-thread-safety-precise', language: 'c')
+endif
 if get_option('optimization') in ['2', '3']
   add_project_arguments(cc.get_supported_arguments([
       # A short loop that crosses a cache line can take twice as long. Without alignment, unrelated

@@ -18,6 +18,7 @@ if ! has_apt; then
 fi
 # shellcheck disable=SC2086 # a list of names
 install_debian_packages $build_packages python3-setuptools python3-wheel
+require_package_contents gcc
 
 name=varve-$(sed -n "s/^  version: '\(.*\)',$/\1/p" "$top/meson.build")-linux-$(uname -m)
 work=$(mktemp -d)
@@ -28,8 +29,8 @@ libraries=$tree/lib/varve docs=$tree/share/doc/varve licenses=$tree/share/doc/va
 
 # The tree is an installation, without the libraries for C. Only the units name /usr/local.
 build_tree() {
-    meson setup "$work/build" "$top" --prefix=/usr/local --sysconfdir=/etc -Dtests=false \
-        -Db_lto=true -Dstrip=true -Dsystemd=enabled
+    CC=${CC:-gcc} meson setup "$work/build" "$top" --prefix=/usr/local --sysconfdir=/etc \
+        -Dtests=false -Db_lto=true -Dstrip=true -Dsystemd=enabled
     meson install -C "$work/build" --quiet --destdir "$work/installed"
     mv "$work/installed/usr/local" "$tree"
     rm -r "$tree/include" "$tree/lib/pkgconfig" "$tree"/lib/libvarve*
@@ -55,7 +56,8 @@ backend.build_wheel(sys.argv[1])' "$tree/share/varve" >/dev/null)
 add_libraries() {
     ldd "$tree"/bin/* "$tree/libexec/varved/etcd" >"$work/ldd"
     sed -n 's|^[^/]*\(/.*\) (0x.*|\1|p' "$work/ldd" | sort -u >"$work/loaded"
-    gcc -print-file-name=libgcc_s.so.1 >>"$work/loaded" # glibc opens it if a thread is cancelled
+    # glibc opens this one if a thread is cancelled. It has to be Debian's, not the compiler's.
+    dpkg-query --listfiles libgcc-s1 | grep '/libgcc_s\.so\.1$' >>"$work/loaded"
 
     mkdir -p "$libraries/loader"
     xargs cp --dereference --target-directory="$libraries" <"$work/loaded"

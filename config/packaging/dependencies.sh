@@ -11,6 +11,10 @@ build_packages="gcc libc6-dev binutils meson ninja-build pkgconf libmicrohttpd-d
     libzstd-dev libcurl4-openssl-dev ca-certificates libedit-dev scdoc
     python3-yaml"
 
+# The user's gcc. Read this file before you put Debian's programs first in the path, because the gcc
+# of Debian 12 and 13 is too old.
+default_cc=$(command -v gcc || echo gcc)
+
 # Whether as_root works. sudo asks for a password only on a terminal.
 can_be_root() {
     [ "$(id -u)" -eq 0 ] && return
@@ -39,6 +43,14 @@ check_programs() {
     done
 }
 
+# Requires the same versions as config/compiler/meson.build.
+check_compiler() {
+    # shellcheck disable=SC2086 # a command with its arguments
+    printf '#if __GNUC__ < 16 && __clang_major__ < 19\n#error\n#endif\n' |
+        ${CC:-$default_cc} -E -x c - >/dev/null 2>&1 ||
+        echo "  GCC 16 or later (${CC:-$default_cc} is older or absent), or CC=clang-19"
+}
+
 # compile_with COMPILER HEADER [FLAG...]: builds an empty program that includes HEADER. On failure,
 # prints the compiler's messages.
 compile_with() (
@@ -56,8 +68,8 @@ compile_with() (
 check_compiles() (
     library=$1
     shift
-    messages=$(compile_with "${CC:-gcc}" "$@") && exit
-    if [ "${CC:-gcc}" != gcc ] && compile_with gcc "$@" >/dev/null; then
+    messages=$(compile_with "${CC:-$default_cc}" "$@") && exit
+    if [ -n "${CC:-}" ] && compile_with "$default_cc" "$@" >/dev/null; then
         echo "  the library $library, but only for the compiler in CC ($CC); gcc finds it"
     else
         echo "  the library $library"
@@ -80,15 +92,16 @@ check_library() {
 # tests look for their other tools themselves.
 check_package_contents() {
     case $1 in
-    gcc)
-        # shellcheck disable=SC2086 # a command with its arguments
-        ${CC:-gcc} --version >/dev/null 2>&1 || echo "  the compiler ${CC:-gcc}"
-        ;;
+    gcc) check_compiler ;;
     meson)
         printf '0.59\n%s\n' "$(meson --version 2>/dev/null)" | sort -c -V 2>/dev/null ||
             echo "  the program meson, 0.59 or later"
         ;;
-    curl | python3) check_programs "$1" ;;
+    nodejs)
+        node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' 2>/dev/null ||
+            echo "  Node.js 26 or later, as node in the path"
+        ;;
+    curl | npm | python3) check_programs "$1" ;;
     binutils) check_programs ar objcopy ;;
     ninja-build) check_programs ninja ;;
     pkgconf) check_programs "${PKG_CONFIG:-pkg-config}" ;;
@@ -124,8 +137,8 @@ require_package_contents() {
     cat >&2 <<END
 These are missing:
 $missing
-Install them with this system's package manager, and run this again. Libraries need their
-headers (packages named -dev or -devel), and are found only with pkg-config and a compiler.
+Install them and run this again. Libraries need their headers (packages named -dev or -devel),
+and are found only with pkg-config and a compiler.
 END
     return 1
 }

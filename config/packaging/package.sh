@@ -14,6 +14,8 @@ if ! has_apt; then
 fi
 # shellcheck disable=SC2086 # a list of names
 install_debian_packages $build_packages build-essential debhelper
+require_package_contents gcc
+export CC="${CC:-gcc}" # Meson would prefer cc, which is Debian's
 
 version=$(sed -n "s/^  version: '\(.*\)',$/\1/p" "$top/meson.build")
 # As in 0.7.0-0debian12: the packages of two systems need different names, and a distribution's own

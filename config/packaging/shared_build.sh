@@ -38,7 +38,7 @@ with_build_lock() {
 
 # Prints the variables that choose the compiler and the libraries.
 print_toolchain() {
-    printf '%s\n' "CC=${CC:-gcc}" "CFLAGS=${CFLAGS:-}" "CPPFLAGS=${CPPFLAGS:-}" \
+    printf '%s\n' "CC=${CC:-$default_cc}" "CFLAGS=${CFLAGS:-}" "CPPFLAGS=${CPPFLAGS:-}" \
         "LDFLAGS=${LDFLAGS:-}" "PKG_CONFIG=${PKG_CONFIG:-}" "PKG_CONFIG_PATH=${PKG_CONFIG_PATH:-}" \
         "PKG_CONFIG_LIBDIR=${PKG_CONFIG_LIBDIR:-}"
 }
@@ -91,7 +91,7 @@ delete_unfinished_outputs() (
 run_meson_setup() (
     folder=$1
     shift
-    CC=${CC:-gcc} meson setup "$@" "$folder" "$top" || exit 1
+    CC=${CC:-$default_cc} meson setup "$@" "$folder" "$top" || exit 1
     ninja -C "$folder" -t restat build.ninja || true # older versions lack that tool
 )
 
@@ -125,7 +125,7 @@ can_try_out_in_build() {
     is_writable build || return 1
     if is_set_up_by_hand build; then
         # Its options stay as they are, so it serves only if no toolchain is chosen.
-        ! print_toolchain | grep -qv -e '=$' -e '^CC=gcc$'
+        ! print_toolchain | grep -vFx -e CC=gcc -e "CC=$default_cc" | grep -qv '=$'
     else
         # Running tests have locked their folder. Their programs must not be replaced.
         has_this_setup build || flock -n build true || [ $? -ne 1 ]

@@ -5,7 +5,6 @@
 #ifndef BASE_CODING_H
 #define BASE_CODING_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 
@@ -42,7 +41,7 @@ static inline uint64_t fixed64_decode(const uint8_t *at)
     memcpy(&v, at, sizeof v);
     return v;
 }
-_Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "varve's formats are little-endian");
+static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "varve's formats are little-endian");
 
 /* Writes `v` at `at` and returns the position after it. The caller provides room for
  * VARINT64_BYTES_MAX bytes. */

@@ -4,6 +4,7 @@
 
 #include <ctype.h>
 #include <inttypes.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -44,8 +45,8 @@ static bool take_amount(const struct flag *flag, const char **text, bool is_firs
 {
     const char *rest = *text;
     for (*ret_number = 0; *rest >= '0' && *rest <= '9'; rest++) {
-        if (__builtin_mul_overflow(*ret_number, 10, ret_number) ||
-            __builtin_add_overflow(*ret_number, (uint64_t)(*rest - '0'), ret_number))
+        if (ckd_mul(ret_number, *ret_number, 10) ||
+            ckd_add(ret_number, *ret_number, (uint64_t)(*rest - '0')))
             return false;
     }
     if (rest == *text)
@@ -79,8 +80,7 @@ static bool read_number(const struct flag *flag, const char *text, uint64_t *ret
             return false;
         if (factor >= previous_factor) /* units must get smaller: "1h30m", not "30m1h" */
             return false;
-        if (__builtin_mul_overflow(number, factor, &number) ||
-            __builtin_add_overflow(sum, number, &sum))
+        if (ckd_mul(&number, number, factor) || ckd_add(&sum, sum, number))
             return false;
         previous_factor = factor;
     } while (*text != '\0');

@@ -13,7 +13,6 @@
 #ifndef BASE_COMMAND_LINE_FLAGS_H
 #define BASE_COMMAND_LINE_FLAGS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -11,7 +11,6 @@
  */
 #include "base/crc32c.h"
 
-#include <stdbool.h>
 #include <string.h>
 
 #if defined(__x86_64__)

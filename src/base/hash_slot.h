@@ -5,7 +5,6 @@
 #ifndef BASE_HASH_SLOT_H
 #define BASE_HASH_SLOT_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

@@ -10,10 +10,10 @@
 
 /* The errno is kept for the statuses that have several causes. Each has its own variable,
  * because cleaning up after a failure may fail with another status. */
-static _Thread_local int io_errno, no_space_errno, no_files_errno;
+static thread_local int io_errno, no_space_errno, no_files_errno;
 
 #define ERRNO_NEEDS_USER 4096 /* the kernel's own numbers end at 4095 */
-static _Thread_local char needs_user_reason[96];
+static thread_local char needs_user_reason[96];
 
 __attribute__((noinline)) enum varve_status status_raise(enum varve_status status)
 {

@@ -5,8 +5,6 @@
 #ifndef BASE_STATUS_H
 #define BASE_STATUS_H
 
-#include <stdbool.h>
-
 #include <varve/status.h>
 
 #include "base/macros.h"

@@ -7,7 +7,7 @@
 
 /* `normal` in all other builds. Both values must give correct results; `tiny` may be slow. */
 #ifdef VARVE_TINY_THRESHOLDS
-#define THRESHOLD(normal, tiny) ((__typeof__(normal))(tiny))
+#define THRESHOLD(normal, tiny) ((typeof(normal))(tiny))
 #else
 #define THRESHOLD(normal, tiny) (normal)
 #endif

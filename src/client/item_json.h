@@ -5,8 +5,6 @@
 #ifndef CLIENT_ITEM_JSON_H
 #define CLIENT_ITEM_JSON_H
 
-#include <stdbool.h>
-
 #include <varve/client.h>
 
 #include "base/buf.h"

@@ -6,8 +6,6 @@
 #ifndef CLIENT_ITEM_READER_H
 #define CLIENT_ITEM_READER_H
 
-#include <stdbool.h>
-
 #include <varve/client.h>
 
 #include "base/buf.h"

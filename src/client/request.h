@@ -9,7 +9,6 @@
 #include <curl/curl.h>
 #include <jansson.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -7,7 +7,6 @@
 #ifndef CLIENT_SIZE_GAUGE_H
 #define CLIENT_SIZE_GAUGE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

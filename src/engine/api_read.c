@@ -22,8 +22,8 @@ struct value_pin {
     void *pinned;       /* a block, as in block_ref, or a reference to a read state (its stripe) */
     size_t block_bytes; /* 0 if `pinned` is a stripe */
 };
-_Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
-               "the pin must fit into a value's reserved words");
+static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
+              "the pin must fit into a value's reserved words");
 
 /* Finds the lookup's entry, and decodes it into `ret_put`. Returns VARVE_NOT_FOUND if there is
  * none, if it is a tombstone, or if it has expired by `*time_ms`. If that is 0 and the entry has an

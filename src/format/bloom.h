@@ -13,8 +13,6 @@
 #ifndef FORMAT_BLOOM_H
 #define FORMAT_BLOOM_H
 
-#include <stdbool.h>
-
 #include "base/buf.h"
 
 #define BLOOM_LINE_BYTES 64u

@@ -9,7 +9,6 @@
 #define FORMAT_ENTRY_H
 
 #include <assert.h>
-#include <stdbool.h>
 
 #include <varve/options.h>
 #include <varve/slice.h>

@@ -14,7 +14,6 @@
 #ifndef FORMAT_FILENAME_H
 #define FORMAT_FILENAME_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

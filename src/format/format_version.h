@@ -5,8 +5,6 @@
 #ifndef FORMAT_FORMAT_VERSION_H
 #define FORMAT_FORMAT_VERSION_H
 
-#include <stdbool.h>
-
 #include "base/status.h"
 
 /* The tests link a second varved with a format_version.c that has a higher number, to try an

@@ -6,7 +6,6 @@
  */
 #include "json/base64.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 

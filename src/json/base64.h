@@ -6,7 +6,6 @@
 #ifndef JSON_BASE64_H
 #define JSON_BASE64_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include <varve/slice.h>

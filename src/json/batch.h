@@ -6,7 +6,6 @@
 #ifndef JSON_BATCH_H
 #define JSON_BATCH_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include "json/batch_operation.h"

@@ -6,7 +6,6 @@
 #ifndef JSON_BATCH_OPERATION_H
 #define JSON_BATCH_OPERATION_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include <varve/client.h>

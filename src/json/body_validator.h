@@ -7,7 +7,6 @@
 #define JSON_BODY_VALIDATOR_H
 
 #include <jansson.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -5,8 +5,6 @@
 #ifndef JSON_ITEM_KEY_H
 #define JSON_ITEM_KEY_H
 
-#include <stdbool.h>
-
 #include "base/buf.h"
 #include "base/status.h"
 

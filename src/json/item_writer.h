@@ -17,7 +17,6 @@
 #ifndef JSON_ITEM_WRITER_H
 #define JSON_ITEM_WRITER_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 

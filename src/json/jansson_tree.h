@@ -13,7 +13,6 @@
 #define JSON_JANSSON_TREE_H
 
 #include <jansson.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/buf.h"

@@ -6,7 +6,6 @@
 #ifndef JSON_SCANNER_H
 #define JSON_SCANNER_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>

@@ -4,8 +4,6 @@
 #ifndef JSON_VALUE_ENCODING_H
 #define JSON_VALUE_ENCODING_H
 
-#include <stdbool.h>
-
 #include "base/slice.h"
 #include "json/item_writer.h"
 

@@ -20,7 +20,6 @@
 #define OS_ENV_H
 
 #include <errno.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

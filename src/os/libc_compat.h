@@ -58,7 +58,7 @@ struct statx {
     } stx_btime;
     uint8_t after_btime[160];
 };
-_Static_assert(sizeof(struct statx) == 256, "the kernel fills 256 bytes");
+static_assert(sizeof(struct statx) == 256, "the kernel fills 256 bytes");
 
 static inline int statx(int dir_fd, const char *path, int flags, unsigned mask,
                         struct statx *ret_info)

@@ -29,7 +29,7 @@ static void must(int error)
  * pthread_self in each lock operation. */
 static uintptr_t this_thread(void)
 {
-#if (defined(__x86_64__) || defined(__aarch64__)) && __GNUC__ >= 11
+#if defined(__x86_64__) || defined(__aarch64__)
     return (uintptr_t)__builtin_thread_pointer();
 #else
     return (uintptr_t)pthread_self();

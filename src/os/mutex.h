@@ -7,7 +7,6 @@
 #define OS_MUTEX_H
 
 #include <pthread.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/status.h"

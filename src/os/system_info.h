@@ -6,7 +6,6 @@
 #define OS_SYSTEM_INFO_H
 
 #include <limits.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 /* True if `host`, as it is written in a URL, names this machine. That includes the wildcard

@@ -4,7 +4,6 @@
 #ifndef OS_UTC_H
 #define OS_UTC_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

@@ -11,8 +11,6 @@
 #ifndef SERVICE_NODE_LIFECYCLE_H
 #define SERVICE_NODE_LIFECYCLE_H
 
-#include <stdbool.h>
-
 #include "service/state/service.h"
 
 /* A process has one, which outlives its servers. Zero it, and set the first four members. */

@@ -6,7 +6,6 @@
 #ifndef SHARDS_BACKUP_PACE_H
 #define SHARDS_BACKUP_PACE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "os/mutex.h"

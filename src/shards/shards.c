@@ -87,8 +87,8 @@ struct hold {
     struct routing *routing;
     uint64_t poll; /* the first poll that begins after the request; UINT64_MAX: it needs none */
 };
-_Static_assert(sizeof(struct hold) <= sizeof(((struct varve_write_request *)0)->reserved),
-               "struct hold must fit into a request's reserved words");
+static_assert(sizeof(struct hold) <= sizeof(((struct varve_write_request *)0)->reserved),
+              "struct hold must fit into a request's reserved words");
 
 static struct hold *hold_of(struct varve_write_request *request)
 {

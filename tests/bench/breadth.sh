@@ -16,7 +16,7 @@ title="breadth"
 # Meson looks for hiredis, so this comes before the build.
 install_packages libhiredis-dev python3-redis python3-hiredis python3-etcd3 python3-httptools \
     python3-aiohttp sqlite3 || fail "the clients cannot be installed"
-command -v npm >/dev/null || install_packages nodejs npm || fail "Node.js cannot be installed"
+install_packages nodejs npm || fail "Node.js cannot be installed"
 [ -n "${REDIS_SERVER:-}" ] || install_server redis-server
 PATH=$root/build-tools:$PATH
 (cd "$root" && mkdir -p build-tools && install_etcd >&2) || fail "etcd cannot be installed"

@@ -37,7 +37,8 @@ trap 'exit 1' INT TERM
 
 # Builds a release in $build. Prints the end of the log if that fails.
 build_all() {
-    [ -f "$build/build.ninja" ] || meson setup "$build" "$root" --buildtype=release >/dev/null ||
+    [ -f "$build/build.ninja" ] ||
+        CC=${CC:-gcc} meson setup "$build" "$root" --buildtype=release >/dev/null ||
         fail "meson setup"
     ninja -C "$build" >"$build/show.log" 2>&1 || {
         tail -20 "$build/show.log"

@@ -5,15 +5,31 @@ mkdir -p "${BUILD_DIR:=$top}" && cd "$BUILD_DIR" || exit 1
 BUILD_DIR=$PWD
 export BUILD_DIR
 
-# Debian's own programs have precedence over others in the path, and compiler flags are ignored.
-PATH=$PWD/build-tools:$PWD/build-tools/npm/node_modules/.bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
+. "$top/config/packaging/shared_build.sh"
+
+# link_users_program PROGRAM NAME: makes NAME run the PROGRAM that is in the user's path now.
+link_users_program() {
+    link=$PWD/build-tools/toolchain/$2
+    if ! program=$(command -v "$1"); then
+        rm -f "$link"
+    elif [ "$(realpath "$program")" != "$(realpath -q "$link")" ]; then
+        mkdir -p build-tools/toolchain && ln -sf "$(realpath -s "$program")" "$link"
+    fi
+}
+
+# Debian's own programs have precedence over others in the path, except for GCC and Node.js, whose
+# Debian versions are too old. Compiler flags are ignored.
+link_users_program gcc cc
+for name in gcc gcov node npm npx; do
+    link_users_program "$name" "$name"
+done
+PATH=$PWD/build-tools/npm/node_modules/.bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
+PATH=$PWD/build-tools/toolchain:$PWD/build-tools:$PATH
 CK_FORK=no
 LC_ALL=C.UTF-8
 PYTHONDONTWRITEBYTECODE=1
 export PATH CK_FORK LC_ALL PYTHONDONTWRITEBYTECODE
 unset CFLAGS CPPFLAGS LDFLAGS DESTDIR PKG_CONFIG_PATH PKG_CONFIG_LIBDIR LD_LIBRARY_PATH TSAN_OPTIONS
-
-. "$top/config/packaging/shared_build.sh"
 
 # gold links faster than the default linker. In Debian 13 it is in a separate package.
 linker() {

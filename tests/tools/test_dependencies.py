@@ -56,7 +56,7 @@ class System:
             ],
             cwd=self.folder,
             env={
-                "PATH": f"{self.folder}/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+                "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
                 "APT_CONFIG": str(self.folder / "apt.conf"),
                 "DPKG_ADMINDIR": str(self.root / "var/lib/dpkg"),
             },
@@ -144,6 +144,27 @@ def test_a_program_that_cannot_build_varve_is_no_substitute(system, package, pro
     system.run(f"install_packages {package}")
 
     assert system.installed() == {package}
+
+
+def test_old_compiler_is_reported_with_required_version(system):
+    system.offer("gcc")
+    system.add_program("gcc", f'exec {require_program("gcc")} -w -U__GNUC__ -D__GNUC__=15 "$@"')
+
+    done = system.run("install_packages gcc")
+
+    assert done.returncode == 1
+    assert "GCC 16 or later" in done.stdout
+
+
+def test_old_node_is_reported_with_required_version(system):
+    system.offer("nodejs")
+    pretend = "Object.defineProperty(process.versions, 'node', {value: '24.0.0'})"
+    system.add_program("node", f'exec {require_program("node")} -e "{pretend}; $2"')
+
+    done = system.run("install_packages nodejs")
+
+    assert done.returncode == 1
+    assert "Node.js 26 or later" in done.stdout
 
 
 def test_a_library_that_only_the_compiler_in_cc_lacks_is_reported_as_such(system):

@@ -25,6 +25,7 @@ COPIED = (
 WRITTEN = {
     "config/packaging/dependencies.sh": """
 build_packages=
+default_cc=$(command -v gcc)
 install_packages() { true; }
 install_etcd() { true; }
 """,
@@ -110,7 +111,7 @@ class Project:
         subprocess.run(["meson", *arguments], cwd=self.top, check=True)
 
     def builds(self):
-        return sorted(path.name for path in self.top.glob("build*"))
+        return sorted({path.name for path in self.top.glob("build*")} - {"build-tools"})
 
     def compiled_at(self):
         (object_file,) = self.top.glob("build/src/**/*.o")
@@ -144,6 +145,21 @@ def project(tmp_path):
 in_both_orders = pytest.mark.parametrize(
     ("first", "second"), [(QUICKSTART, TESTS), (TESTS, QUICKSTART)]
 )
+
+
+def test_only_users_gcc_and_node_take_precedence_over_debians(project, tmp_path):
+    """The environment is read twice, because the gate starts each part with its own script."""
+    for name in ("gcc", "node", "python3"):
+        (tmp_path / name).write_text(f"#!/bin/sh\necho my {name}\n")
+        (tmp_path / name).chmod(0o755)
+    (project.top / "show.sh").write_text(
+        "top=$PWD; . tests/tools/environment.sh; . tests/tools/environment.sh\n"
+        "gcc; cc; node; command -v python3\n"
+    )
+
+    output = project.run("show.sh", PATH=f"{tmp_path}:{os.environ['PATH']}")
+
+    assert output.splitlines() == ["my gcc", "my gcc", "my node", "/usr/bin/python3"]
 
 
 @in_both_orders

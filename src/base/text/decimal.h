@@ -4,7 +4,7 @@
 #ifndef BASE_TEXT_DECIMAL_H
 #define BASE_TEXT_DECIMAL_H
 
-#include <stdbool.h>
+#include <stdckdint.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
@@ -46,10 +46,10 @@ static inline bool digits_read_signed(struct varve_slice text, int64_t *ret_numb
         return false;
     for (; at < text.size; at++) {
         int digit = text.data[at] - '0';
-        if (digit < 0 || digit > 9 || __builtin_mul_overflow(number, 10, &number))
+        if (digit < 0 || digit > 9 || ckd_mul(&number, number, 10))
             return false;
         /* A negative number is built as such, because INT64_MIN has no positive counterpart. */
-        if (__builtin_add_overflow(number, is_negative ? -digit : digit, &number))
+        if (ckd_add(&number, number, is_negative ? -digit : digit))
             return false;
     }
     *ret_number = number;

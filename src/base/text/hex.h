@@ -5,7 +5,6 @@
 #ifndef BASE_TEXT_HEX_H
 #define BASE_TEXT_HEX_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -6,7 +6,6 @@
  */
 #include "base/text/log_escape.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>

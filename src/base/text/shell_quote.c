@@ -2,7 +2,6 @@
  * it survives the escaping of messages. */
 #include "base/text/shell_quote.h"
 
-#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 

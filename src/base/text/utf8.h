@@ -5,7 +5,6 @@
 #ifndef BASE_TEXT_UTF8_H
 #define BASE_TEXT_UTF8_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

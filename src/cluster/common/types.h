@@ -5,7 +5,6 @@
 #ifndef CLUSTER_COMMON_TYPES_H
 #define CLUSTER_COMMON_TYPES_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -25,7 +25,7 @@
 #define PARTS_PREFIX "varve/parts/"
 #define KEY_BYTES 96u
 #define READS_AT_ONCE 32u /* entries, and the parts of one of them */
-_Static_assert(2 * READS_AT_ONCE + 1 <= GRPC_CALLS_MAX, "entries, parts and a watch at once");
+static_assert(2 * READS_AT_ONCE + 1 <= GRPC_CALLS_MAX, "entries, parts and a watch at once");
 
 static ProtobufCBinaryData bytes_of(struct varve_slice bytes)
 {

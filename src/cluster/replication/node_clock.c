@@ -1,6 +1,8 @@
 /* Where two times are possible, the earlier one is taken, so keys expire late but never early. */
 #include "cluster/replication/node_clock.h"
 
+#include <stdckdint.h>
+
 #include "base/minmax.h"
 
 uint64_t node_clock_time_of_entry(const Record__Entry *entry, uint64_t log_time_ms)
@@ -97,7 +99,7 @@ uint64_t node_clock_estimate_without_store(const struct replicated_log_nodes *no
             offset_ms = node->clock_offset_ms;
         stores += node->listed.version > 0;
     }
-    if (stores < 2 || __builtin_add_overflow(wall_ms, offset_ms, &estimate_ms))
+    if (stores < 2 || ckd_add(&estimate_ms, wall_ms, offset_ms))
         return 0;
     return estimate_ms > 0 ? (uint64_t)estimate_ms : 0;
 }

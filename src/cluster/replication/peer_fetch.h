@@ -5,7 +5,6 @@
 #ifndef CLUSTER_REPLICATION_PEER_FETCH_H
 #define CLUSTER_REPLICATION_PEER_FETCH_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/status.h"

@@ -26,8 +26,8 @@ struct waiting {
     uint32_t compared_generation; /* of the reservation for which the next member is valid */
     bool writes_reserved_key;
 };
-_Static_assert(sizeof(struct waiting) <= sizeof(((struct varve_write_request *)0)->reserved),
-               "struct waiting must fit into a request's reserved words");
+static_assert(sizeof(struct waiting) <= sizeof(((struct varve_write_request *)0)->reserved),
+              "struct waiting must fit into a request's reserved words");
 
 static struct waiting *waiting_of(struct varve_write_request *request)
 {

@@ -239,8 +239,8 @@ static void *output_reader_main(void *context)
 
 /* Turns the forked process into etcd, with its output going to `output_fd`. Runs between fork and
  * exec, so it makes only calls that are safe in a signal handler. */
-static _Noreturn void exec_etcd(const struct child_options *options, char **variables, pid_t parent,
-                                int output_fd)
+[[noreturn]] static void exec_etcd(const struct child_options *options, char **variables,
+                                   pid_t parent, int output_fd)
 {
     static const char failure[] = "fatal: the program cannot be executed\n";
 

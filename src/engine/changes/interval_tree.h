@@ -5,7 +5,6 @@
 #ifndef ENGINE_CHANGES_INTERVAL_TREE_H
 #define ENGINE_CHANGES_INTERVAL_TREE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "format/batch_codec.h"

@@ -6,7 +6,6 @@
 #define ENGINE_CHANGES_WAL_CHUNK_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/buf.h"

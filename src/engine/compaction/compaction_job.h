@@ -4,8 +4,6 @@
 #ifndef ENGINE_COMPACTION_COMPACTION_JOB_H
 #define ENGINE_COMPACTION_COMPACTION_JOB_H
 
-#include <stdbool.h>
-
 #include "engine/compaction/running_compactions.h"
 
 /* What to plan; see struct compaction_policy in picker/plan.h. */

@@ -4,8 +4,6 @@
 #ifndef ENGINE_COMPACTION_FLUSH_H
 #define ENGINE_COMPACTION_FLUSH_H
 
-#include <stdbool.h>
-
 #include "engine/compaction/full_disk_sweep.h"
 
 struct iterators;

@@ -5,8 +5,6 @@
 #ifndef ENGINE_COMPACTION_MERGE_H
 #define ENGINE_COMPACTION_MERGE_H
 
-#include <stdbool.h>
-
 #include "base/hash.h"
 #include "engine/core/snapshot.h"
 #include "engine/range_del/tombstone_list.h"

@@ -9,7 +9,6 @@
 #define ENGINE_CORE_BACKGROUND_SCHEDULER_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/options.h>

@@ -7,7 +7,6 @@
 #define ENGINE_CORE_DEAD_SPANS_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 
 #include "base/buf.h"
 #include "os/mutex.h"

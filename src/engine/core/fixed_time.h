@@ -8,7 +8,6 @@
 #ifndef ENGINE_CORE_FIXED_TIME_H
 #define ENGINE_CORE_FIXED_TIME_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/db.h>

@@ -7,7 +7,6 @@
 #define ENGINE_CORE_MEMORY_BUDGET_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 
 #include "base/cache_line.h"

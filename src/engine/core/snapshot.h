@@ -6,7 +6,6 @@
 #define ENGINE_CORE_SNAPSHOT_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 
 #include <varve/db.h>
 

@@ -7,7 +7,6 @@
 #define ENGINE_CORE_STORE_CLOCK_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 
 #include "format/entry.h"
 #include "os/env.h"

@@ -6,7 +6,6 @@
 #ifndef ENGINE_CORE_STORE_DIR_H
 #define ENGINE_CORE_STORE_DIR_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -6,7 +6,6 @@
 #ifndef ENGINE_JOBS_HOUSEKEEPING_CHECKS_H
 #define ENGINE_JOBS_HOUSEKEEPING_CHECKS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

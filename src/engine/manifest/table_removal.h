@@ -6,8 +6,6 @@
 #ifndef ENGINE_MANIFEST_TABLE_REMOVAL_H
 #define ENGINE_MANIFEST_TABLE_REMOVAL_H
 
-#include <stdbool.h>
-
 #include "base/buf.h"
 #include "engine/table/version.h"
 #include "os/mutex.h"

@@ -7,7 +7,6 @@
 #define ENGINE_MEMTABLE_ENTRY_TREE_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -8,7 +8,6 @@
 #define ENGINE_READ_DB_ITERATOR_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 
 #include <varve/iterator.h>
 

@@ -6,8 +6,6 @@
 #ifndef ENGINE_READ_ITERATORS_H
 #define ENGINE_READ_ITERATORS_H
 
-#include <stdbool.h>
-
 #include <varve/iterator.h>
 
 #include "engine/manifest/version_set.h"

@@ -2,6 +2,7 @@
 #include "engine/replica/counter_increment.h"
 
 #include <assert.h>
+#include <stdckdint.h>
 
 #include "base/hash.h"
 #include "base/text/decimal.h"
@@ -113,7 +114,7 @@ static enum varve_status increment_evaluate(const struct lookup_env *env,
     *result = (struct varve_increment_result){0};
     if (exists && !old.is_number)
         result->outcome = VARVE_INCREMENT_NOT_A_NUMBER;
-    else if (__builtin_add_overflow(exists ? old.number : 0, increment->amount, &number))
+    else if (ckd_add(&number, exists ? old.number : 0, increment->amount))
         result->outcome = VARVE_INCREMENT_OVERFLOWS;
     if (result->outcome != VARVE_INCREMENT_WRITTEN)
         return batch_op_encode(out, &op);

@@ -6,7 +6,6 @@
 #define ENGINE_TABLE_HAZARD_POINTERS_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/cache_line.h"

@@ -7,7 +7,6 @@
 #define ENGINE_WAL_DISK_RESERVE_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "os/mutex.h"

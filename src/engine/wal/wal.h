@@ -12,7 +12,6 @@
 #define ENGINE_WAL_WAL_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

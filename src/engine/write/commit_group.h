@@ -5,8 +5,6 @@
 #ifndef ENGINE_WRITE_COMMIT_GROUP_H
 #define ENGINE_WRITE_COMMIT_GROUP_H
 
-#include <stdbool.h>
-
 #include <varve/async.h>
 
 #include "engine/write/write_request.h"

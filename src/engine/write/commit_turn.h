@@ -9,7 +9,6 @@
 #ifndef ENGINE_WRITE_COMMIT_TURN_H
 #define ENGINE_WRITE_COMMIT_TURN_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/async.h>

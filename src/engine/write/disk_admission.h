@@ -9,7 +9,6 @@
 #ifndef ENGINE_WRITE_DISK_ADMISSION_H
 #define ENGINE_WRITE_DISK_ADMISSION_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/status.h"

@@ -6,7 +6,6 @@
 #ifndef ENGINE_WRITE_SLOWDOWN_H
 #define ENGINE_WRITE_SLOWDOWN_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -7,7 +7,6 @@
 #define ENGINE_WRITE_STALL_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 
 #include <varve/stats.h>
 

@@ -6,7 +6,6 @@
 #ifndef ENGINE_WRITE_WRITE_CONTROLLER_H
 #define ENGINE_WRITE_WRITE_CONTROLLER_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

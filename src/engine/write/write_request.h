@@ -7,8 +7,6 @@
 #ifndef ENGINE_WRITE_WRITE_REQUEST_H
 #define ENGINE_WRITE_WRITE_REQUEST_H
 
-#include <stdbool.h>
-
 #include <varve/async.h>
 
 #include "engine/write/batch.h"
@@ -52,8 +50,8 @@ struct pending {
     bool was_delayed;
     uint32_t due_us; /* the low bits of the monotonic time at which its delay ends (slowdown.h) */
 };
-_Static_assert(sizeof(struct pending) <= sizeof(((struct varve_write_request *)0)->reserved),
-               "struct pending must fit into a request's reserved words");
+static_assert(sizeof(struct pending) <= sizeof(((struct varve_write_request *)0)->reserved),
+              "struct pending must fit into a request's reserved words");
 static inline struct pending *pending_of(struct varve_write_request *request)
 {
     return (struct pending *)(void *)request->reserved;

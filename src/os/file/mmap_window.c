@@ -27,7 +27,7 @@ struct guarded_copy {
     const uint8_t *to;
     size_t size;
 };
-static _Thread_local struct guarded_copy *volatile current_copy;
+static thread_local struct guarded_copy *volatile current_copy;
 static struct sigaction previous_action;
 static bool is_handler_installed;
 
@@ -48,7 +48,7 @@ static void call_previous_handler(int number, siginfo_t *info, void *context)
 
 /* Jumps out of the signal handler. SIGBUS is blocked during the handler, so it must be unblocked
  * here; saving the mask with each copy would cost a system call. */
-static _Noreturn void abort_copy(struct guarded_copy *copy)
+[[noreturn]] static void abort_copy(struct guarded_copy *copy)
 {
     sigset_t blocked;
     sigemptyset(&blocked);

@@ -15,7 +15,6 @@
 #ifndef OS_FILE_MMAP_WINDOW_H
 #define OS_FILE_MMAP_WINDOW_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -18,10 +18,10 @@
 struct arena_chunk {
     struct arena_chunk *next;
     size_t bytes; /* size of the data */
-    _Alignas(16) uint8_t data[];
+    alignas(16) uint8_t data[];
 };
-_Static_assert(sizeof(struct arena_chunk) == ARENA_CHUNK_HEADER_BYTES,
-               "the chunk header must have the size that arena.h declares");
+static_assert(sizeof(struct arena_chunk) == ARENA_CHUNK_HEADER_BYTES,
+              "the chunk header must have the size that arena.h declares");
 
 static void chunks_push(struct arena_chunks *chunks, struct arena_chunk *chunk)
 {

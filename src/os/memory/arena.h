@@ -6,7 +6,6 @@
 #ifndef OS_MEMORY_ARENA_H
 #define OS_MEMORY_ARENA_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

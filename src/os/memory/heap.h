@@ -4,7 +4,6 @@
 #ifndef OS_MEMORY_HEAP_H
 #define OS_MEMORY_HEAP_H
 
-#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 

@@ -37,7 +37,7 @@ void pages_free(void *memory, size_t bytes)
 
 struct buffer {
     size_t mapped_bytes; /* 0: allocated with malloc */
-    _Alignas(16) uint8_t data[];
+    alignas(16) uint8_t data[];
 };
 
 /* Page faults can take longer than reading a block into its buffer. So freed buffers are kept for

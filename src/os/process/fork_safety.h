@@ -11,8 +11,6 @@
 #ifndef OS_PROCESS_FORK_SAFETY_H
 #define OS_PROCESS_FORK_SAFETY_H
 
-#include <stdbool.h>
-
 /* Incremented in the child after each fork. Read it through process_generation. */
 extern unsigned process_forks;
 

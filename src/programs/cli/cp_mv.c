@@ -22,7 +22,7 @@
 #define PAGE_OPS_MAX (2 * COPY_PAGE_KEYS) /* a copy takes up to two for each key, and a move four */
 #define SHOWN_KEYS 5u                     /* by a dry run */
 
-_Static_assert(4 * MOVE_PAGE_KEYS <= PAGE_OPS_MAX, "a page of a move must fit");
+static_assert(4 * MOVE_PAGE_KEYS <= PAGE_OPS_MAX, "a page of a move must fit");
 
 struct copy_page {
     struct varve_client_op ops[PAGE_OPS_MAX];

@@ -7,7 +7,6 @@
 #define PROGRAMS_CLI_OUTPUT_H
 
 #include <signal.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

@@ -4,7 +4,6 @@
 #ifndef PROGRAMS_COMMON_PROGRESS_H
 #define PROGRAMS_COMMON_PROGRESS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* A progress line on stderr. It is shown only if stderr is a terminal, and not if the command also

@@ -129,7 +129,7 @@ static enum varve_status restore_store(struct setup_job *job)
 
     /* Run `varve-tool restore`. Our last four flags, from --until on, are its first four. Its other
      * three fall on the unused values behind ours, and so are unset. */
-    _Static_assert(CLUSTER_FLAG_COUNT + 3 <= TOOL_FLAGS_MAX, "restore reads three more values");
+    static_assert(CLUSTER_FLAG_COUNT + 3 <= TOOL_FLAGS_MAX, "restore reads three more values");
     char *operands[] = {(char *)TEXT_OF(job, FROM), job->store.new_path, NULL};
     struct flag_value values[TOOL_FLAGS_MAX];
     memcpy(values, job->values, sizeof values);

@@ -9,7 +9,6 @@
 #define PROGRAMS_TOOL_STRESS_MODEL_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/buf.h"

@@ -6,8 +6,6 @@
 #ifndef SERVICE_BACKUP_BACKUP_DIR_H
 #define SERVICE_BACKUP_BACKUP_DIR_H
 
-#include <stdbool.h>
-
 #include <varve/backup.h>
 #include <varve/slice.h>
 

@@ -6,7 +6,6 @@
 #ifndef SERVICE_BODY_BODY_MEMORY_H
 #define SERVICE_BODY_BODY_MEMORY_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

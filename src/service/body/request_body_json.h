@@ -7,7 +7,6 @@
 #ifndef SERVICE_BODY_REQUEST_BODY_JSON_H
 #define SERVICE_BODY_REQUEST_BODY_JSON_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -6,7 +6,6 @@
 #ifndef SERVICE_BODY_RESPONSE_BODY_JSON_H
 #define SERVICE_BODY_RESPONSE_BODY_JSON_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/changes.h>

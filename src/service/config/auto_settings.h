@@ -7,7 +7,6 @@
 #ifndef SERVICE_CONFIG_AUTO_SETTINGS_H
 #define SERVICE_CONFIG_AUTO_SETTINGS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -9,7 +9,6 @@
 #ifndef SERVICE_CONFIG_CACHE_RULES_H
 #define SERVICE_CONFIG_CACHE_RULES_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

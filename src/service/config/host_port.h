@@ -6,7 +6,6 @@
 #ifndef SERVICE_CONFIG_HOST_PORT_H
 #define SERVICE_CONFIG_HOST_PORT_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

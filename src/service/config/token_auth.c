@@ -5,7 +5,6 @@
  */
 #include "service/config/token_auth.h"
 
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

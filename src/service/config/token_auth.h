@@ -20,7 +20,6 @@
 #ifndef SERVICE_CONFIG_TOKEN_AUTH_H
 #define SERVICE_CONFIG_TOKEN_AUTH_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

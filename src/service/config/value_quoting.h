@@ -13,8 +13,6 @@
 #ifndef SERVICE_CONFIG_VALUE_QUOTING_H
 #define SERVICE_CONFIG_VALUE_QUOTING_H
 
-#include <stdbool.h>
-
 #define CONFIG_TEXT_BYTES 512u   /* maximum length of a setting's text with its NUL */
 #define CONFIG_VALUE_BYTES 8192u /* the same for lists of hosts or origins, the longest values */
 #define CONFIG_REASON_BYTES 256u /* buffer size for the reason why a value is refused */

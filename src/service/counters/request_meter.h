@@ -8,7 +8,6 @@
 #define SERVICE_COUNTERS_REQUEST_METER_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/histogram.h"

@@ -5,7 +5,6 @@
 #ifndef SERVICE_FEED_FEED_QUERY_H
 #define SERVICE_FEED_FEED_QUERY_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/status.h"

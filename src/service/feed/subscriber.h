@@ -6,7 +6,6 @@
 #ifndef SERVICE_FEED_SUBSCRIBER_H
 #define SERVICE_FEED_SUBSCRIBER_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/changes.h>

@@ -7,7 +7,6 @@
 #define SERVICE_HTTP_CORS_H
 
 #include <microhttpd.h>
-#include <stdbool.h>
 
 #include "service/http/exchange.h"
 

@@ -6,7 +6,6 @@
 #ifndef SERVICE_HTTP_EXCHANGE_H
 #define SERVICE_HTTP_EXCHANGE_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -8,8 +8,6 @@
 #ifndef SERVICE_HTTP_EXCHANGE_LIFECYCLE_H
 #define SERVICE_HTTP_EXCHANGE_LIFECYCLE_H
 
-#include <stdbool.h>
-
 enum lifecycle_peer {
     LIFECYCLE_GONE,      /* no connection uses the exchange */
     LIFECYCLE_RUNS,      /* libmicrohttpd is processing the request */

@@ -6,7 +6,6 @@
 #ifndef SERVICE_HTTP_LONG_POLL_H
 #define SERVICE_HTTP_LONG_POLL_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/changes.h>

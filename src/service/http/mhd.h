@@ -7,7 +7,6 @@
 #define SERVICE_HTTP_MHD_H
 
 #include <microhttpd.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -9,7 +9,6 @@
 #include "service/http/smuggling_check.h"
 
 #include <microhttpd.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 

@@ -6,7 +6,6 @@
 #ifndef SERVICE_HTTP_SMUGGLING_CHECK_H
 #define SERVICE_HTTP_SMUGGLING_CHECK_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include <varve/slice.h>

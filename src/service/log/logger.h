@@ -7,7 +7,6 @@
 #define SERVICE_LOG_LOGGER_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/options.h>

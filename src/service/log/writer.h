@@ -8,7 +8,6 @@
 #ifndef SERVICE_LOG_WRITER_H
 #define SERVICE_LOG_WRITER_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

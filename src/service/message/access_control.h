@@ -6,8 +6,6 @@
 #ifndef SERVICE_MESSAGE_ACCESS_CONTROL_H
 #define SERVICE_MESSAGE_ACCESS_CONTROL_H
 
-#include <stdbool.h>
-
 #include "base/status.h"
 #include "service/config/config.h"
 #include "service/config/token_auth.h"

@@ -27,7 +27,7 @@
     (FIELD_USE_GET | FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_READ | FIELD_USE_WRITE)
 #define WRITES (FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_WRITE)
 
-_Static_assert(FIELD_COUNT <= 8 * sizeof(field_set), "field_set needs a bit for each field");
+static_assert(FIELD_COUNT <= 8 * sizeof(field_set), "field_set needs a bit for each field");
 
 static const struct {
     const char *text;

@@ -7,7 +7,6 @@
 #ifndef SERVICE_MESSAGE_HEADER_FIELDS_H
 #define SERVICE_MESSAGE_HEADER_FIELDS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -4,6 +4,7 @@
  */
 #include "service/message/header_values.h"
 
+#include <stdckdint.h>
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -35,8 +36,8 @@ static bool parse_length(struct varve_slice text, uint64_t *ret_length)
     for (size_t i = 0; i < text.size; i++) {
         if (text.data[i] < '0' || text.data[i] > '9')
             return false;
-        overflows |= __builtin_mul_overflow(length, 10, &length);
-        overflows |= __builtin_add_overflow(length, (uint64_t)(text.data[i] - '0'), &length);
+        overflows |= ckd_mul(&length, length, 10);
+        overflows |= ckd_add(&length, length, (uint64_t)(text.data[i] - '0'));
     }
     *ret_length = overflows ? UINT64_MAX : length;
     return text.size > 0;
@@ -412,8 +413,8 @@ static uint64_t revision_of(struct varve_slice tag)
     char text[ENTITY_TAG_BYTES];
     uint64_t revision = 0;
     for (size_t i = 1; i < tag.size && tag.data[i] >= '0' && tag.data[i] <= '9'; i++) {
-        if (__builtin_mul_overflow(revision, 10, &revision) ||
-            __builtin_add_overflow(revision, (uint64_t)(tag.data[i] - '0'), &revision))
+        if (ckd_mul(&revision, revision, 10) ||
+            ckd_add(&revision, revision, (uint64_t)(tag.data[i] - '0')))
             return 0;
     }
 

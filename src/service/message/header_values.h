@@ -6,7 +6,6 @@
 #ifndef SERVICE_MESSAGE_HEADER_VALUES_H
 #define SERVICE_MESSAGE_HEADER_VALUES_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

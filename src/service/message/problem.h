@@ -6,7 +6,6 @@
 #ifndef SERVICE_MESSAGE_PROBLEM_H
 #define SERVICE_MESSAGE_PROBLEM_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

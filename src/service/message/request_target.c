@@ -7,6 +7,7 @@
 
 #include <assert.h>
 #include <inttypes.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -497,9 +498,8 @@ bool decimal_parse(struct varve_slice text, uint64_t *ret_number)
 {
     uint64_t number = 0;
     for (size_t i = 0; i < text.size; i++) {
-        if (text.data[i] < '0' || text.data[i] > '9' ||
-            __builtin_mul_overflow(number, 10, &number) ||
-            __builtin_add_overflow(number, (uint64_t)(text.data[i] - '0'), &number))
+        if (text.data[i] < '0' || text.data[i] > '9' || ckd_mul(&number, number, 10) ||
+            ckd_add(&number, number, (uint64_t)(text.data[i] - '0')))
             return false;
     }
     *ret_number = number;

@@ -8,7 +8,6 @@
 #ifndef SERVICE_MESSAGE_REQUEST_TARGET_H
 #define SERVICE_MESSAGE_REQUEST_TARGET_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -5,8 +5,6 @@
 #ifndef SERVICE_METRICS_HEALTH_H
 #define SERVICE_METRICS_HEALTH_H
 
-#include <stdbool.h>
-
 #include <varve/stats.h>
 
 #include "service/state/service.h"

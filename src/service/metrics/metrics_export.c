@@ -406,8 +406,8 @@ const struct metric metric_table[] = {
 };
 const size_t metric_count = ARRAY_COUNT(metric_table);
 
-_Static_assert(AT(cluster) < AT(has_store) && AT(has_store) < AT(stats),
-               "metric_value relies on this order");
+static_assert(AT(cluster) < AT(has_store) && AT(has_store) < AT(stats),
+              "metric_value relies on this order");
 
 const void *metric_value(const struct metric *metric, const struct metrics *metrics)
 {

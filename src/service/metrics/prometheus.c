@@ -4,7 +4,6 @@
  * metrics, and changes none.
  */
 #include <assert.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdio.h>
 #include <string.h>

@@ -9,7 +9,6 @@
 
 #include <netinet/in.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "service/config/config.h"

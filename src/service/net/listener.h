@@ -5,7 +5,6 @@
 #ifndef SERVICE_NET_LISTENER_H
 #define SERVICE_NET_LISTENER_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include <varve/status.h>

@@ -6,7 +6,6 @@
 #ifndef SERVICE_NET_SYSTEMD_H
 #define SERVICE_NET_SYSTEMD_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/status.h"

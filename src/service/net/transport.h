@@ -5,7 +5,6 @@
 #ifndef SERVICE_NET_TRANSPORT_H
 #define SERVICE_NET_TRANSPORT_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
 

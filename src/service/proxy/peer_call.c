@@ -22,8 +22,8 @@
 #define EVENTS_MAX 64
 #define UNSENT_BYTES_MAX (64 << 10) /* in the kernel; a larger body counts as large */
 
-_Static_assert(sizeof(((struct peer_call *)0)->failure) >= CURL_ERROR_SIZE,
-               "libcurl writes its reason into `failure`");
+static_assert(sizeof(((struct peer_call *)0)->failure) >= CURL_ERROR_SIZE,
+              "libcurl writes its reason into `failure`");
 
 struct peer_calls {
     struct peer_calls_options options;

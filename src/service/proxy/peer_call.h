@@ -5,7 +5,6 @@
 #ifndef SERVICE_PROXY_PEER_CALL_H
 #define SERVICE_PROXY_PEER_CALL_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

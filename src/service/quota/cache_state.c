@@ -17,7 +17,7 @@
 #define READ_WORDS (1u << 20)
 #define TIME_MASK ((UINT64_C(1) << 44) - 1) /* milliseconds, until the year 2527 */
 
-_Static_assert(CACHES_MAX <= 32, "`overfull` needs a bit for each cache");
+static_assert(CACHES_MAX <= 32, "`overfull` needs a bit for each cache");
 
 void caches_init(struct caches *caches)
 {

@@ -8,7 +8,6 @@
 #define SERVICE_QUOTA_CACHE_STATE_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/async.h>

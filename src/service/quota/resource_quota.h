@@ -8,7 +8,6 @@
 #define SERVICE_QUOTA_RESOURCE_QUOTA_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

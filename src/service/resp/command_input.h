@@ -12,7 +12,6 @@
 #ifndef SERVICE_RESP_COMMAND_INPUT_H
 #define SERVICE_RESP_COMMAND_INPUT_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include <varve/slice.h>

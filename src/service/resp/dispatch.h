@@ -5,8 +5,6 @@
 #ifndef SERVICE_RESP_DISPATCH_H
 #define SERVICE_RESP_DISPATCH_H
 
-#include <stdbool.h>
-
 #include "service/resp/command.h"
 #include "service/transaction/transaction.h"
 

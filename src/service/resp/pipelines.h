@@ -9,7 +9,6 @@
 #ifndef SERVICE_RESP_PIPELINES_H
 #define SERVICE_RESP_PIPELINES_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include "service/resp/session.h"

@@ -12,7 +12,6 @@
 #define SERVICE_RESP_SESSION_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -6,7 +6,6 @@
 #ifndef SERVICE_SCAN_RANGE_QUERY_H
 #define SERVICE_SCAN_RANGE_QUERY_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

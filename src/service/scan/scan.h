@@ -11,7 +11,6 @@
 #ifndef SERVICE_SCAN_SCAN_H
 #define SERVICE_SCAN_SCAN_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

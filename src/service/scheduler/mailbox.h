@@ -10,7 +10,6 @@
 #define SERVICE_SCHEDULER_MAILBOX_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 
 #include <varve/async.h>
 

@@ -18,7 +18,6 @@
 #ifndef SERVICE_SCHEDULER_SCHEDULER_H
 #define SERVICE_SCHEDULER_SCHEDULER_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/async.h>

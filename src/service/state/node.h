@@ -5,7 +5,6 @@
 #ifndef SERVICE_STATE_NODE_H
 #define SERVICE_STATE_NODE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "service/state/service.h"

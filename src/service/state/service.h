@@ -8,7 +8,6 @@
 #define SERVICE_STATE_SERVICE_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <time.h>

@@ -6,7 +6,6 @@
 #ifndef SERVICE_TRANSACTION_BATCH_OPERATIONS_H
 #define SERVICE_TRANSACTION_BATCH_OPERATIONS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include "service/transaction/transaction.h"

@@ -7,7 +7,6 @@
 #define SERVICE_TRANSACTION_HOT_KEYS_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

@@ -13,7 +13,6 @@
 #ifndef SERVICE_TRANSACTION_TRANSACTION_H
 #define SERVICE_TRANSACTION_TRANSACTION_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

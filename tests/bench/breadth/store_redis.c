@@ -5,7 +5,6 @@
 
 #include <err.h>
 #include <hiredis/hiredis.h>
-#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 

@@ -2,7 +2,6 @@
  * worker.c: the worker for C. clients.py describes its protocol.
  */
 #include <err.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

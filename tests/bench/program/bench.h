@@ -4,7 +4,6 @@
 #ifndef TESTS_BENCH_PROGRAM_BENCH_H
 #define TESTS_BENCH_PROGRAM_BENCH_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>

@@ -8,7 +8,6 @@
 #ifndef TESTS_BENCH_PROGRAM_GENERATOR_H
 #define TESTS_BENCH_PROGRAM_GENERATOR_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

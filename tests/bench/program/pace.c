@@ -6,7 +6,6 @@
 #include "pace.h"
 
 #include <sched.h>
-#include <stdbool.h>
 #include <time.h>
 
 #include "process.h"

@@ -10,7 +10,6 @@
 #define TESTS_BENCH_PROGRAM_PACE_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

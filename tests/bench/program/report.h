@@ -4,7 +4,6 @@
 #ifndef TESTS_BENCH_PROGRAM_REPORT_H
 #define TESTS_BENCH_PROGRAM_REPORT_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 

@@ -14,7 +14,7 @@
 
 #define NS_PER_MS 1000000u
 
-_Static_assert(OPTIONS_THREADS_MAX <= FLOW_LANES, "each thread needs a lane of its own");
+static_assert(OPTIONS_THREADS_MAX <= FLOW_LANES, "each thread needs a lane of its own");
 
 /* Two streams of random numbers per thread: one for keys, one for values. */
 #define STREAMS_PER_THREAD 2u

@@ -8,7 +8,6 @@
 #ifndef TESTS_BENCH_PROGRAM_VALUE_SUMS_H
 #define TESTS_BENCH_PROGRAM_VALUE_SUMS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>

@@ -1,7 +1,6 @@
 /* A final sample is taken at the end, so even a short workload has one. */
 #include "watch.h"
 
-#include <stdbool.h>
 #include <stdlib.h>
 
 #include "os/mutex.h"

@@ -6,7 +6,6 @@
 #define TESTS_BENCH_PROGRAM_WORKLOAD_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/histogram.h"

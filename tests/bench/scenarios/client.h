@@ -11,7 +11,6 @@
 #ifndef TESTS_BENCH_SCENARIOS_CLIENT_H
 #define TESTS_BENCH_SCENARIOS_CLIENT_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -59,7 +58,7 @@ struct client_costs {
 };
 
 /* Prints a message and exits with a failure. */
-__attribute__((noreturn)) void exit_with_error(const char *format, ...) PRINTF_LIKE(1, 2);
+[[noreturn]] void exit_with_error(const char *format, ...) PRINTF_LIKE(1, 2);
 
 /* Formats a key. */
 struct key key_format(const char *format, ...) PRINTF_LIKE(1, 2);

@@ -4,7 +4,6 @@
 #ifndef TESTS_BENCH_SCENARIOS_SCENARIO_H
 #define TESTS_BENCH_SCENARIOS_SCENARIO_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

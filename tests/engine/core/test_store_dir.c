@@ -392,7 +392,7 @@ TEST(forked_child_is_refused_every_call_and_leaves_the_parents_store_intact)
 enum { READ_END, WRITE_END };
 
 /* Keeps a forked child alive until the test closes the pipe's write end. */
-__attribute__((noreturn)) static void exit_when_pipe_is_closed(const int pipe_ends[2])
+[[noreturn]] static void exit_when_pipe_is_closed(const int pipe_ends[2])
 {
     char byte = 0;
     close(pipe_ends[WRITE_END]);

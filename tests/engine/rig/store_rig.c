@@ -52,8 +52,8 @@ struct varve_db *rig_open(struct env *env, const struct varve_options *options)
 
 const char *rig_key(unsigned number)
 {
-    static _Thread_local char keys[KEYS_AT_ONCE][16];
-    static _Thread_local unsigned turn;
+    static thread_local char keys[KEYS_AT_ONCE][16];
+    static thread_local unsigned turn;
     char *key = keys[turn++ % KEYS_AT_ONCE];
     snprintf(key, sizeof keys[0], "k%06u", number);
     return key;

@@ -6,7 +6,6 @@
 #define TESTS_ENGINE_RIG_STORE_RIG_H
 
 #include <check.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/varve.h>

@@ -5,15 +5,13 @@
 #ifndef TESTS_SERVER_FORCED_FORCED_H
 #define TESTS_SERVER_FORCED_FORCED_H
 
-#include <stdbool.h>
-
 #include <varve/async.h>
 
 #include "base/macros.h"
 
 /* Declares the two functions of the linker's --wrap, with the type of the original. The server then
  * calls __wrap_FUNCTION, which can call the original as __real_FUNCTION. */
-#define WRAP(function) extern __typeof__(function) __real_##function, __wrap_##function
+#define WRAP(function) extern typeof(function) __real_##function, __wrap_##function
 
 /* X(name, it is taken once in so many chances, its line in the trace) */
 #define FORCED_PATHS(X)                                                                            \

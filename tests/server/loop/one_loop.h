@@ -10,7 +10,6 @@
 #define TESTS_SERVER_LOOP_ONE_LOOP_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 
 #include <varve/varve.h>

@@ -28,8 +28,8 @@
 
 /* The replaced allocator */
 
-static atomic_uint allocations_left;      /* counts down to the failing allocation; 0: none fails */
-static _Thread_local bool is_test_thread; /* its allocations neither count nor fail */
+static atomic_uint allocations_left;     /* counts down to the failing allocation; 0: none fails */
+static thread_local bool is_test_thread; /* its allocations neither count nor fail */
 
 static bool allocation_fails(void)
 {
@@ -485,7 +485,7 @@ TEST(batch_moves_to_a_worker_at_a_smaller_size_than_a_put)
 TEST(batch_of_many_puts_is_parsed_and_submitted_by_workers)
 {
     enum { PUTS = 5000 };
-    _Static_assert(PUTS * WORK_ENTRY_BYTES > WORK_TIME_SLICE_BYTES, "too many keys for the loop");
+    static_assert(PUTS * WORK_ENTRY_BYTES > WORK_TIME_SLICE_BYTES, "too many keys for the loop");
     struct text body = {0};
     text_format(&body, "{\"ops\":[");
     for (unsigned i = 0; i < PUTS; i++)

@@ -10,10 +10,10 @@
 
 struct work_counts counted;
 
-static _Thread_local bool is_loop;
+static thread_local bool is_loop;
 
 /* Of this thread's current time slice or step. */
-static _Thread_local size_t bytes_so_far, requests_so_far, bytes_sent_so_far;
+static thread_local size_t bytes_so_far, requests_so_far, bytes_sent_so_far;
 
 void work_counts_reset(void)
 {

@@ -10,7 +10,6 @@
 #define TESTS_SERVER_LOOP_WORK_COUNTS_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 
 struct work_counts {

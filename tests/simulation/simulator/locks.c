@@ -20,7 +20,7 @@ struct lock_state {
     bool is_untimed;
     bool stalls_threads;
 };
-_Static_assert(sizeof(struct lock_state) <= sizeof(struct mutex), "it is the smallest of them");
+static_assert(sizeof(struct lock_state) <= sizeof(struct mutex), "it is the smallest of them");
 
 static struct lock_state *state_of(void *lock)
 {

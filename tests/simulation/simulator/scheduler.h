@@ -6,8 +6,7 @@
 #include "simulator.h"
 
 /* Runs `first_thread` with the choices of `seed`. That function has to exit the process. */
-__attribute__((noreturn)) void scheduler_run(uint64_t seed, void *(*first_thread)(void *context),
-                                             void *context);
+[[noreturn]] void scheduler_run(uint64_t seed, void *(*first_thread)(void *context), void *context);
 
 /* A scheduling point: a little time passes, and other threads may run before this returns. */
 void scheduler_preempt(void);

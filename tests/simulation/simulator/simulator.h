@@ -8,7 +8,6 @@
 #ifndef TESTS_SIMULATION_SIMULATOR_SIMULATOR_H
 #define TESTS_SIMULATION_SIMULATOR_SIMULATOR_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/status.h"
@@ -75,7 +74,7 @@ void sim_trace(const char *format, ...) PRINTF_LIKE(1, 2);
 void sim_count(const char *event, uint64_t count);
 
 /* Ends the run as a failure. */
-__attribute__((noreturn)) void sim_fail(const char *format, ...) PRINTF_LIKE(1, 2);
+[[noreturn]] void sim_fail(const char *format, ...) PRINTF_LIKE(1, 2);
 #define CHECK(condition, ...) ((condition) ? (void)0 : sim_fail(__VA_ARGS__))
 #define CHECK_OK(call) sim_check_ok(call, #call)
 void sim_check_ok(enum varve_status status, const char *call);

@@ -15,7 +15,7 @@ command -v nginx >/dev/null && command -v haproxy >/dev/null || fail "install ng
 command -v etcd >/dev/null || fail "etcd is not installed"
 # shellcheck disable=SC2046 # a name or nothing
 install_packages curl python3-requests python3-httpx \
-    $(command -v node >/dev/null || echo nodejs) $(command -v go >/dev/null || echo golang-go) ||
+    nodejs $(command -v go >/dev/null || echo golang-go) ||
     fail "clients are missing"
 prepare
 go build -o "$work/go-client" "$root/tests/slow/clients/refusals/client.go" || fail "go build"

@@ -38,7 +38,7 @@ set_up() {
 }
 # The ordinary build writes the first inputs of a target, and the other one has libFuzzer.
 set_up "$build" --buildtype=release
-CC=${FUZZ_CC:-clang} && export CC
+CC=${FUZZ_CC:-clang-19} && export CC
 set_up "$root/build-fuzz" -Dbuildtype=debugoptimized -Doptimization=1 -Dwerror=false \
     -Dfuzzer=true -Dc_args=-fsanitize=fuzzer-no-link -Db_sanitize=address,undefined -Db_lundef=false
 

@@ -10,8 +10,9 @@ title="arm64"
 . "$(dirname "$0")/../../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
 
-install_packages qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross gcc-arm-linux-gnueabihf \
-    libc6-dev-armhf-cross || fail "no cross compilers"
+# Debian's cross compilers are too old for varve, so they only supply the linker and the runtime.
+install_packages qemu-user clang-19 gcc-aarch64-linux-gnu libc6-dev-arm64-cross \
+    gcc-arm-linux-gnueabihf libc6-dev-armhf-cross || fail "no cross compilers"
 cross=$build/cross
 case $cross in
 *" "*) # pkg-config cannot handle a system root with a space, so this build is only temporary
@@ -47,7 +48,7 @@ set_up() {
     family=$1
     cat >"$cross/$family.ini" <<END
 [binaries]
-c = '$2-gcc'
+c = ['clang-19', '--target=$2']
 ar = '$2-ar'
 objcopy = '$2-objcopy'
 strip = '$2-strip'

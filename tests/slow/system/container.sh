@@ -7,7 +7,8 @@
 #   tests/slow/system/container.sh
 #
 # Needs neither a container engine nor a registry: buildah builds and runs the image by chroot, and
-# the base image is a new Debian 13. Takes a few minutes.
+# the base image is a new Debian 13. The same system with the host's GCC stands in for the
+# compiler's image. Takes a few minutes.
 title="container"
 . "$(dirname "$0")/../../support/script.sh"
 . "$(dirname "$0")/systems.sh"
@@ -62,11 +63,15 @@ stop_container() {
 git -C "$clone" archive HEAD >"$work/sources.tar" || fail "git archive"
 cd "$work" || fail "no folder to work in"
 printf '#!/bin/sh\nexit 101\n' >policy-rc.d # as in Debian's images: packages start no service
+write_gcc_launcher gcc || fail "cannot write to $work"
 {
     builder from --name base scratch && builder copy base "$roots/trixie" / &&
         builder copy --chmod 755 base policy-rc.d /usr/sbin/ &&
-        builder commit --rm base base &&
-        builder build --pull-never --build-arg BASE=localhost/base -t varve \
+        builder commit base base &&
+        builder copy base "$gcc_prefix" /opt/gcc && builder copy base gcc /usr/local/bin/ &&
+        builder commit --rm base compiler &&
+        builder build --pull-never --build-arg BASE=localhost/base \
+            --build-arg COMPILER=localhost/compiler -t varve \
             -f config/packaging/Containerfile - <"$work/sources.tar" &&
         builder from --pull-never --name served varve
 } >"$work/build.log" 2>&1 || fail "the build: $(tail -20 "$work/build.log")"

@@ -8,11 +8,12 @@ title="musl"
 
 # shellcheck disable=SC2086 # a list of names
 install_packages $build_packages musl-tools || fail "musl cannot be installed"
+export REALGCC=gcc # musl-gcc would run Debian's
 work=$(mktemp -d) && cd "$work" || fail "no folder to work in"
 
 # musl's headers come first, so Debian's serve only for the other libraries.
 (cd "$root/src" && protoc-c --c_out="$work" cluster/etcd/*.proto) &&
-    find "$root/src" -name '*.c' -exec musl-gcc -std=gnu11 -fsyntax-only -D_GNU_SOURCE \
+    find "$root/src" -name '*.c' -exec musl-gcc -std=gnu23 -fsyntax-only -D_GNU_SOURCE \
         -Werror=implicit-function-declaration -DVARVE_VERSION_TEXT='""' -DSETTINGS_DIR='""' \
         -I"$root/include" -I"$root/src" -I. -Icluster/etcd -idirafter /usr/include \
         -idirafter "/usr/include/$(gcc -print-multiarch)" {} + ||

@@ -38,6 +38,25 @@ make_archive() {
     commit=$(git -C "$clone" rev-parse HEAD | cut -c -12)
 }
 
+# Where the host's GCC 16 is installed. It can be moved, but needs a glibc no newer than a system's.
+gcc_prefix=$(realpath "$(gcc -print-search-dirs | sed -n 's/^install: //p')/../../../..")
+
+# write_gcc_launcher FILE: writes a `gcc` for a system that has $gcc_prefix at /opt/gcc.
+write_gcc_launcher() {
+    printf '#!/bin/sh\nexec /opt/gcc/bin/%s-gcc --sysroot=/ "$@"\n' "$(gcc -dumpmachine)" >"$1" &&
+        chmod 755 "$1"
+}
+
+# Lends $system the host's GCC, and its Node.js if it has one, because Debian's are too old.
+lend_toolchain() {
+    mkdir "$system/opt/gcc" && mount --bind -o ro "$gcc_prefix" "$system/opt/gcc" &&
+        write_gcc_launcher "$system/usr/local/bin/gcc" || return 1
+    node=$(command -v node) || return 0
+    mkdir "$system/opt/node" &&
+        mount --bind -o ro "$(dirname "$(realpath "$node")")/.." "$system/opt/node" &&
+        ln -s /opt/node/bin/node /opt/node/bin/npm /opt/node/bin/npx "$system/usr/local/bin"
+}
+
 # start_system RELEASE NAME: creates a temporary copy in $system, and unpacks the source archive in
 # its folder $varve.
 start_system() {
@@ -50,6 +69,7 @@ start_system() {
         mount -t devpts -o newinstance,ptmxmode=0666 devpts "$system/dev/pts" &&
         mount -t tmpfs tmpfs "$system/dev/shm" &&
         mount --bind "$roots/archives" "$system/var/cache/apt/archives" || fail "cannot mount"
+    lend_toolchain || fail "cannot lend GCC and Node.js to $system"
     cp /etc/resolv.conf /etc/hosts "$system/etc"
     # The system uses the host's network, so npm has to trust the same CAs.
     [ -z "${NODE_EXTRA_CA_CERTS:-}" ] || cp "$NODE_EXTRA_CA_CERTS" "$system/etc/host-ca.pem"

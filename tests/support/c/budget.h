@@ -7,7 +7,6 @@
 #ifndef TESTS_SUPPORT_C_BUDGET_H
 #define TESTS_SUPPORT_C_BUDGET_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>

@@ -19,7 +19,6 @@
 #ifndef TESTS_SUPPORT_C_CRASH_ENV_H
 #define TESTS_SUPPORT_C_CRASH_ENV_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -5,7 +5,6 @@
 #ifndef TESTS_SUPPORT_C_CRASH_FS_H
 #define TESTS_SUPPORT_C_CRASH_FS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

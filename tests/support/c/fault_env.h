@@ -8,7 +8,6 @@
 #ifndef TESTS_SUPPORT_C_FAULT_ENV_H
 #define TESTS_SUPPORT_C_FAULT_ENV_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

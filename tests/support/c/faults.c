@@ -18,7 +18,6 @@
 #include <sched.h>
 #include <stdarg.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -90,14 +89,14 @@ __attribute__((constructor)) static void map_switches(void)
 
 /* Sets `next` to the original function, from libc or a sanitizer. */
 #define NEXT(name)                                                                                 \
-    static __typeof__(name) *next;                                                                 \
+    static typeof(name) *next;                                                                     \
     if (next == NULL)                                                                              \
-    next = (__typeof__(name) *)dlsym(RTLD_NEXT, #name)
+    next = (typeof(name) *)dlsym(RTLD_NEXT, #name)
 
 /* Uses the generator xorshift64, with a seed of its own for each thread. */
 static uint32_t random_below_million(void)
 {
-    static _Thread_local uint64_t state;
+    static thread_local uint64_t state;
     if (state == 0)
         state = (uint64_t)(uintptr_t)&state ^ (uint64_t)time(NULL) << 32;
     state ^= state << 13;
@@ -288,11 +287,11 @@ int execve(const char *path, char *const arguments[], char *const variables[])
 
 /* A sanitizer's allocator reads the clock, and dlsym may call that allocator. So clock_gettime must
  * not call dlsym. Until this constructor has run, it makes the system call itself. */
-static __typeof__(clock_gettime) *next_clock_gettime;
+static typeof(clock_gettime) *next_clock_gettime;
 
 __attribute__((constructor)) static void find_clock_gettime(void)
 {
-    next_clock_gettime = (__typeof__(clock_gettime) *)dlsym(RTLD_NEXT, "clock_gettime");
+    next_clock_gettime = (typeof(clock_gettime) *)dlsym(RTLD_NEXT, "clock_gettime");
 }
 
 int clock_gettime(clockid_t id, struct timespec *now)

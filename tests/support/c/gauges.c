@@ -49,9 +49,9 @@ __attribute__((constructor)) static void map_gauges(void)
 
 /* Sets `next` to the original function, from libc or a sanitizer. */
 #define NEXT(name)                                                                                 \
-    static __typeof__(name) *next;                                                                 \
+    static typeof(name) *next;                                                                     \
     if (next == NULL)                                                                              \
-    next = (__typeof__(name) *)dlsym(RTLD_NEXT, #name)
+    next = (typeof(name) *)dlsym(RTLD_NEXT, #name)
 
 static void raise_to(enum gauge gauge, uint64_t value)
 {

@@ -7,7 +7,6 @@
 #ifndef TESTS_SUPPORT_C_HTTP_CLIENT_H
 #define TESTS_SUPPORT_C_HTTP_CLIENT_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -6,8 +6,6 @@
 #ifndef TESTS_SUPPORT_C_KERNEL_H
 #define TESTS_SUPPORT_C_KERNEL_H
 
-#include <stdbool.h>
-
 /* The link count of a temporary file falls when one of its names is removed. */
 bool kernel_require_link_counts(void);
 

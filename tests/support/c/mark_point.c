@@ -3,7 +3,6 @@
  * before the next one. With CK_FORK=no, which the suite sets, nobody reads that file, but loops of
  * assertions spend most of their time on it. This wrapper skips the write in that mode.
  */
-#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 

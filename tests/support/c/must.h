@@ -15,7 +15,7 @@ extern const char *must_case_name;
 /* If `condition` is false, prints it and aborts. */
 #define must(condition) ((condition) ? (void)0 : must_fail(__FILE__, __LINE__, #condition))
 #define must_ok(status) must((status) == VARVE_OK)
-__attribute__((noreturn)) void must_fail(const char *file, int line, const char *what);
+[[noreturn]] void must_fail(const char *file, int line, const char *what);
 
 /* Like calloc, reallocarray and strdup, but they abort when out of memory. The caller frees the
  * result with free(). */

@@ -10,7 +10,6 @@
 #define TESTS_SUPPORT_C_SUITE_H
 
 #include <check.h>
-#include <stdbool.h>
 #include <stdlib.h>
 
 #include "must.h"
@@ -45,13 +44,13 @@
         return (table)[index].name;                                                                \
     }                                                                                              \
     SUITE_REGISTER(test, 0, (int)(count), test##_name_case)                                        \
-    static void test##_row(const __typeof__((table)[0]) *row);                                     \
+    static void test##_row(const typeof((table)[0]) *row);                                         \
     static void test(int _i)                                                                       \
     {                                                                                              \
         must_case_name = (table)[_i].name;                                                         \
         test##_row(&(table)[_i]);                                                                  \
     }                                                                                              \
-    static void test##_row(const __typeof__((table)[0]) *row)
+    static void test##_row(const typeof((table)[0]) *row)
 
 /* A slow test that has only one thread, in a program of the suite `concurrent`. ThreadSanitizer
  * could find nothing in it, so there it does not run. */

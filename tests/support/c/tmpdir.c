@@ -37,8 +37,8 @@ void tmpdir_remove(struct tmpdir *dir)
 
 const char *tmpdir_path(const struct tmpdir *dir, const char *name)
 {
-    static _Thread_local char paths[PATHS_AT_ONCE][2 * TMPDIR_PATH_BYTES];
-    static _Thread_local unsigned next;
+    static thread_local char paths[PATHS_AT_ONCE][2 * TMPDIR_PATH_BYTES];
+    static thread_local unsigned next;
     char *path = paths[next++ % PATHS_AT_ONCE];
     int length = snprintf(path, sizeof paths[0], "%s/%s", dir->path, name);
     must(length > 0 && (size_t)length < sizeof paths[0]);

@@ -256,7 +256,7 @@ TEST_EACH(a_failed_fetch_leaves_no_store_and_the_next_one_continues_it, failure,
 
 /* The linker replaces fsync, with which directories are synced. Each call by this thread takes the
  * next bit of `failing_syncs`, and fails if it is set. The peer's thread is not affected. */
-static _Thread_local unsigned failing_syncs;
+static thread_local unsigned failing_syncs;
 
 int __real_fsync(int fd);
 int __wrap_fsync(int fd);

@@ -6,7 +6,6 @@
 #ifndef PROGRAMS_CLI_LOCK_REAPER_H
 #define PROGRAMS_CLI_LOCK_REAPER_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 

@@ -110,8 +110,8 @@ struct launch {
 
 /* Executes the command in the newly forked child of the reaper, in a process group of its own.
  * `reports` is the pipe to the supervisor. */
-static _Noreturn void exec_command(const struct supervisor *supervisor, const struct launch *launch,
-                                   int reports)
+[[noreturn]] static void exec_command(const struct supervisor *supervisor,
+                                      const struct launch *launch, int reports)
 {
     /* Report before taking the terminal, so that the supervisor can always take it back. */
     const struct reaper_report report = {.command = getpid(), .status = REAPER_STARTED};
@@ -143,8 +143,8 @@ static _Noreturn void exec_command(const struct supervisor *supervisor, const st
 /* Is the main function of the reaper process: forks the command, and watches it until no
  * descendant is left. Exits with 1 if the command had to be terminated or its deadline had already
  * passed, and otherwise with 0. */
-static _Noreturn void run_reaper(const struct supervisor *supervisor, const struct launch *launch,
-                                 struct reaper *reaper)
+[[noreturn]] static void run_reaper(const struct supervisor *supervisor,
+                                    const struct launch *launch, struct reaper *reaper)
 {
     const int error = reaper_init(reaper);
     if (boottime_ms() >= reaper->deadline_ms)

@@ -9,7 +9,6 @@
 #ifndef PROGRAMS_CLI_LOCK_SUPERVISOR_H
 #define PROGRAMS_CLI_LOCK_SUPERVISOR_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 
