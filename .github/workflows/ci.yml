@@ -39,8 +39,9 @@ jobs:
       # orphans of the programs that they kill.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      # It installs what it needs.
+      - uses: ./.github/actions/toolchain
+      # It installs whatever else it needs.
       - run: sh tests/run.sh ${{ matrix.suite }}

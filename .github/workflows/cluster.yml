@@ -41,8 +41,9 @@ jobs:
       image: debian:${{ matrix.debian }}
       options: --privileged --init # as in ci.yml
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      # It installs what it needs.
+      - uses: ./.github/actions/toolchain
+      # It installs whatever else it needs.
       - run: sh tests/run.sh all cluster

@@ -25,17 +25,18 @@ jobs:
       # orphans of the programs that they kill.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      # It installs what it needs.
+      - uses: ./.github/actions/toolchain
+      # It installs whatever else it needs.
       - run: sh tests/run.sh all
         env:
           # Each night tries other random cases. The suite prints its seed.
           VARVE_SEED: ${{ github.run_number }}000
       - run: sh tests/run.sh long simulation
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs-debian-${{ matrix.debian }}
           path: build-log

@@ -31,7 +31,9 @@ jobs:
           xxhash-devel lz4-devel libzstd-devel libcurl-devel libedit-devel check-devel
           python3-pyyaml python3-pytest python3-httptools
           etcd openssl gawk diffutils procps-ng util-linux
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - if: startsWith(matrix.image, 'ubuntu')
+        uses: ./.github/actions/toolchain
       - run: sh tests/run.sh

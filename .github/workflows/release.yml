@@ -23,9 +23,10 @@ jobs:
     steps:
       # Without git, the next step would not make a checkout.
       - run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: ./.github/actions/toolchain
       - run: git config --global --add safe.directory "$PWD"
       - name: Check that the tag is the version
         run: |
@@ -35,7 +36,7 @@ jobs:
       - name: Keep only the portable archive with the newer libraries
         if: matrix.debian == 12
         run: rm release/varve-*-linux-*.tar.gz
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: debian-${{ matrix.debian }}-${{ matrix.runner }}
           path: release
@@ -46,7 +47,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
       - name: Collect the files
         run: |
           mkdir release

@@ -38,10 +38,11 @@ jobs:
     steps:
       # Some scripts clone the sources, or build an earlier release, so they need the history.
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: ./.github/actions/toolchain
       - name: Install what the scripts expect to find
         run: |
           git config --global --add safe.directory '*'
@@ -50,10 +51,11 @@ jobs:
           install_packages $build_packages check curl openssl iproute2 e2fsprogs procps \
             python3-pytest python3-httptools python3-redis python3-matplotlib \
             etcd-server etcd-client haproxy nginx-light nodejs npm ccache rclone wget wrk \
-            clang libclang-rt-dev libleveldb-dev librocksdb-dev liblmdb-dev debootstrap runsc
+            clang-19 libclang-rt-19-dev libleveldb-dev librocksdb-dev liblmdb-dev \
+            debootstrap runsc
       - run: sh tests/slow/run.sh ${{ matrix.scripts }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs-${{ strategy.job-index }}
           path: build-log
@@ -65,7 +67,7 @@ jobs:
     env:
       SHOW_KUBECONFIG: ${{ github.workspace }}/../kubeconfig
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: docker build -t varve -f config/packaging/Containerfile .
@@ -73,7 +75,7 @@ jobs:
       - run: kind load docker-image varve
       - run: sh tests/slow/run.sh system/kubernetes
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs-kubernetes
           path: build-log
