@@ -3473,6 +3473,7 @@ components:
           required: [state, revision, history]
           properties:
             state: {enum: [ok, read_only, no_space]}
+            revision: {$ref: '#/components/schemas/Revision'}
             history:
               type: string
               pattern: ^[0-9a-f]{16}$
