@@ -106,7 +106,7 @@ class Packages(Case):
             "if (item) [new Response(item.value), new Blob([item.keyBytes, item.value])];\n"
         )
         (self.dir / "package.json").write_text("{}")
-        (self.dir / "older.ts").write_text('import { connect } from "varve";\nconnect();\n')
+        (self.dir / "no_exports.ts").write_text('import { connect } from "varve";\nconnect();\n')
         # get may return null, which a type checker only knows from the package's types.
         (self.dir / "wrong.mts").write_text(
             'import { connect } from "varve";\n(await connect().get("k")).value;\n'
@@ -119,8 +119,11 @@ class Packages(Case):
         self.assertEqual(
             self.shell("node --no-warnings --input-type=module -e '%s'" % raise_new_counter), "1\n"
         )
-        # The older resolution, which many projects still have, does not read "exports".
-        self.shell("tsc --strict --noEmit --target es2022 --moduleResolution node10 older.ts")
+        # A project may tell TypeScript to ignore "exports", and then relies on "types".
+        self.shell(
+            "tsc --strict --noEmit --target es2022 --moduleResolution bundler "
+            "--resolvePackageJsonExports false no_exports.ts"
+        )
         # The mistake in line 2 is the only error, so body.mts and the README's examples are right.
         errors = self.shell(
             "tsc --strict --noEmit --target es2022 --module nodenext *.mts", succeeds=False

@@ -84,7 +84,7 @@ function floorStore() {
 
   async function addUpPages(prefix, options, measure) {
     let total = 0;
-    for (let start = `prefix=${encodeURI(prefix)}`; start; ) {
+    for (let start = `prefix=${encodeURI(prefix)}`; start;) {
       const page = JSON.parse(await request("GET", `/kv/range?${start}&limit=${PAGE}${options}`));
       total += measure(page.items);
       start = page.next_cursor && `cursor=${page.next_cursor}`;
@@ -142,7 +142,7 @@ function redisStore() {
     keys: (prefix) => addUpPages(prefix, (keys) => keys.length),
     async watch(prefix, since, count) {
       let seen = 0;
-      for (let position = since; seen < count; ) {
+      for (let position = since; seen < count;) {
         const [[, entries]] = await db.xread("COUNT", PAGE, "STREAMS", prefix, position);
         seen += entries.length;
         position = entries.at(-1)[0];

@@ -17,7 +17,7 @@ export function flatten(pages, convert) {
   async function* generate() {
     try {
       for await (page of pages) {
-        for (at = 0; at < page.length; ) yield takeEntry();
+        for (at = 0; at < page.length;) yield takeEntry();
       }
     } finally {
       page = []; // `return` and `throw` end the shortcut too
