@@ -11,13 +11,25 @@ stop_varved
 
 cd "$work" || fail "no folder to work in"
 echo '{}' >package.json
-npm install --silent --ignore-scripts typescript@5 orval@7 oazapfts@7 @oazapfts/runtime@1 \
-    openapi-typescript@7 @hey-api/openapi-ts@0.64 @hey-api/client-fetch swagger-typescript-api@13 ||
+npm install --silent --ignore-scripts orval@8 oazapfts@7 @oazapfts/runtime@1 \
+    openapi-typescript@7 @hey-api/openapi-ts@0.99 swagger-typescript-api@13 ||
     fail "the generators cannot be installed"
-PATH=$PWD/node_modules/.bin:$PATH
+# The generators depend on older versions of TypeScript, so the compiler is installed separately.
+npm install --silent --ignore-scripts --prefix compiler typescript@7 ||
+    fail "TypeScript cannot be installed"
+PATH=$PWD/compiler/node_modules/.bin:$PWD/node_modules/.bin:$PATH
 mkdir clients
+# By default, orval passes an object to fetch unserialized if a body has several media types.
+cat >orval.config.mjs <<'EOF'
+const output = {
+  target: "clients/orval.ts",
+  client: "fetch",
+  override: { splitByContentType: true },
+};
+export default { varve: { input: "openapi.json", output } };
+EOF
 {
-    orval --input openapi.json --output clients/orval.ts --client fetch &&
+    orval --config orval.config.mjs &&
         oazapfts openapi.json clients/oazapfts.ts &&
         openapi-typescript openapi.json --output clients/types.ts &&
         openapi-ts --input ./openapi.json --output clients/hey --client @hey-api/client-fetch &&
