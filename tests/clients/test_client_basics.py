@@ -53,7 +53,7 @@ class Basics(ProcessCase):
     def test_the_javascript_client_writes_under_a_lock_releases_it_and_reads_a_range(self):
         node = require_program("node")
         version = subprocess.check_output([node, "-p", "parseInt(process.versions.node)"])
-        require(int(version) >= 18, "Node.js is older than version 18")
+        require(int(version) >= 26, "Node.js is older than version 26")
         client = (TOP / "api/clients/js/src/index.js").as_uri()
         self.put("user/1", b"Ada")
 

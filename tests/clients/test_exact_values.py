@@ -132,12 +132,10 @@ class JavaScript(Case):
         ):
             self.assert_throws_and_writes_nothing("await db." + call)
 
-    def test_lone_surrogates_are_rejected_without_is_well_formed(self):
-        """Node.js 18 doesn't have that method."""
-        self.evaluate("delete String.prototype.isWellFormed")
-
-        self.assert_throws_and_writes_nothing(r"await db.put(key, '\ud83d')")
+    def test_surrogate_pair_is_accepted(self):
         self.evaluate(r"await db.put(key, '\ud83d\ude00')")
+
+        self.assertEqual(self.get(self.name.encode()), "\U0001f600".encode())
 
     def test_listed_key_that_is_not_utf8_never_names_another_key(self):
         replacement_character = "\ufffd".encode().decode("latin-1")

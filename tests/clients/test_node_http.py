@@ -103,10 +103,8 @@ class NodeHttp(Case):
         self.assertIn("OutcomeUnknownError", output)
         self.assertNotIn("https://", output)
 
-    def test_works_without_get_builtin_module(self) -> None:
-        """Node.js 18 doesn't have that function."""
+    def test_works_without_global_fetch(self) -> None:
         output = self.run_script("""
-            delete process.getBuiltinModule;
             delete globalThis.fetch;
             await connect(url).put(key, "v");
             console.log((await connect(url).get(key)).text());""")

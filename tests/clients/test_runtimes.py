@@ -192,10 +192,11 @@ class NodeDifferences(Differences, Case):
     Driver = NodeDriver
 
     def test_many_gets_of_a_transaction_share_its_signal_without_a_warning(self):
-        # Node warns from the eleventh listener on.
-        script = """import { connect } from "%s";
+        script = """import { setMaxListeners } from "node:events";
+            import { connect } from "%s";
             const getAll = (tx) => Promise.all([..."abcdefghijk"].map((key) => tx.get(key)));
             const { signal } = new AbortController();
+            setMaxListeners(10, signal); // one fewer than the gets; by default, Node never warns
             await connect("%s").transaction(getAll, { signal });""" % (CLIENT, self.url)
 
         done = subprocess.run(
@@ -277,13 +278,9 @@ class RuntimeOneNode(OneNodeWithTls):
             self.ca_file, VARVE_CLIENT_TOKEN="wrong", VARVE_CLIENT_TOKEN_FILE=token_file
         )
 
-        # In an old Node the client cannot read files, and says so.
-        lacks_modules = ["node", "-p", "!process.getBuiltinModule"]
-        if self.Driver is NodeDriver and subprocess.check_output(lacks_modules) == b"true\n":
-            self.assertIn("needs Node 20.16", str(self.assert_fails("UsageError", "connect", None)))
-        else:
-            self.call("connect", None)
-            self.call("put", self.prefix, "")  # the server needs the right token
+        self.call("connect", None)
+
+        self.call("put", self.prefix, "")  # the server needs the right token
 
     def test_an_aborted_wait_for_a_lock_does_not_wait_out_an_outage(self):
         """Without the abort, each call would try for ten minutes."""

@@ -8,7 +8,7 @@ import unittest
 import pytest
 
 from drivers import AsyncioDriver, ChromiumDriver, NodeDriver, PythonDriver, op
-from harness import Daemon, require, until
+from harness import Daemon, until
 from lossy import LossyProxy
 from scenario import ENDLESS_S, LONG_TTL_S, Scenario
 
@@ -150,12 +150,7 @@ class Node(ServerClock, unittest.TestCase):
         self.addCleanup(self.driver.close)
         super().setUp()
 
-    def require_uptime(self):
-        has_uptime = self.call("evaluate", "return Boolean(process.getBuiltinModule)")
-        require(has_uptime, "Node.js is older than version 20.16")
-
     def test_step_of_the_local_clock_ends_no_lock_and_no_key(self):
-        self.require_uptime()
         self.acquire("holder", self.prefix)
         self.call("mirror", self.prefix)
 
@@ -167,7 +162,6 @@ class Node(ServerClock, unittest.TestCase):
 
     def test_lock_is_lost_after_the_machine_has_slept(self):
         """Sleep advances the wall clock and the uptime, but not `performance.now`."""
-        self.require_uptime()
         self.acquire("holder", self.prefix)
 
         self.call(

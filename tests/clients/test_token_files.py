@@ -109,8 +109,5 @@ class Asyncio(TokenFile, AccessCase):
 class JavaScript(TokenFile, AccessCase):
     def command(self):
         node = require_program("node")
-        can_read_files = subprocess.check_output([node, "-p", "!!process.getBuiltinModule"])
-        if can_read_files != b"true\n":  # the client supports such a Node, but not this feature
-            self.skipTest("the client reads a token file only from Node.js 20.16 on")
         client = (TOP / "api/clients/js/src/index.js").as_uri()
         return [node, "--input-type=module", "-e", JAVASCRIPT, client]

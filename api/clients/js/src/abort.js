@@ -1,5 +1,5 @@
 // Lets any number of calls share an `AbortSignal`, with a single listener for all of them. Node
-// visits all of a signal's listeners to add or remove one, and warns of a leak from the eleventh.
+// visits all of a signal's listeners to add or remove one.
 
 /** @type {WeakMap<AbortSignal, Listener>} */
 const listeners = new WeakMap();

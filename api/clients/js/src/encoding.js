@@ -40,7 +40,7 @@ function checkData(data) {
   }
 
   // UTF-8 would have the same replacement character for each lone surrogate.
-  if (!isWellFormed(data)) {
+  if (!data.isWellFormed()) {
     throw new TypeError(
       "A key or value must not contain a lone surrogate; for a key that is not UTF-8, use keyBytes",
     );
@@ -71,12 +71,6 @@ function ownBytes(bytes) {
   return buffer.byteLength === bytes.length ? new Uint8Array(buffer) : new Uint8Array(bytes);
 }
 
-/** @param {string & { isWellFormed?: () => boolean }} text */
-function isWellFormed(text) {
-  // Node 18 doesn't have the method, which is much faster.
-  return text.isWellFormed?.() ?? !/\p{Surrogate}/u.test(text);
-}
-
 /**
  * Returns a key as a string. If the key is not UTF-8, each byte above 127 becomes a lone surrogate.
  * Different keys then still have different strings, and `toBytes` rejects them.
@@ -93,7 +87,7 @@ export function keyToText(key) {
  * @param {string} text
  */
 export function keyTextToBinary(text) {
-  if (isWellFormed(text)) return toBinary(text);
+  if (text.isWellFormed()) return toBinary(text);
   return text.replace(/[\udc80-\udcff]/g, (one) => String.fromCharCode(one.charCodeAt(0) - 0xdc00));
 }
 

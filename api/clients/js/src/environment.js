@@ -8,7 +8,7 @@ export const Bun = Reflect.get(globalThis, "Bun");
 export const IS_BROWSER = process?.versions?.node === undefined;
 export const IS_NODE = !IS_BROWSER && !Deno && !Bun;
 
-/** Its base64 is many times faster than `btoa` and `atob`. A page has at most a slow imitation. */
+/** Undefined in a browser, where a page has at most a slow imitation. */
 export const Buffer = IS_BROWSER ? undefined : Reflect.get(globalThis, "Buffer");
 
 /** @type {Record<string, string | undefined>} */
@@ -39,10 +39,7 @@ export function findToken() {
   const file = readOptional("VARVE_CLIENT_TOKEN_FILE");
   if (file === undefined) return { token: readOptional("VARVE_CLIENT_TOKEN") };
 
-  const fs = process.getBuiltinModule?.("node:fs");
-  if (!fs) {
-    throw new TypeError("VARVE_CLIENT_TOKEN_FILE needs Node 20.16 or 22.3; pass the option token");
-  }
+  const fs = loadBuiltin("node:fs");
   const read = () => checkToken(fs.readFileSync(file, "utf8").split("\n")[0].trim());
 
   // A pipe has only one token to give.
@@ -84,41 +81,33 @@ export async function nextTask() {
 }
 
 /**
- * Returns how long the system has been up, including sleep. Returns undefined in a browser, in Node
- * without `process.getBuiltinModule` (added in 20.16 and 22.3), and in Deno without the permission.
+ * Returns how long the system has been up, including sleep. Returns undefined in a browser, and in
+ * Deno without the permission.
  * @returns {number | undefined}
  */
 export function systemUptimeMs() {
-  if (!isPermitted({ name: "sys", kind: "osUptime" })) return undefined;
-  const os = process?.getBuiltinModule?.("node:os");
-  return os && os.uptime() * 1000;
+  if (IS_BROWSER || !isPermitted({ name: "sys", kind: "osUptime" })) return undefined;
+  return loadBuiltin("node:os").uptime() * 1000;
 }
 
 /**
- * Resolves to one of the runtime's modules. Bundlers leave it alone, since its name is a variable.
+ * Returns one of the runtime's modules. Must not be called in a browser.
  * @param {string} name
- * @returns {Promise<any>}
+ * @returns {any}
  */
-export async function loadBuiltin(name) {
-  return (
-    process.getBuiltinModule?.(name) ?? import(/* webpackIgnore: true */ /* @vite-ignore */ name)
-  );
+export function loadBuiltin(name) {
+  return process.getBuiltinModule(name);
 }
 
 /** Returns host and process, for the value of a lock. */
-export async function describeProcess() {
+export function describeProcess() {
   if (IS_BROWSER) return `${globalThis.location?.hostname}:browser`;
   if (!isPermitted({ name: "sys", kind: "hostname" })) return `deno:${process.pid}`;
-
-  const os = await loadBuiltin("node:os");
-  return `${os.hostname()}:${process.pid}`;
+  return `${loadBuiltin("node:os").hostname()}:${process.pid}`;
 }
 
 /** Returns 32 random hexadecimal digits. */
 export function randomId() {
-  const bytes = new Uint8Array(16);
-
-  // Node 18 has no global `crypto`. An id must be unique, but need not be secret.
-  const random = globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256);
-  return Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  // A page that is served over plain HTTP doesn't have `crypto.randomUUID`.
+  return crypto.getRandomValues(new Uint8Array(16)).toHex();
 }

@@ -315,7 +315,7 @@ class Waiter {
 
   async #tryToTake() {
     // Each attempt has a new id. So a request that arrives late never revives a lost lock.
-    const lease = new Lease(this.transport, this.key, this.ttlMs, await describeProcess());
+    const lease = new Lease(this.transport, this.key, this.ttlMs, describeProcess());
     try {
       const params = { ...encodeTtl(this.ttlMs), sync: true };
       lease.revision = await this.#put(this.key, lease.id, params, { "If-None-Match": "*" });

@@ -19,16 +19,16 @@ const agents = new Map();
 
 /**
  * What all requests to a server have in common.
- * @typedef {Awaited<ReturnType<typeof makeEndpoint>>} Endpoint
+ * @typedef {ReturnType<typeof makeEndpoint>} Endpoint
  */
 
 /** @type {WeakMap<Server, Endpoint>} */
 const endpoints = new WeakMap();
 
 /** @param {string} url */
-async function makeEndpoint(url) {
+function makeEndpoint(url) {
   const { protocol, host, hostname, port, origin } = new URL(url);
-  const http = await loadBuiltin(protocol === "https:" ? "node:https" : "node:http");
+  const http = loadBuiltin(protocol === "https:" ? "node:https" : "node:http");
   if (!agents.has(protocol)) {
     const options = { keepAlive: true, keepAliveMsecs: TCP_KEEPALIVE_MS, timeout: IDLE_MS };
     agents.set(protocol, new http.Agent(options));
@@ -52,7 +52,7 @@ async function makeEndpoint(url) {
  * @param {Server} server
  */
 async function prepare(server) {
-  const endpoint = endpoints.get(server) ?? (await makeEndpoint(server.url));
+  const endpoint = endpoints.get(server) ?? makeEndpoint(server.url);
   endpoints.set(server, endpoint);
 
   // Only between two tasks is the loop certain to run its timers and to poll. `setImmediate` would
