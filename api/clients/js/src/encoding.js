@@ -131,21 +131,21 @@ export function toBinary(data) {
  * @returns {string}
  */
 export function encodeValue(data) {
-  return Buffer ? Buffer.from(checkData(data)).toString("base64") : btoa(toBinary(data));
+  // `Buffer` is faster for short strings. It would copy an array, which `toBase64` doesn't.
+  if (Buffer && typeof data === "string") return Buffer.from(checkData(data)).toString("base64");
+  return toBytes(data).toBase64();
 }
 
 /**
  * The result's type is inferred, because a plain `Uint8Array` may be in shared memory, and so
  * TypeScript would not accept it as the body of a `Response`.
- * @param {string} base64 Or base64url.
+ * @param {string} text
+ * @param {"base64" | "base64url"} alphabet
  */
-export function decodeValue(base64) {
-  if (Buffer) return ownBytes(Buffer.from(base64, "base64"));
-
-  const binary = atob(base64.replaceAll("-", "+").replaceAll("_", "/"));
-  const bytes = new Uint8Array(binary.length);
-  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
-  return bytes;
+export function decodeValue(text, alphabet = "base64") {
+  // In Node, `Buffer` is about twice as fast for both tiny and large values.
+  if (Buffer) return ownBytes(Buffer.from(text, alphabet));
+  return Uint8Array.fromBase64(text, { alphabet });
 }
 
 /**
@@ -154,8 +154,8 @@ export function decodeValue(base64) {
  * @returns {string}
  */
 export function encodeKey(key) {
-  if (Buffer) return Buffer.from(checkData(key)).toString("base64url");
-  return encodeValue(key).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+  if (Buffer && typeof key === "string") return Buffer.from(checkData(key)).toString("base64url");
+  return toBytes(key).toBase64({ alphabet: "base64url", omitPadding: true });
 }
 
 /**
@@ -180,7 +180,7 @@ export function encodeBounds(bounds) {
  */
 export function decodeKey(document, name = "key") {
   if (name in document) return encodeText(document[name]);
-  return decodeValue(document[`${name}64`] ?? "");
+  return decodeValue(document[`${name}64`] ?? "", "base64url");
 }
 
 /**
