@@ -13,13 +13,13 @@ if [ -z "${SHOW_INSIDE:-}" ]; then
 fi
 roots=${SHOW_ROOTS:-$SHOW_INSIDE}
 
-# make_system RELEASE: creates a system with only the packages that apt needs.
+# make_system RELEASE: creates a system with only the packages that apt and Node.js need.
 make_system() {
     [ -e "$roots/$1/complete" ] && return
     rm -rf --one-file-system "${roots:?}/$1"
     mkdir -p "$roots/archives"
-    debootstrap --variant=minbase --cache-dir="$roots/archives" "$1" "$roots/$1" \
-        >"$roots/$1.log" 2>&1 || {
+    debootstrap --variant=minbase --include=libatomic1 --cache-dir="$roots/archives" \
+        "$1" "$roots/$1" >"$roots/$1.log" 2>&1 || {
         tail -5 "$roots/$1.log"
         fail "debootstrap $1"
     }
