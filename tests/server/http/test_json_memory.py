@@ -15,7 +15,8 @@ GROWTH_MIB_MAX = 24  # less than half of that tree
 @pytest.mark.quick
 class Trees(ProcessCase):
     args = ("--simple-paths",)
-    env = {"ASAN_OPTIONS": "quarantine_size_mb=0"}  # a sanitizer would otherwise keep freed memory
+    # AddressSanitizer would otherwise keep freed memory and the frames of returned functions.
+    env = {"ASAN_OPTIONS": "quarantine_size_mb=0:detect_stack_use_after_return=0"}
 
     def assert_served_in_little_memory(self, *request, status):
         """The request gets this status, and hardly raises the peak of the server's memory. Returns
