@@ -25,7 +25,7 @@ varve_archive = custom_target('libvarve.a', input: varve_parts, output: 'libvarv
 
 import('pkgconfig').generate(varve_lib, name: 'varve', filebase: 'varve',
   description: 'Ordered, durable key-value store in a directory',
-  requires_private: [xxhash_dep, lz4_dep, zstd_dep])
+  requires_private: [xxhash_dep, lz4_dep, zstd_dep], libraries_private: [math_dep])
 
 if get_option('library_only')
   subdir_done()
@@ -43,4 +43,4 @@ varve_client_archive = custom_target('libvarve-client.a', input: varve_client_pa
 
 import('pkgconfig').generate(varve_client_lib, name: 'varve-client', filebase: 'varve-client',
   description: 'Client of varved, the ordered, durable key-value store',
-  requires_private: ['libcurl', 'jansson'], libraries_private: ['-lb64'])
+  requires_private: ['libcurl', 'jansson'], libraries_private: ['-lb64', math_dep])
