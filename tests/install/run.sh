@@ -68,8 +68,7 @@ exports_are_declared() {
 
 # The libraries that a program needs in addition to the static library.
 static_libs() {
-    # shellcheck disable=SC2046 # a list of names
-    pkg-config --libs $(pkg-config --print-requires-private varve)
+    pkg-config --static --libs varve | sed 's/-lvarve //'
 }
 
 soname_is() {
