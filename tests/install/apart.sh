@@ -22,7 +22,14 @@ if [ -z "${APART:-}" ]; then
     exit
 fi
 
-mkdir "$APART/local"
+mkdir -p "$APART/local/bin" "$APART/machine"
+
+# GCC and Node.js are often installed in /usr/local, and must remain available.
+mount --bind /usr/local "$APART/machine"
+for name in cc gcc node npm npx; do
+    [ ! -e "/usr/local/bin/$name" ] || ln -s "$APART/machine/bin/$name" "$APART/local/bin"
+done
+
 cp -a /etc "$APART" 2>/dev/null || : # without files that this user cannot read
 mount --bind "$APART/local" /usr/local
 mount --bind "$APART/etc" /etc

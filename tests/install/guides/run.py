@@ -31,6 +31,7 @@ import os
 import pathlib
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -109,8 +110,13 @@ class Runner:
         os.chmod(file.name, 0o755)
         self.env = {k: v for k, v in os.environ.items() if not k.startswith("VARVE_")}
         programs = os.path.join(BUILD, "src/programs")
-        path = f"{bin_dir}:/usr/local/bin:{programs}:/usr/bin:/bin:/usr/sbin:/sbin"
-        self.env["PATH"] = ":".join([*first_in_path, path])
+        toolchain = [
+            os.path.dirname(os.path.realpath(program))
+            for program in map(shutil.which, ("gcc", "node"))
+            if program
+        ]
+        path = [*first_in_path, bin_dir, "/usr/local/bin", programs, *toolchain]
+        self.env["PATH"] = ":".join([*path, "/usr/bin:/bin:/usr/sbin:/sbin"])
         self.env["PYTHONPATH"] = os.path.join(TOP, "api/clients/python/src")
         self.env["PYTHONDONTWRITEBYTECODE"] = "1"
         os.makedirs(os.path.join(work, "node_modules"))
