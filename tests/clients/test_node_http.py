@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import random
 import socket
 import subprocess
 import threading
@@ -102,6 +103,37 @@ class NodeHttp(Case):
 
         self.assertIn("OutcomeUnknownError", output)
         self.assertNotIn("https://", output)
+
+    def test_large_get_frees_its_chunks(self) -> None:
+        """Unless they are freed, Node's chunks take twice the size of the value."""
+        size = 4 * MIB
+        self.put(self.prefix.encode(), b"v" * size)
+
+        output = self.run_script("""
+            const before = process.memoryUsage().arrayBuffers;
+            await connect(url).get(key);
+            console.log(process.memoryUsage().arrayBuffers - before);""")
+
+        self.assertLess(int(output), 1.5 * size)
+
+    def test_chunks_that_a_tracer_keeps_stay_intact(self) -> None:
+        self.put(self.prefix.encode(), random.randbytes(MIB))
+
+        for emitter in "response", "response.socket":
+            with self.subTest(emitter):
+                output = self.run_script(f"""
+                    import {{ subscribe }} from "node:diagnostics_channel";
+                    const kept = [];
+                    subscribe("http.client.response.finish", ({{ response }}) => {{
+                      response.pause(); // the client hasn't added its own listener yet
+                      {emitter}.prependListener("data", (chunk) => kept.push(chunk));
+                    }});
+                    const {{ value }} = await connect(url).get(key);
+                    const traced = Buffer.concat(kept); // the socket's first chunk is missing
+                    console.log(traced.length > value.length / 2,
+                                traced.equals(value.subarray(-traced.length)));""")
+
+                self.assertEqual(output, "true true")
 
     def test_works_without_global_fetch(self) -> None:
         output = self.run_script("""

@@ -1,6 +1,7 @@
 // Reads the body of a response, within limits. Behind a wrong URL or a broken proxy, it may be of
 // any size.
 
+import { allocateBytes } from "./encoding.js";
 import { RefusedError } from "./errors.js";
 
 const MIB = 1 << 20;
@@ -17,7 +18,7 @@ const decoder = new TextDecoder();
 
 /**
  * Passes the next chunks of a body to `take`, until that returns false. Resolves to true if the
- * body has ended instead.
+ * body has ended instead. `take` may keep a chunk only if it returns false for it.
  * @typedef {(take: (chunk: Uint8Array) => boolean) => Promise<boolean>} ReadBody
  */
 
@@ -33,7 +34,7 @@ class Bytes {
   #used = 0;
 
   constructor(expectedSize = 0) {
-    this.#block = new Uint8Array(expectedSize);
+    this.#block = allocateBytes(expectedSize);
   }
 
   /** @param {Uint8Array} chunk */

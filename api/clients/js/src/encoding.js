@@ -62,6 +62,16 @@ function encodeText(text) {
 }
 
 /**
+ * Returns an array that may contain old memory, so the caller must fill it before anyone reads it.
+ * @param {number} size
+ */
+export function allocateBytes(size) {
+  const isWorthSkippingZeros = size > 65_536;
+  if (Buffer && isWorthSkippingZeros) return ownBytes(Buffer.allocUnsafeSlow(size));
+  return new Uint8Array(size);
+}
+
+/**
  * Returns a `Buffer` as a plain array. One that is part of the shared pool is copied, because its
  * `buffer` would expose the other parts and keep them alive.
  * @param {Uint8Array} bytes

@@ -10,6 +10,10 @@ import { Buffer, IDLE_MS, loadBuiltin, nextTask } from "./environment.js";
 const TCP_KEEPALIVE_MS = 60_000;
 /** For this long after a response, a write doesn't wait for the event loop. See `prepare`. */
 const FRESH_MS = 5;
+/** Node reads at most this much at a time. */
+const CHUNK_BYTES_MAX = 65_536;
+/** The chunks of a smaller body aren't worth freeing early. See `freeChunks`. */
+const LARGE_BODY_BYTES = 4 * CHUNK_BYTES_MAX;
 
 /**
  * By protocol. All clients share these connections. An idle one doesn't keep Node running.
@@ -62,6 +66,42 @@ async function prepare(server) {
   return endpoint;
 }
 
+/**
+ * Frees the memory of each chunk that `response` has delivered while it stays flowing, and of the
+ * socket's chunk that it came from. Otherwise these add up to twice the size of the body, and V8
+ * runs a full collection after every few megabytes. Call it after adding the reader's listener.
+ * @param {any} response
+ */
+function freeChunks(response) {
+  const { socket } = response;
+  const isConsumed = () =>
+    !response.isPaused() && response.readableLength === 0 && response.listenerCount("data") === 2;
+
+  // Each emitter has its reader and our listener. Any other, such as a tracer, may keep a chunk.
+  const onBody = (/** @type {Uint8Array} */ chunk) => {
+    if (isConsumed()) free(chunk);
+  };
+  const onSocket = (/** @type {Uint8Array} */ chunk) => {
+    if (response.complete) return; // the parser has removed its listener, so the count is off
+    if (isConsumed() && socket.listenerCount("data") === 2) free(chunk);
+  };
+  const stop = () => {
+    response.off("data", onBody).off("pause", stop).off("end", stop);
+    socket.off("data", onSocket);
+  };
+  response.on("data", onBody).on("pause", stop).prependListener("end", stop);
+  socket.on("data", onSocket);
+}
+
+/**
+ * Frees a chunk, unless it shares its buffer or is too large to have come from a socket.
+ * @param {Uint8Array} chunk
+ */
+function free(chunk) {
+  const buffer = /** @type {ArrayBuffer} */ (chunk.buffer);
+  if (chunk.length === buffer.byteLength && chunk.length <= CHUNK_BYTES_MAX) buffer.transfer(0);
+}
+
 /** A `Call` of transport.js. */
 export class NodeCall {
   /** The `ClientRequest`. @type {any} */
@@ -107,6 +147,9 @@ export class NodeCall {
       };
       this.#reject = reject;
       response.on("data", onData).on("end", onEnd).resume();
+      if (!response.complete && response.headers["content-length"] >= LARGE_BODY_BYTES) {
+        freeChunks(response);
+      }
     });
   }
 
