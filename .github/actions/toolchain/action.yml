@@ -27,3 +27,4 @@ runs:
         printf '#!/bin/sh\nexec %s --sysroot=/ "$@"\n' "$prefix"/bin/*-linux-gnu-gcc \
           >/usr/local/bin/gcc
         chmod 755 /usr/local/bin/gcc
+        ln -s "$prefix"/bin/*-linux-gnu-gcc-ar /usr/local/bin/gcc-ar

@@ -63,12 +63,12 @@ stop_container() {
 git -C "$clone" archive HEAD >"$work/sources.tar" || fail "git archive"
 cd "$work" || fail "no folder to work in"
 printf '#!/bin/sh\nexit 101\n' >policy-rc.d # as in Debian's images: packages start no service
-write_gcc_launcher gcc || fail "cannot write to $work"
+write_gcc_launchers launchers || fail "cannot write to $work"
 {
     builder from --name base scratch && builder copy base "$roots/trixie" / &&
         builder copy --chmod 755 base policy-rc.d /usr/sbin/ &&
         builder commit base base &&
-        builder copy base "$gcc_prefix" /opt/gcc && builder copy base gcc /usr/local/bin/ &&
+        builder copy base "$gcc_prefix" /opt/gcc && builder copy base launchers /usr/local/bin &&
         builder commit --rm base compiler &&
         builder build --pull-never --build-arg BASE=localhost/base \
             --build-arg COMPILER=localhost/compiler -t varve \

@@ -41,16 +41,19 @@ make_archive() {
 # Where the host's GCC 16 is installed. It can be moved, but needs a glibc no newer than a system's.
 gcc_prefix=$(realpath "$(gcc -print-search-dirs | sed -n 's/^install: //p')/../../../..")
 
-# write_gcc_launcher FILE: writes a `gcc` for a system that has $gcc_prefix at /opt/gcc.
-write_gcc_launcher() {
-    printf '#!/bin/sh\nexec /opt/gcc/bin/%s-gcc --sysroot=/ "$@"\n' "$(gcc -dumpmachine)" >"$1" &&
-        chmod 755 "$1"
+# write_gcc_launchers DIRECTORY: writes gcc and gcc-ar for a system with $gcc_prefix at /opt/gcc.
+write_gcc_launchers() {
+    driver=/opt/gcc/bin/$(gcc -dumpmachine)-gcc
+    mkdir -p "$1" &&
+        printf '#!/bin/sh\nexec %s --sysroot=/ "$@"\n' "$driver" >"$1/gcc" &&
+        printf '#!/bin/sh\nexec %s-ar "$@"\n' "$driver" >"$1/gcc-ar" &&
+        chmod 755 "$1/gcc" "$1/gcc-ar"
 }
 
 # Lends $system the host's GCC, and its Node.js if it has one, because Debian's are too old.
 lend_toolchain() {
     mkdir "$system/opt/gcc" && mount --bind -o ro "$gcc_prefix" "$system/opt/gcc" &&
-        write_gcc_launcher "$system/usr/local/bin/gcc" || return 1
+        write_gcc_launchers "$system/usr/local/bin" || return 1
     node=$(command -v node) || return 0
     mkdir "$system/opt/node" &&
         mount --bind -o ro "$(dirname "$(realpath "$node")")/.." "$system/opt/node" &&
