@@ -67,6 +67,12 @@ void filename_parent(char *ret_parent, const char *path)
     ret_parent[size] = '\0';
 }
 
+const char *filename_base(const char *path)
+{
+    const char *slash = strrchr(path, '/');
+    return slash != NULL ? slash + 1 : path;
+}
+
 /* The value of the first run of digits in `text`; 0 when there is none or it is too large. */
 static uint64_t first_number(const char *text)
 {

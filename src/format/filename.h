@@ -41,6 +41,8 @@ MUST_CHECK enum varve_status filename_path(char *ret_path, const char *dir, enum
 /* The parent directory of `path`; "." for a bare name. `path` is shorter than FILENAME_BYTES_MAX
  * and does not end in a slash. */
 void filename_parent(char *ret_parent, const char *path);
+/* Returns the part of `path` after its last slash, like the GNU basename that musl doesn't have. */
+const char *filename_base(const char *path);
 /* Finds the kind and the id (0 if it has none) of a file from its name. Returns false for a name
  * that the store does not use. */
 bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id);

@@ -175,7 +175,7 @@ static enum varve_status surroundings_check(struct bucket *bucket, struct varve_
     } else if (realpath(bucket->address, path) == NULL) {
         if (realpath(parent, path) == NULL)
             return VARVE_OK; /* creating the folder fails, and says why */
-        snprintf(path + strlen(path), BUCKET_ADDRESS_BYTES, "/%s", basename(bucket->address));
+        snprintf(path + strlen(path), BUCKET_ADDRESS_BYTES, "/%s", filename_base(bucket->address));
     }
 
     /* Shorten the path by one folder after the other. */

@@ -751,7 +751,7 @@ static const struct dumper *find_dumper(const char *kind, const char *path)
     for (size_t i = 0; i < ARRAY_COUNT(dumpers); i++) {
         if (kind != NULL && strcmp(kind, dumpers[i].kind) == 0)
             return &dumpers[i];
-        if (kind == NULL && fnmatch(dumpers[i].pattern, basename(path), 0) == 0)
+        if (kind == NULL && fnmatch(dumpers[i].pattern, filename_base(path), 0) == 0)
             return &dumpers[i];
     }
     return NULL;

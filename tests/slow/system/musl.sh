@@ -8,8 +8,14 @@ title="musl"
 
 # shellcheck disable=SC2086 # a list of names
 install_packages $build_packages musl-tools || fail "musl cannot be installed"
-export REALGCC=gcc # musl-gcc would run Debian's
 work=$(mktemp -d) && cd "$work" || fail "no folder to work in"
+
+# Before 1.2.5, musl's string.h declares basename in a way that is invalid in C23. This copy omits
+# that line, as later releases do.
+mkdir musl && sed -e '1i #pragma GCC system_header' -e '/^char \*basename();$/d' \
+    /usr/include/*-linux-musl/string.h >musl/string.h || fail "no string.h"
+export CPATH="$work/musl"
+export REALGCC=gcc # musl-gcc would run Debian's
 
 # musl's headers come first, so Debian's serve only for the other libraries.
 (cd "$root/src" && protoc-c --c_out="$work" cluster/etcd/*.proto) &&
