@@ -25,7 +25,7 @@ for file; do
 
     expect "position-independent code" '^ *Type: +DYN '
     expect "read-only relocations (RELRO)" '^ *GNU_RELRO '
-    expect "immediate binding, which makes RELRO full" '\(FLAGS\) .*BIND_NOW'
+    expect "immediate binding, which makes RELRO full" '\(FLAGS_1\) .* NOW( |$)'
     expect "a stack that cannot be executed" '^ *GNU_STACK .* RW +0'
     expect "the stack protector" ' __stack_chk_fail@'
     if "$is_fortified"; then
