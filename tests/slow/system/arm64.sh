@@ -48,7 +48,7 @@ set_up() {
     family=$1
     cat >"$cross/$family.ini" <<END
 [binaries]
-c = ['clang-19', '--target=$2']
+c = ['clang-19', '--target=$2', '--gcc-toolchain=/usr']
 ar = '$2-ar'
 objcopy = '$2-objcopy'
 strip = '$2-strip'
