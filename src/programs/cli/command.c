@@ -36,7 +36,7 @@ const struct cli_command *command_find(const struct cli *cli, const char *name)
     return NULL;
 }
 
-void cli_print_options(uint64_t options)
+void cli_print_options(option_mask options)
 {
     char line[FLAG_TEXT_BYTES];
     for (size_t i = 0; i < OPTION_COUNT; i++) {
@@ -48,9 +48,9 @@ void cli_print_options(uint64_t options)
 /* Subcommands */
 
 /* Returns the mask of the options that any subcommand takes; 0 if the command has none. */
-static uint64_t subcommand_all_options(const struct cli_command *command)
+static option_mask subcommand_all_options(const struct cli_command *command)
 {
-    uint64_t options = 0;
+    option_mask options = 0;
     for (size_t i = 0; command->subcommands != NULL && command->subcommands[i].name != NULL; i++)
         options |= command->subcommands[i].options;
     return options;
@@ -145,7 +145,7 @@ static enum cli_exit subcommand_choose(struct cli *cli, const struct cli_command
         return subcommand_fail_usage(command, chosen);
 
     /* The parser has accepted the options of all subcommands. */
-    const uint64_t foreign = subcommand_all_options(command) & ~chosen->options;
+    const option_mask foreign = subcommand_all_options(command) & ~chosen->options;
     for (size_t i = 0; i < OPTION_COUNT; i++) {
         const bool is_foreign = cli->options[i].given && (foreign >> i & 1) != 0;
         const bool is_missing = !cli->options[i].given && (chosen->required_options >> i & 1) != 0;
@@ -176,7 +176,7 @@ enum cli_exit command_print_help(const struct cli_command *command, const char *
     if (command->options != 0)
         printf("\n");
 
-    uint64_t options = command->options;
+    option_mask options = command->options;
     if (command->takes_prefixes) {
         const struct flag prefix = {"prefix", FLAG_SWITCH, NULL, "both arguments are prefixes"};
         puts(flag_describe(&prefix, (char[FLAG_TEXT_BYTES]){0}));
@@ -358,7 +358,7 @@ enum cli_exit cli_close(struct cli *cli)
 }
 
 /* Says that an option is not among the `allowed` ones, and names the command's own options. */
-static void report_foreign_option(const struct flag *flag, uint64_t allowed)
+static void report_foreign_option(const struct flag *flag, option_mask allowed)
 {
     char name[FLAG_TEXT_BYTES], others[PRINT_LINE_BYTES] = "";
     for (size_t i = 0; i < OPTION_COUNT; i++) {
@@ -374,7 +374,7 @@ static void report_foreign_option(const struct flag *flag, uint64_t allowed)
              others[0] != '\0' ? "this command takes " : "help COMMAND lists the options", others);
 }
 
-int cli_parse(struct cli *cli, uint64_t allowed, const struct cli_command *command, int count,
+int cli_parse(struct cli *cli, option_mask allowed, const struct cli_command *command, int count,
               char **arguments)
 {
     struct command_line line = {cli_flags,
@@ -414,8 +414,8 @@ enum cli_exit cli_run(struct cli *cli, const struct cli_command *command, int co
     }
 
     /* A command in the shell uses the shell's connection, so it cannot choose another. */
-    const uint64_t global = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
-    const uint64_t allowed = global | command->options | subcommand_all_options(command);
+    const option_mask global = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
+    const option_mask allowed = global | command->options | subcommand_all_options(command);
     count = cli_parse(cli, allowed, command, count, arguments);
     if (count < 0)
         return CLI_USAGE;
