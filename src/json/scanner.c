@@ -301,8 +301,12 @@ static inline bool skip_string(struct scanner *scanner)
         scanner->at = skip_plain_bytes(scanner->at, scanner->end, JSON_UNESCAPED_BYTES);
         if (scanner->at == scanner->end || *scanner->at != '\\')
             return skip_byte(scanner, '"');
-        if (!skip_escape(scanner, &code))
+
+        const uint8_t *escape = scanner->at;
+        if (!skip_escape(scanner, &code)) {
+            scanner->at = escape;
             return false;
+        }
     }
 }
 
@@ -416,6 +420,36 @@ const uint8_t *scanner_find_error(struct varve_slice text, size_t depth)
     if (!is_value)
         return scanner.at;
     return utf8_is_valid(text) ? NULL : text.data;
+}
+
+enum varve_status scanner_mask_surrogates(struct varve_slice text, struct buf *out)
+{
+    RETURN_UNLESS_OK(buf_assign(out, text));
+    for (size_t i = 0; i + strlen("\\uD") + 1 < out->size; i++) {
+        uint8_t *escape = out->data + i;
+        if (escape[0] != '\\')
+            continue;
+        if (escape[1] == 'u' && hex_digit_value(escape[2]) == 0xd &&
+            hex_digit_value(escape[3]) >= 8)
+            escape[2]++; /* D800 to DFFF become E800 to EFFF */
+        i++;             /* the escaped character may be a backslash */
+    }
+    return VARVE_OK;
+}
+
+const uint8_t *scanner_find_grammar_error(struct varve_slice text)
+{
+    const uint8_t *at = scanner_find_error(text, /* depth */ 0);
+    if (at == NULL || at == text.data + text.size || *at != '\\')
+        return at;
+
+    struct buf masked = {0};
+    if (scanner_mask_surrogates(text, &masked) == VARVE_OK) {
+        at = scanner_find_error(buf_slice(&masked), /* depth */ 0);
+        at = at != NULL ? text.data + (at - masked.data) : NULL;
+    }
+    buf_deinit(&masked);
+    return at;
 }
 
 /* Reading */

@@ -147,11 +147,19 @@ struct varve_slice scanner_cut_after_values(struct varve_slice text, size_t *bud
  * Checks the syntax of `text`, which must not be empty. Returns NULL if jansson would accept it as
  * one value without duplicate names, and if it stays within LIMIT_JSON_DEPTH inside of `depth`
  * levels. Otherwise returns where the check has stopped: for a duplicate name at the end of its
- * object, and for invalid UTF-8 at the beginning of the text.
+ * object, for a bad escape at its backslash, and for invalid UTF-8 at the beginning of the text.
  *
  * It takes 8 bytes of memory for each name of the objects that are open. It also stops if that is
  * not available, and at two names with the same hash of 64 bits.
  */
 const uint8_t *scanner_find_error(struct varve_slice text, size_t depth);
+
+/* Like scanner_find_error at the top level, but accepts the escape of a lone surrogate. The grammar
+ * of JSON allows that, and JavaScript writes it for a string that was cut inside an emoji. */
+const uint8_t *scanner_find_grammar_error(struct varve_slice text);
+
+/* Replaces `out` with a copy of `text` in which each escaped surrogate is a private-use character,
+ * which jansson accepts. The copy has the same size. */
+MUST_CHECK enum varve_status scanner_mask_surrogates(struct varve_slice text, struct buf *out);
 
 #endif
