@@ -267,8 +267,7 @@ json_t *request_parse_response(const struct varve_client *client, size_t flags)
     return json_loadb((const char *)client->response.data, client->response.size, flags, NULL);
 }
 
-/* Returns the decimal number in a header field of the last response, or 0 if there is none. */
-static uint64_t header_number(const struct varve_client *client, const char *name)
+uint64_t request_header_number(const struct varve_client *client, const char *name)
 {
     const char *value = request_header(client, name);
     return value != NULL ? strtoull(value, NULL, 10) : 0;
@@ -368,7 +367,7 @@ static enum varve_status read_response(struct varve_client *client, struct reque
     long http_status = 0;
     curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &http_status);
     failure->http_status = (int)http_status;
-    request->revision = header_number(client, "X-Varve-Revision");
+    request->revision = request_header_number(client, "X-Varve-Revision");
     if (http_status >= 200 && http_status < 300)
         return VARVE_OK;
 
@@ -383,7 +382,7 @@ static enum varve_status read_response(struct varve_client *client, struct reque
                             nodes_url(client->nodes), http_status);
 
     const bool has_retry_after = request_header(client, "Retry-After") != NULL;
-    *ret_wait_ms = min_u64(header_number(client, "Retry-After"), UINT32_MAX) * 1000;
+    *ret_wait_ms = min_u64(request_header_number(client, "Retry-After"), UINT32_MAX) * 1000;
     failure->status = status_of_response(failure->http_status, failure->code, has_retry_after);
     return status_raise(failure->status);
 }
@@ -434,7 +433,7 @@ static enum varve_status report_failed_transfer(struct http_attempt *attempt, CU
     /* If the header has a revision, varved had begun to respond before the connection broke. The
      * caller needs that revision to continue a stream. */
     const bool has_revision = request_header(client, "X-Varve-Revision") != NULL;
-    client->failure.revision = header_number(client, "X-Varve-Revision");
+    client->failure.revision = request_header_number(client, "X-Varve-Revision");
     if (result == CURLE_PARTIAL_FILE && client->is_for_s3)
         return request_fail(client, VARVE_UNREACHABLE,
                             "%s: the response was cut off by the server, a proxy or the network",

@@ -138,6 +138,8 @@ MUST_CHECK enum varve_status request_perform_round_robin(struct varve_client *cl
 
 /* Returns the value of a header field of the last response, or NULL. */
 const char *request_header(const struct varve_client *client, const char *name);
+/* Returns the decimal number in a header field of the last response, or 0 if there is none. */
+uint64_t request_header_number(const struct varve_client *client, const char *name);
 /* Parses the body of the last response with jansson's `flags`. Returns NULL if that fails, which
  * jansson's getters accept. The caller frees the tree with json_decref. */
 json_t *request_parse_response(const struct varve_client *client, size_t flags);

@@ -577,7 +577,7 @@ static size_t skip_failed_keys(const struct cli_bulk *bulk, struct varve_client_
  * value a third larger. `check` becomes the condition of the PUT, and may be NULL. A PUT cannot
  * carry a time of change, so the key gets a new one. */
 static enum varve_status put_without_batch(struct cli *cli, const struct varve_client_op *check,
-                                           const struct varve_client_op *op)
+                                           const struct varve_client_op *op, uint64_t *ret_revision)
 {
     struct server_clock clock = {0};
     if (op->attributes.expires_at_ms != 0 && cli->store->client != NULL)
@@ -594,12 +594,13 @@ static enum varve_status put_without_batch(struct cli *cli, const struct varve_c
     if (op->attributes.expires_at_ms != 0)
         how.ttl_ms = max_u64(left_of(op->attributes.expires_at_ms, now_ms), 1);
     if (!store_keeps_base64(cli->store))
-        return STORE_CALL(cli->store, put, op->key, op->value, &how, NULL);
+        return STORE_CALL(cli->store, put, op->key, op->value, &how, ret_revision);
 
     struct buf value = {0};
     enum varve_status status = base64_decode(op->value, &value);
     if (status == VARVE_OK)
-        status = varve_client_put(cli->store->client, op->key, buf_slice(&value), &how, NULL);
+        status =
+            varve_client_put(cli->store->client, op->key, buf_slice(&value), &how, ret_revision);
     else
         status = request_no_memory(cli->store->client); /* the text is valid */
     buf_deinit(&value);
@@ -625,12 +626,16 @@ static size_t measure_batch(const struct cli_bulk *bulk, const struct varve_clie
 /* Writes the first `*count` operations as one batch. A sharded store takes only the keys of one
  * group at a time: those are moved to the front, and `*count` shrinks to their operations. */
 static enum varve_status send_batch(const struct cli_bulk *bulk, struct varve_client_op *ops,
-                                    size_t *count)
+                                    size_t *count, uint64_t *ret_revision)
 {
     const struct cli *cli = bulk->cli;
-    if (cli->store->client != NULL && !bulk->must_not_divide)
-        return varve_client_batch_some(cli->store->client, ops, *count, cli_sync(cli), count);
-    return STORE_CALL(cli->store, batch, ops, *count, cli_sync(cli), NULL);
+    struct varve_client *client = cli->store->client;
+    if (client == NULL || bulk->must_not_divide)
+        return STORE_CALL(cli->store, batch, ops, *count, cli_sync(cli), ret_revision);
+
+    RETURN_UNLESS_OK(varve_client_batch_some(client, ops, *count, cli_sync(cli), count));
+    *ret_revision = request_header_number(client, "X-Varve-Revision");
+    return VARVE_OK;
 }
 
 enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops, size_t count)
@@ -640,7 +645,8 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
     assert(count == 0 || count % ops_per_key == 0);
     while (count > 0 && !cli_interrupted) {
         size_t bytes = 0, sent = measure_batch(bulk, ops, count, ops_per_key, &bytes);
-        enum varve_status status = send_batch(bulk, ops, &sent);
+        uint64_t revision = 0;
+        enum varve_status status = send_batch(bulk, ops, &sent, &revision);
         const bool is_one_key = sent == ops_per_key;
 
         /* The server's limit is not known, so halve the batch until it fits. */
@@ -649,8 +655,8 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
             continue;
         }
         if (status == VARVE_TOO_LARGE && bulk->on_skipped == NULL) {
-            status =
-                put_without_batch(bulk->cli, has_checks ? &ops[0] : NULL, &ops[ops_per_key - 1]);
+            status = put_without_batch(bulk->cli, has_checks ? &ops[0] : NULL,
+                                       &ops[ops_per_key - 1], &revision);
             ops[0].failed = status == VARVE_CONFLICT; /* as a batch marks a failed check */
         }
 
@@ -658,6 +664,8 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
         if (status == VARVE_OK) {
             done = sent;
             bulk->written += done / ops_per_key;
+            bulk->first_revision = bulk->commits == 0 ? revision : bulk->first_revision;
+            bulk->commits++;
         } else if (status == VARVE_CONFLICT && has_checks) {
             /* Nothing was written. Skip the keys whose check has failed, and resend the rest. */
             done = skip_failed_keys(bulk, ops, sent);
