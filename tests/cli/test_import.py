@@ -16,7 +16,6 @@ import tokens
 from cli_case import (
     HANG_UP,
     UNREACHABLE_URL,
-    FolderCase,
     json_lines,
     run_on_scripted_server,
     run_on_terminal,
@@ -24,29 +23,10 @@ from cli_case import (
 )
 from constants import KEY_BYTES_MAX, KIB, MIB
 from exit_status import VarveExit
+from import_case import BATCH_KEYS, BYTE_ORDER_MARK, ImportCase
 from programs import TIMEOUT_S, varve_path
 
-BATCH_KEYS = 5000  # as in loader.c
-BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 TABLE_OF_ONE_BATCH = b"id\n" + b"".join(b"%d\n" % number for number in range(BATCH_KEYS))
-
-
-class ImportCase(FolderCase):
-    def file_with(self, content, name="input"):
-        path = pathlib.Path(self.dir, name)
-        path.parent.mkdir(exist_ok=True)
-        path.write_bytes(content)
-        return str(path)
-
-    def imported(self, content, *options):
-        """Returns {key: value} after an import, and empties the store again."""
-        self.varve("import", *options, given=content)
-        values = self.stored_values()
-        self.varve("del", "--all", "--yes")
-        return values
-
-    def refusal_of(self, content, *options):
-        return self.varve_stderr("import", *options, given=content, code=VarveExit.USAGE)
 
 
 @pytest.mark.quick
@@ -177,7 +157,7 @@ class BadInput(ImportCase):
         for text, message in (
             (b'id,a\r\n1,"x\r\ny"\r\n2,x,y', "line 4: the row has 3 columns"),
             (b"id,a,a\n", 'line 1: the header has two columns named "a"'),
-            (b"id;a\n1;2\n", 'the header has "id;a" (--delimiter'),
+            (b"id:a\n1:2\n", 'the header has "id:a" (--delimiter'),
             (b"id,a\n1\n", "line 2: the row has 1 column, but the header has 2; if that is"),
             (b"id,a\n1,x\ry\n2\n", "line 3: the row has 1 column"),
             (b"id,a\r1,x\r2\r", "line 3: the row has 1 column"),
@@ -198,7 +178,7 @@ class BadInput(ImportCase):
             (b'{"all":[{"id":1}],"next":2}', 'the record has "all", "next"'),
             (b'[{"id":1},\n]', "line 2: expected a JSON object"),
             (b'[{"id":1}', "line 1: the input ends too early"),
-            (b'[]\n[{"id":1}]', "line 2: expected the end of the input"),
+            (b'[]\n{"id":1}', "line 2: expected the end of the input"),
         ):
             self.assertIn(message, self.refusal_of(text, "--key", "id"))
 
@@ -239,7 +219,8 @@ class BadInput(ImportCase):
             (b'{"a":{"b":[],"b":[]}}', "a second field has the name"),
             (b'{"a":{"b":[]},"a":{"b":[]}}', "a second field has the name"),
             (b'{"a":{"b":[]},"a.b":[]}', "a second field has the name"),
-            (b'{"a":{"b":[]}}{}', "expected the end of the input"),
+            (b'{"a":{"b":[]}}{}', 'the field "a.b" of --records is missing'),
+            (b'{"a":{"b":[]}}[]', "expected a JSON object"),
         ):
             with self.subTest(text):
                 self.assertIn(message, self.refusal_of(text, "--records", "a.b", "--key", "id"))
@@ -456,7 +437,7 @@ class Passes(ImportCase):
 
         message = self.varve_stderr("import", path, "--csv", "--last-wins")
 
-        self.assertEqual(message, "2 keys written, 1 duplicate replaced\n")
+        self.assertEqual(message.splitlines()[0], "2 keys written, 1 duplicate replaced")
         self.assertEqual(self.stored_values(), {"a": b"3", "b": b"2"})
 
     def test_a_redirected_file_is_read_again_from_where_the_import_began(self):
@@ -487,17 +468,6 @@ class Passes(ImportCase):
 
         self.assertRegex(shown, rb"(?s)checking: \S+ 100 %.*importing: \S+ 100 %.*1 key written")
 
-    def test_a_dry_run_does_not_claim_to_know_which_keys_exist(self):
-        self.varve("put", "a", "old")
-        command, text = ["import", "--csv", "--if-absent", "--dry-run"], b"a,1\nb,2\n"
-
-        summary = self.varve_json(*command, "--json", given=text)
-        message = self.varve_stderr(*command, given=text)
-
-        self.assertEqual((summary["written"], summary["kept"]), (None, None))
-        self.assertEqual(message, "at most 2 keys would be written\n")
-        self.assertEqual(self.stored_values(), {"a": b"old"})
-
     def test_the_check_knows_the_servers_limit_for_values(self):
         self.url = start_daemon(self, "--max-value-bytes=1K").url
         self.file_with(bytes(KIB), "site/fits")
@@ -519,7 +489,10 @@ class Passes(ImportCase):
         env = {"VARVE_CLIENT_TOKEN": tokens.TOKENS["writer"][1]}
 
         self.assertIn("not checked", self.varve_stderr(*command, "--dry-run", env=env))
-        self.assertEqual(self.varve_stderr(*command, env=env), "1 key written\n")
+        self.assertEqual(
+            self.varve_stderr(*command, env=env),
+            "1 key written\nthe revision before the import is 0\n",
+        )
 
 
 class WithATokenForAPrefix(ImportCase):

@@ -414,7 +414,7 @@ class ImportAndExport(FolderCase):
     def test_the_example_in_the_help_of_import_can_be_imported(self):
         lines = re.findall(rb"(?m)^  ({.*\n)", self.varve("help", "import"))
 
-        self.assertEqual(self.varve_stderr("import", given=b"".join(lines)), "1 key written\n")
+        self.assertRegex(self.varve_stderr("import", given=b"".join(lines)), "^1 key written\n")
 
     def test_import_recognises_other_formats_and_says_what_to_do(self):
         for name, text, hint in (
@@ -507,6 +507,9 @@ class ImportAndExport(FolderCase):
                 "duplicates": 0,
                 "complete": True,
                 "dry_run": False,
+                "bad": 0,
+                "replaced": None,
+                "revision_before": 1,
             },
         )
         self.assertEqual(self.stored_values(), {"a": b"live", "b": b""})

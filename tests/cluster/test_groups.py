@@ -164,7 +164,10 @@ class Life(unittest.TestCase):
     # Commands for keys
 
     def check_that_import_and_listings_span_both_groups(self):
-        varve(self.a, "import", given=as_export(self.items[:50]))
+        first = varve(self.a, "import", "--json", given=as_export(self.items[:50]))
+        plan = varve(self.a, "import", "--json", "--dry-run", given=as_export(self.items))
+        self.assertIsNone(json.loads(first)["revision_before"])  # each group has its own
+        self.assertEqual(json.loads(plan)["replaced"], 50)
         varve(self.a, "import", "--if-absent", given=as_export(self.items))
 
         self.assertEqual(contents(export(self.b)), contents(self.items))

@@ -5,6 +5,7 @@
 #include "programs/cli/import/csv.h"
 
 #include "base/text/byte_search.h"
+#include "programs/cli/import/formula_escape.h"
 
 #define COLUMNS_MAX 100000u /* bounds the memory for a row of empty cells */
 
@@ -79,20 +80,67 @@ static enum varve_status take_quoted_cell(struct input *input, struct varve_slic
     }
 }
 
+static bool is_space(uint8_t byte, char delimiter)
+{
+    return (byte == ' ' || byte == '\t') && byte != (uint8_t)delimiter;
+}
+
+/* Returns whether there were any spaces to skip. */
+static bool take_spaces(struct varve_slice *rest, char delimiter)
+{
+    const size_t size = rest->size;
+    while (rest->size > 0 && is_space(rest->data[0], delimiter))
+        *rest = slice_skip(*rest, 1);
+    return rest->size < size;
+}
+
+/* Appends the content of the next cell to row->text. */
+static enum varve_status take_cell(struct input *input, struct varve_slice *rest,
+                                   struct csv_dialect dialect, struct csv_row *row)
+{
+    struct buf *text = &row->text;
+    const size_t from = text->size;
+    const bool trims = dialect.spaces == CSV_SPACES_AROUND;
+    const bool follows_spaces = (trims || (dialect.spaces != CSV_SPACES_KEPT && row->count > 0)) &&
+                                take_spaces(rest, dialect.delimiter);
+    const bool is_quoted = dialect.quoting != CSV_QUOTING_NONE && take_byte(rest, '"');
+    if (is_quoted)
+        RETURN_UNLESS_OK(take_quoted_cell(input, rest, text));
+    row->has_quotes |= is_quoted;
+
+    /* Text after a closing quote is an error, but reading on shows where the row ends. */
+    const size_t plain_from = text->size;
+    if (!is_quoted || rest->size == 0 || rest->data[0] != (uint8_t)dialect.delimiter)
+        RETURN_UNLESS_OK(take_plain_cell(input, rest, dialect.delimiter, text));
+    const size_t untrimmed = text->size;
+    while (trims && text->size > plain_from &&
+           is_space(text->data[text->size - 1], dialect.delimiter))
+        text->size--;
+    if (is_quoted && text->size > plain_from && row->malformed_column == 0)
+        row->malformed_column = row->count + 1;
+
+    row->spaces_after += follows_spaces && row->count > 0 && text->size > from;
+    row->spaces_before +=
+        text->size < untrimmed && rest->size > 0 && rest->data[0] == (uint8_t)dialect.delimiter;
+    if (dialect.unescapes_formulas && text->size > from && text->data[from] == FORMULA_ESCAPE &&
+        formula_needs_escape(slice_skip(buf_slice(text), from + 1))) {
+        text->size--;
+        memmove(text->data + from, text->data + from + 1, text->size - from);
+    }
+    return VARVE_OK;
+}
+
 /* Replaces `row` by the cells up to the end of the line. */
 static enum varve_status take_row(struct input *input, struct varve_slice *rest,
                                   struct csv_dialect dialect, struct csv_row *row)
 {
+    *row = (struct csv_row){.text = row->text, .ends = row->ends};
     buf_clear(&row->text);
     buf_clear(&row->ends);
-    row->count = 0;
     do {
         if (row->count == COLUMNS_MAX)
             return input_fail(input, "the row has more than %u columns", COLUMNS_MAX);
-        if (dialect.quoting != CSV_QUOTING_NONE && take_byte(rest, '"'))
-            RETURN_UNLESS_OK(take_quoted_cell(input, rest, &row->text));
-        else
-            RETURN_UNLESS_OK(take_plain_cell(input, rest, dialect.delimiter, &row->text));
+        RETURN_UNLESS_OK(take_cell(input, rest, dialect, row));
         RETURN_UNLESS_OK(buf_append(&row->ends, &row->text.size, sizeof row->text.size));
         row->count++;
     } while (take_byte(rest, dialect.delimiter));
@@ -100,12 +148,62 @@ static enum varve_status take_row(struct input *input, struct varve_slice *rest,
     /* Unless any CR ends a row, the meaning of a CR depends on the byte after it. */
     if (input->line_end != '\r' && !input->has_ended && slice_is(*rest, "\r"))
         *rest = slice_skip(*rest, 1);
-    if (rest->size > 0 && !is_line_end(input, *rest))
-        return input_fail(input,
-                          "column %zu continues after its closing quote; double each quote inside "
-                          "a cell, use --quoting none, or check --delimiter",
-                          row->count);
     return VARVE_OK;
+}
+
+/* Replaces `row` by the one at `offset` in the unread input, reading more as long as that has at
+ * most `bytes_max`. Sets `ret_end` to the offset of its line end. */
+static enum varve_status parse_row(struct input *input, size_t offset, size_t bytes_max,
+                                   struct csv_dialect dialect, struct csv_row *row, size_t *ret_end)
+{
+    for (;;) {
+        struct varve_slice rest = slice_skip(input->unread, offset);
+        RETURN_UNLESS_OK(take_row(input, &rest, dialect, row));
+        *ret_end = input->unread.size - rest.size;
+
+        /* The row is complete only if the end of its line, or of the file, has been read. */
+        if (rest.size > 0 || input->has_ended)
+            return VARVE_OK;
+        RETURN_UNLESS_OK(input_read_more(input, bytes_max));
+    }
+}
+
+enum varve_status csv_peek_row(struct input *input, size_t offset, struct csv_dialect dialect,
+                               struct csv_row *row, size_t *ret_end)
+{
+    if (offset == input->unread.size && !input->has_ended)
+        RETURN_UNLESS_OK(input_read_more(input, CSV_PEEK_BYTES));
+    if (offset >= input->unread.size)
+        return VARVE_END;
+    RETURN_UNLESS_OK(parse_row(input, offset, CSV_PEEK_BYTES, dialect, row, ret_end));
+
+    /* The result must not depend on how much happens to be buffered. */
+    return *ret_end < CSV_PEEK_BYTES ? VARVE_OK : input_fail(input, "the row is too long");
+}
+
+void csv_learn_line_end(struct input *input, size_t end)
+{
+    if (input->line_end != 0)
+        return;
+    const struct varve_slice rest = slice_skip(input->unread, end);
+    const bool has_lone_cr =
+        rest.size > 0 && rest.data[0] == '\r' && !slice_begins(rest, varve_slice_str("\r\n"));
+    input->line_end = has_lone_cr ? '\r' : '\n';
+}
+
+/* Fails for a row with text after a closing quote, which has the first `size` unread bytes. */
+static enum varve_status fail_malformed(struct input *input, size_t size, const struct csv_row *row)
+{
+    /* After an odd number of quotes, the next line may be the rest of a cell instead of a row. */
+    size_t quotes = 0;
+    for (size_t i = 0; i < size; i++)
+        quotes += input->unread.data[i] == '"';
+    if (quotes % 2 == 0)
+        input_end_record(input, size);
+    return input_fail(input,
+                      "column %zu continues after its closing quote; double each quote inside "
+                      "a cell, use --quoting none, or check --delimiter",
+                      row->malformed_column);
 }
 
 /* Returns whether `text`, which has been read as one row of `columns` cells, is also several
@@ -138,32 +236,19 @@ static enum varve_status find_row(struct input *input)
 
 enum varve_status csv_read_row(struct input *input, struct csv_dialect dialect, struct csv_row *row)
 {
+    size_t size = 0;
     RETURN_UNLESS_OK(find_row(input));
-    struct varve_slice rest;
-    for (;;) {
-        rest = input->unread;
-        RETURN_UNLESS_OK(take_row(input, &rest, dialect, row));
-
-        /* The row is complete only if the end of its line, or of the file, has been read. */
-        if (rest.size > 0 || input->has_ended)
-            break;
-        RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
-    }
-
-    if (input->line_end == 0) { /* this is the first row */
-        const bool has_lone_cr =
-            rest.size > 0 && rest.data[0] == '\r' && !slice_begins(rest, varve_slice_str("\r\n"));
-        input->line_end = has_lone_cr ? '\r' : '\n';
-    }
+    RETURN_UNLESS_OK(parse_row(input, 0, INPUT_RECORD_BYTES_MAX, dialect, row, &size));
+    csv_learn_line_end(input, size);
+    if (row->malformed_column != 0)
+        return fail_malformed(input, size, row);
 
     /* Spreadsheets quote the cells of TSV, and databases do not. */
-    const struct varve_slice text =
-        varve_slice_of(input->unread.data, input->unread.size - rest.size);
-    if (dialect.delimiter == '\t' && dialect.quoting == CSV_QUOTING_UNSTATED &&
-        is_also_plain_tsv(text, row->count))
+    if (dialect.delimiter == '\t' && dialect.quoting == CSV_QUOTING_UNSTATED && row->has_quotes &&
+        is_also_plain_tsv(varve_slice_of(input->unread.data, size), row->count))
         return input_fail(input,
                           "a quote joins several lines that are complete rows; use --quoting none "
                           "to keep them apart, or --quoting csv to join them");
-    input_consume(input, text.size);
+    input_end_record(input, size);
     return VARVE_OK;
 }

@@ -1,50 +1,17 @@
-/*
- * A parsed template is a series of C strings. Literal texts alternate with names of fields, and a
- * literal text comes first and last. So user/{id} becomes "user/", "id", "".
- */
+/* A table's fields are found once, in its header. Those of JSON are found in each record. */
 #include "programs/cli/import/field_mapping.h"
 
+#include <ctype.h>
+
 #include "base/minmax.h"
+#include "base/text/decimal.h"
+#include "base/text/log_escape.h"
+#include "base/text/utf8.h"
 #include "client/size_gauge.h"
 #include "json/scanner.h"
 
 #define LIST_BYTES 600u /* of the names in a message */
 #define NAME_BYTES 80u
-
-/* Ends the current literal text, and appends the name of a field. */
-static enum varve_status add_field(struct buf *template, const char *name, size_t size)
-{
-    RETURN_UNLESS_OK(buf_append_byte(template, '\0'));
-    RETURN_UNLESS_OK(buf_append(template, name, size));
-    return buf_append_byte(template, '\0');
-}
-
-enum varve_status key_template_parse(const char *text, struct buf *ret_template)
-{
-    if (strpbrk(text, "{}") == NULL) {
-        RETURN_UNLESS_OK(add_field(ret_template, text, strlen(text)));
-        return buf_append_byte(ret_template, '\0');
-    }
-
-    bool has_field = false;
-    while (text[0] != '\0') {
-        const bool is_brace = text[0] == '{' || text[0] == '}';
-        if (!is_brace || text[1] == text[0]) {
-            RETURN_UNLESS_OK(buf_append(ret_template, text, 1));
-            text += is_brace ? 2 : 1;
-            continue;
-        }
-
-        const char *name = text + 1;
-        const size_t size = strcspn(name, "{}");
-        if (text[0] != '{' || name[size] != '}')
-            return status_raise(VARVE_INVALID);
-        RETURN_UNLESS_OK(add_field(ret_template, name, size));
-        has_field = true;
-        text = name + size + 1;
-    }
-    return has_field ? buf_append_byte(ret_template, '\0') : status_raise(VARVE_INVALID);
-}
 
 /* Returns how much of a name a message shows, for %.*s. */
 static int shown_size(struct varve_slice name)
@@ -77,135 +44,209 @@ static bool list_members(char list[LIST_BYTES], struct varve_slice outer, struct
     return has_records;
 }
 
+/* Fails with `problem`, the names in the table's header, and `advice`. */
+static enum varve_status fail_with_columns(struct records *records, const char *problem,
+                                           const char *advice)
+{
+    const struct csv_row *header = &records->table.header;
+    char list[LIST_BYTES] = "";
+    for (size_t i = 0; i < header->count; i++)
+        list_name(list, varve_slice_str(""), csv_cell(header, i));
+    return input_fail(records->input, "%s; the header has %s%s%s", problem, list,
+                      header->count == 1 ? " (--delimiter can split it)" : "", advice);
+}
+
 enum varve_status record_fail_with_fields(struct records *records, struct varve_slice record,
                                           const char *problem)
 {
-    char list[LIST_BYTES] = "";
-    if (records->format == RECORDS_CSV) {
-        for (size_t i = 0; i < records->header.count; i++)
-            list_name(list, varve_slice_str(""), csv_cell(&records->header, i));
-        return input_fail(records->input, "%s; the header has %s%s", problem, list,
-                          records->header.count == 1 ? " (--delimiter can split it)" : "");
-    }
+    if (records->format == RECORDS_CSV)
+        return fail_with_columns(records, problem, "");
 
     /* The nested fields come last, because the list may be cut off. */
+    char list[LIST_BYTES] = "";
     bool has_records = list_members(list, varve_slice_str(""), record);
+    bool has_only_objects = list[0] != '\0';
     struct scanner scanner = scanner_of(record);
-    for (struct varve_slice name, value; scanner_take_member(&scanner, &name, &value);)
+    for (struct varve_slice name, value; scanner_take_member(&scanner, &name, &value);) {
         has_records |= list_members(list, scanner_string_content(name), value);
+        has_only_objects &= value.data[0] == '{';
+    }
+
+    const char *advice = "";
+    if (records->format == RECORDS_JSON_LINES && has_records)
+        advice = "; if one of them is the array of records, use --records FIELD";
+    else if (records->format == RECORDS_JSON_LINES && has_only_objects)
+        advice = "; if those are records, named by their IDs, use --by-id --key '{#id}'";
     return input_fail(records->input, "%s; the record has %s%s", problem,
-                      list[0] != '\0' ? list : "no fields",
-                      has_records && records->format == RECORDS_JSON_LINES
-                          ? "; if one of them is the array of records, use --records FIELD"
-                          : "");
-}
-
-/* Returns the index of this column in the header of a CSV file, or else the number of columns. */
-static size_t find_column(const struct records *records, const char *name)
-{
-    size_t index = 0;
-    while (index < records->header.count && !slice_is(csv_cell(&records->header, index), name))
-        index++;
-    return index;
-}
-
-/* Returns whether the header of a CSV file names this column. False for JSON. */
-static bool has_column(const struct records *records, const char *name)
-{
-    return find_column(records, name) < records->header.count;
+                      list[0] != '\0' ? list : "no fields", advice);
 }
 
 static enum varve_status fail_missing(struct records *records, struct varve_slice record,
-                                      const char *name)
+                                      const char *name, const char *detail)
 {
-    char problem[2 * NAME_BYTES];
+    char problem[4 * NAME_BYTES];
     snprintf(problem, sizeof problem, "the field \"%.*s\" is missing%s", (int)NAME_BYTES, name,
-             has_column(records, name) ? " from this short row" : "");
+             detail);
     return record_fail_with_fields(records, record, problem);
 }
 
-enum varve_status records_check_header(struct records *records, const struct buf *template,
-                                       const char *value_field)
+static enum varve_status find_column(struct records *records, struct record_field *field)
+{
+    const struct csv_row *header = &records->table.header;
+    if (field->name == NULL || field->source != FIELD_OF_RECORD)
+        return VARVE_OK;
+    field->column = table_find_column(header, field->name);
+    if (field->column < header->count)
+        return VARVE_OK;
+
+    char problem[2 * NAME_BYTES];
+    snprintf(problem, sizeof problem, "the field \"%.*s\" is missing", (int)NAME_BYTES,
+             field->name);
+    return fail_with_columns(records, problem,
+                             "; if the header or the JSON begins on another line, delete the "
+                             "titles or comments above it");
+}
+
+enum varve_status records_check_header(struct records *records, struct key_template *template,
+                                       struct record_field *value)
 {
     if (records->format != RECORDS_CSV)
         return VARVE_OK;
-    const char *text = (const char *)template->data, *end = text + template->size;
-    for (bool is_field = false; text < end; text += strlen(text) + 1, is_field = !is_field) {
-        if (is_field && !has_column(records, text))
-            return fail_missing(records, (struct varve_slice){0}, text);
-    }
-    if (value_field != NULL && !has_column(records, value_field))
-        return fail_missing(records, (struct varve_slice){0}, value_field);
-    return VARVE_OK;
+    for (size_t i = 0; i < template->count; i++)
+        RETURN_UNLESS_OK(find_column(records, &template->fields[i]));
+    return find_column(records, value);
 }
 
-/* Sets `ret_field` to the cell of a CSV row, or to the text of a JSON value. It must exist. */
+/* Sets `ret_text` to the cell of a CSV row, or to the text of a JSON value. It must exist. */
 static enum varve_status find_field(struct records *records, struct varve_slice record,
-                                    const char *name, struct varve_slice *ret_field)
+                                    const struct record_field *field, struct varve_slice *ret_text)
 {
     if (records->format != RECORDS_CSV) {
-        *ret_field = scanner_find_path(record, name);
-        return ret_field->size > 0 ? VARVE_OK : fail_missing(records, record, name);
+        *ret_text = field->source == FIELD_RECORD_ID ? buf_slice(&records->id)
+                                                     : scanner_find_path(record, field->name);
+        return ret_text->size > 0 ? VARVE_OK : fail_missing(records, record, field->name, "");
     }
-    const size_t index = find_column(records, name);
-    if (index >= records->row.count)
-        return fail_missing(records, record, name);
-    *ret_field = csv_cell(&records->row, index);
+    if (field->column >= records->table.row.count)
+        return fail_missing(records, record, field->name, " from this short row");
+    *ret_text = csv_cell(&records->table.row, field->column);
     return VARVE_OK;
 }
 
-/* Appends a field from find_field: the content of a JSON string, or anything else as it is. */
-static enum varve_status append_unquoted(struct records *records, struct buf *out,
-                                         struct varve_slice field)
+/* Appends a text from find_field: the content of a JSON string, or anything else as it is. */
+static enum varve_status append_unquoted(struct records *records, const struct record_field *field,
+                                         struct varve_slice text, struct buf *out)
 {
-    if (records->format == RECORDS_CSV || field.data[0] != '"') {
-        RETURN_UNLESS_OK(input_check_value_size(records->input, field.size));
-        return buf_append_slice(out, field);
+    if (records->format == RECORDS_CSV || text.data[0] != '"') {
+        RETURN_UNLESS_OK(input_check_value_size(records->input, text.size));
+        return buf_append_slice(out, text);
     }
     struct size_gauge gauge = {0};
-    size_gauge_add(&gauge, field);
+    size_gauge_add(&gauge, text);
     RETURN_UNLESS_OK(input_check_value_size(records->input, size_gauge_bytes(&gauge)));
 
     struct buf unescaped = {0};
-    enum varve_status status = scanner_unquote(field, &unescaped, &field);
+    struct varve_slice content;
+    enum varve_status status = scanner_unquote(text, &unescaped, &content);
     if (status == VARVE_OK)
-        status = buf_append_slice(out, field);
+        status = buf_append_slice(out, content);
     buf_deinit(&unescaped);
+    if (status == VARVE_INVALID)
+        return input_fail(records->input,
+                          "the field \"%s\" has a lone surrogate, which UTF-8 cannot encode: %.*s",
+                          field->name, shown_size(text), (const char *)text.data);
     return status;
 }
 
 enum varve_status record_append_field(struct records *records, struct varve_slice record,
-                                      const char *name, struct buf *out)
+                                      const struct record_field *field, struct buf *out)
 {
-    struct varve_slice field = {0};
-    RETURN_UNLESS_OK(find_field(records, record, name, &field));
-    return append_unquoted(records, out, field);
+    struct varve_slice text = {0};
+    RETURN_UNLESS_OK(find_field(records, record, field, &text));
+    return append_unquoted(records, field, text, out);
+}
+
+static enum varve_status append_key_field(struct records *records, struct varve_slice record,
+                                          const struct record_field *field, struct buf *key)
+{
+    char digits[DIGITS_MAX];
+    if (field->source == FIELD_RECORD_NUMBER)
+        return buf_append(key, digits, digits_write(records->number, digits));
+
+    struct varve_slice text = {0};
+    RETURN_UNLESS_OK(find_field(records, record, field, &text));
+    const bool is_json = records->format != RECORDS_CSV;
+    if (text.size == 0 || (is_json && (slice_is(text, "\"\"") || slice_is(text, "null"))))
+        return input_fail(records->input, "the key field \"%s\" is empty", field->name);
+    if (is_json && (text.data[0] == '{' || text.data[0] == '[')) {
+        char list[LIST_BYTES] = "";
+        (void)list_members(list, varve_slice_str(field->name), text);
+        return input_fail(records->input, "the key field \"%s\" must be a string or a number%s%s",
+                          field->name, list[0] != '\0' ? "; it has the nested fields " : "", list);
+    }
+    return append_unquoted(records, field, text, key);
+}
+
+/* Pads the end of the key, from the offset `from`, with zeros. Anything but a whole number that fits
+ * into the width would sort in the wrong place, so it is an error. */
+static enum varve_status pad_field(struct input *input, const struct record_field *field,
+                                   size_t from, struct buf *key)
+{
+    const struct varve_slice text = slice_skip(buf_slice(key), from);
+    size_t digits = 0;
+    while (digits < text.size && isdigit(text.data[digits]))
+        digits++;
+    char shown[ESCAPE_SHORT_BYTES];
+    if (digits < text.size || digits > field->width)
+        return input_fail(input,
+                          "cannot pad the key field \"%s\": \"%s\" is not a whole number of at "
+                          "most %zu digits",
+                          field->name, escape_short(text, shown), field->width);
+
+    /* The loader rejects a key that is too long, whatever its exact length. */
+    const size_t zeros = min_u64(field->width - digits, VARVE_KEY_BYTES_MAX);
+    RETURN_UNLESS_OK(buf_append_zeros(key, zeros));
+    memmove(key->data + from + zeros, key->data + from, digits);
+    memset(key->data + from, '0', zeros);
+    return VARVE_OK;
+}
+
+/* Sets the warning if the end of the key, from the offset `from`, contains the separator that
+ * follows the field in the template. */
+static void check_separator(struct record_field *field, struct varve_slice key, size_t from,
+                            char ret_warning[KEY_WARNING_BYTES])
+{
+    if (field->suffix[0] == '\0' || isalnum((uint8_t)field->suffix[0]))
+        return;
+    const size_t size = max_u64(utf8_char_size(varve_slice_str(field->suffix)), 1);
+    const struct varve_slice text = slice_skip(key, from);
+    const uint8_t *at = memmem(text.data, text.size, field->suffix, size);
+    if (at == NULL)
+        return;
+
+    char shown[ESCAPE_SHORT_BYTES], prefix[ESCAPE_SHORT_BYTES];
+    field->has_clashed = true;
+    snprintf(ret_warning, KEY_WARNING_BYTES,
+             "warning: the field \"%.*s\" is \"%s\", which contains the separator \"%.*s\" of "
+             "--key, so the prefix \"%s\" also matches this record",
+             (int)NAME_BYTES, field->name, escape_short(text, shown), (int)size, field->suffix,
+             escape_short(varve_slice_of(key.data, (size_t)(at - key.data) + size), prefix));
 }
 
 enum varve_status record_make_key(struct records *records, struct varve_slice record,
-                                  const struct buf *template, struct buf *ret_key)
+                                  struct key_template *template, struct buf *ret_key,
+                                  char ret_warning[KEY_WARNING_BYTES])
 {
-    const char *literal = (const char *)template->data, *end = literal + template->size;
-    buf_clear(ret_key);
-    for (;;) {
-        RETURN_UNLESS_OK(buf_append_slice(ret_key, varve_slice_str(literal)));
-        const char *name = literal + strlen(literal) + 1;
-        if (name == end)
-            return VARVE_OK;
-
-        struct varve_slice field = {0};
-        RETURN_UNLESS_OK(find_field(records, record, name, &field));
-        const bool is_json = records->format != RECORDS_CSV;
-        if (field.size == 0 || (is_json && (slice_is(field, "\"\"") || slice_is(field, "null"))))
-            return input_fail(records->input, "the key field \"%s\" is empty", name);
-        if (is_json && (field.data[0] == '{' || field.data[0] == '[')) {
-            char list[LIST_BYTES] = "";
-            (void)list_members(list, varve_slice_str(name), field);
-            return input_fail(records->input,
-                              "the key field \"%s\" must be a string or a number%s%s", name,
-                              list[0] != '\0' ? "; it has the nested fields " : "", list);
-        }
-        RETURN_UNLESS_OK(append_unquoted(records, ret_key, field));
-        literal = name + strlen(name) + 1;
+    ret_warning[0] = '\0';
+    RETURN_UNLESS_OK(buf_assign(ret_key, varve_slice_str(template->prefix)));
+    for (size_t i = 0; i < template->count; i++) {
+        struct record_field *field = &template->fields[i];
+        const size_t from = ret_key->size;
+        RETURN_UNLESS_OK(append_key_field(records, record, field, ret_key));
+        if (field->width > 0)
+            RETURN_UNLESS_OK(pad_field(records->input, field, from, ret_key));
+        if (!field->has_clashed && ret_warning[0] == '\0')
+            check_separator(field, buf_slice(ret_key), from, ret_warning);
+        RETURN_UNLESS_OK(buf_append_slice(ret_key, varve_slice_str(field->suffix)));
     }
+    return VARVE_OK;
 }

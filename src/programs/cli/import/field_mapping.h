@@ -8,28 +8,29 @@
 
 #include "programs/cli/import/records.h"
 
-/* Parses the argument of --key into the empty `ret_template`, which the caller frees. Text without
- * braces is the name of a field. In other text, {NAME} stands for a field, and {{ and }} for
- * braces. VARVE_INVALID: a brace has no partner, or no field is named. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status key_template_parse(const char *text, struct buf *ret_template);
+#define KEY_WARNING_BYTES 512u
 
-/* Fails if the input is CSV, and its header lacks a field of the template, or `value_field`, which
- * may be NULL. This also refuses input without any row, such as one line of error text. */
-MUST_CHECK enum varve_status
-records_check_header(struct records *records, const struct buf *template, const char *value_field);
+/* If the input is CSV, sets the columns of the template's fields and of `value`, whose name may be
+ * NULL. Fails if one is missing. This also rejects input without any row, such as one line of
+ * error text. */
+MUST_CHECK enum varve_status records_check_header(struct records *records,
+                                                  struct key_template *template,
+                                                  struct record_field *value);
 
 /* Replaces `ret_key` by the template with the record's fields in it. Each of them must be a number,
- * true, false, or a string that is not empty. */
+ * true, false, or a string that is not empty. The first time that a field contains the separator
+ * that follows it, describes that in `ret_warning`, which is otherwise empty. */
 MUST_CHECK enum varve_status record_make_key(struct records *records, struct varve_slice record,
-                                             const struct buf *template, struct buf *ret_key);
+                                             struct key_template *template, struct buf *ret_key,
+                                             char ret_warning[KEY_WARNING_BYTES]);
 
-/* Appends the field `name` to `out`: the content of a string, or the JSON of any other value. Fails
- * if the record has no such field. */
+/* Appends the field to `out`: the content of a string, or the JSON of any other value. Fails if the
+ * record has no such field. */
 MUST_CHECK enum varve_status record_append_field(struct records *records, struct varve_slice record,
-                                                 const char *name, struct buf *out);
+                                                 const struct record_field *field, struct buf *out);
 
 /* Fails with `problem`, followed by the names of the fields. For CSV those come from the header.
- * If a JSON record has an array of objects, the message also suggests --records. */
+ * If a JSON record seems to hold other records, the message also suggests --records or --by-id. */
 enum varve_status record_fail_with_fields(struct records *records, struct varve_slice record,
                                           const char *problem);
 

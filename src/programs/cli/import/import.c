@@ -17,12 +17,16 @@
 #include "programs/cli/import/export_line.h"
 #include "programs/cli/import/field_mapping.h"
 #include "programs/cli/import/loader.h"
+#include "programs/cli/import/rejects.h"
 #include "programs/cli/store_limits.h"
+#include "programs/common/print_line.h"
 #include "json/base64.h"
 #include "json/batch.h"
+#include "json/limits.h"
 #include "json/scanner.h"
 
 #define READ_BYTES ((size_t)1 << 16)
+#define BAD_RECORDS_SHOWN 20u
 #define LINE_STEP_BYTES ((size_t)4 << 20) /* read between two checks of a long line */
 
 /* What the command line asks for. */
@@ -32,24 +36,29 @@ struct import {
     FILE *file;
     uint64_t file_bytes; /* 0: unknown */
     bool is_directory;
-    bool may_pause; /* it is a pipe or a terminal */
-    struct buf key_template;
+    bool may_pause;  /* it is a pipe or a terminal */
+    bool is_checked; /* true once a first pass has printed the notes about the input */
+    struct key_template key_template;
+    struct record_field value_field; /* its name is NULL without --value */
+    struct rejects rejects;
     struct buf token_prefix;    /* the memory of loading.token_prefix */
-    struct csv_dialect dialect; /* its delimiter is 0 unless the options say that this is CSV */
+    struct csv_dialect dialect; /* its delimiter is 0 unless --delimiter is given */
     struct loader_options loading;
 };
 
 /* One reading of the whole input. */
 struct import_pass {
-    const struct import *import;
+    struct import *import;
     char name[FILENAME_BYTES_MAX]; /* of the file that is being read, for messages */
     struct input input;
     struct records records;
     struct buf key, value;
     struct loader *loader;
     struct progress progress;
-    bool is_cut_off;   /* the failure is an empty input, or an export without its end */
-    bool seems_binary; /* the first bytes of the input include a NUL */
+    bool is_cut_off;          /* the failure is an empty input, or an export without its end */
+    bool seems_binary;        /* the first bytes of the input include a NUL */
+    uint64_t bad_records;     /* that were skipped */
+    enum cli_exit bad_result; /* the exit status for the last of them */
 
     /* For exports. Several may follow each other, and each ends with a line that has its count. */
     uint64_t items; /* since the last such line */
@@ -66,21 +75,94 @@ static enum varve_status add_pair(struct import_pass *pass, struct varve_slice k
         (struct varve_client_op){.kind = VARVE_CLIENT_PUT, .key = key, .value = value});
 }
 
+/* Messages */
+
+/* Prints a message about the current record, or the whole input if there is none. Unlike cli_note,
+ * it shows backslashes as they are, so that users can search their file for what it quotes. */
+static void note_record(struct import_pass *pass, const char *text, const char *advice)
+{
+    const struct input *input = &pass->input;
+    char record[32] = "", line[32] = ""; /* a JSON array is often one long line */
+    if (input->element > 0)
+        snprintf(record, sizeof record, "record %" PRIu64 ", ", input->element);
+    if (input->record_line > 0)
+        snprintf(line, sizeof line, "line %" PRIu64 ": ", input->record_line);
+
+    char message[PRINT_LINE_BYTES], shown[4 * PRINT_LINE_BYTES];
+    snprintf(message, sizeof message, "%s: %s%s%s%s", pass->name, record, line, text, advice);
+    const size_t size = escape_write(shown, sizeof shown, varve_slice_str(message), ESCAPE_DISPLAY);
+    progress_erase(&pass->progress);
+    fprintf(stderr, "varve: %.*s\n", (int)size, shown);
+}
+
+static void note_problem(struct import_pass *pass)
+{
+    /* A NUL is no error in itself, because a cell may contain one. It only selects the advice. */
+    const char *advice = "";
+    if (pass->input.record_line > 0 && pass->seems_binary)
+        advice = "; the input seems to be binary: unpack it first, as with unzip -p, xz -dc or "
+                 "bzip2 -dc, or save it as CSV";
+    else if (pass->input.is_not_utf8)
+        advice = "; convert the file, as with iconv -f windows-1252 -t utf-8";
+    note_record(pass, pass->input.problem, advice);
+}
+
+/* Returns the exit status for a problem in the input. A key outside the token's prefix gives the
+ * same one as if the server had seen it. */
+static enum cli_exit result_of_problem(enum varve_status status)
+{
+    return status == VARVE_DENIED ? CLI_REFUSED : CLI_USAGE;
+}
+
+/* Bad records */
+
+/* Returns whether `status` is a problem in the input that this import would like to get past. */
+static bool wants_to_skip(const struct import_pass *pass, enum varve_status status)
+{
+    const struct cli *cli = pass->import->cli;
+    return (status == VARVE_INVALID || status == VARVE_DENIED) &&
+           (GIVEN(cli, dry_run) || GIVEN(cli, rejects));
+}
+
+/* Counts, lists, and saves the current record, which has failed with `status`. Returns
+ * VARVE_CANCELLED after printing a failure to save it. */
+static enum varve_status skip_bad_record(struct import_pass *pass, enum varve_status status)
+{
+    struct import *import = pass->import;
+    const bool is_last_pass = import->loading.writes || GIVEN(import->cli, dry_run);
+    pass->bad_records++;
+    pass->bad_result = result_of_problem(status);
+    if (is_last_pass && pass->bad_records <= BAD_RECORDS_SHOWN)
+        note_problem(pass);
+    pass->input.is_not_utf8 = false;
+    if (import->loading.writes && !rejects_add(&import->rejects, &pass->records))
+        return VARVE_CANCELLED;
+    return VARVE_OK;
+}
+
 /* Records */
 
 /* Imports the next record by --key and --value. VARVE_END: there is none. */
 static enum varve_status import_record(struct import_pass *pass)
 {
-    const char *value_field = TEXT_OF(pass->import->cli, value);
+    struct import *import = pass->import;
     struct varve_slice record;
-    RETURN_UNLESS_OK(records_next(&pass->records, &record));
-    RETURN_UNLESS_OK(
-        record_make_key(&pass->records, record, &pass->import->key_template, &pass->key));
-    if (value_field == NULL)
+    enum varve_status status = records_next(&pass->records, &record);
+    if (wants_to_skip(pass, status) && pass->input.record.size == 0)
+        RETURN_UNLESS_OK(records_skip_malformed(&pass->records));
+    RETURN_UNLESS_OK(status);
+
+    char warning[KEY_WARNING_BYTES];
+    status = record_make_key(&pass->records, record, &import->key_template, &pass->key, warning);
+    if (warning[0] != '\0')
+        note_record(pass, warning, "");
+    RETURN_UNLESS_OK(status);
+    if (import->value_field.name == NULL)
         return add_pair(pass, buf_slice(&pass->key), record);
 
     buf_clear(&pass->value);
-    RETURN_UNLESS_OK(record_append_field(&pass->records, record, value_field, &pass->value));
+    RETURN_UNLESS_OK(
+        record_append_field(&pass->records, record, &import->value_field, &pass->value));
     return add_pair(pass, buf_slice(&pass->key), buf_slice(&pass->value));
 }
 
@@ -100,7 +182,7 @@ static enum varve_status ask_for_key(struct import_pass *pass)
     }
 
     const char *advice = "this is not an export, so choose the key with --key FIELD";
-    if (pass->records.header.count == 2)
+    if (pass->records.table.header.count == 2)
         advice = "use --csv for rows of key and value, or choose the key with --key FIELD";
     /* --key would store the whole item of an export as the value. */
     if (has_member(record, "key") && has_member(record, "value") && has_member(record, "revision"))
@@ -110,31 +192,32 @@ static enum varve_status ask_for_key(struct import_pass *pass)
     if (has_member(record, "kvs") || has_member(record, "create_revision") ||
         (has_member(record, "key") && has_member(record, "flags")))
         advice = "for data of Consul or etcd see migration.md; otherwise use --key FIELD";
+    if (pass->records.has_ids)
+        advice = "choose the key with --key, in which {#id} is the record's ID";
+    pass->input.record = (struct varve_slice){0}; /* this concerns all records */
     return record_fail_with_fields(&pass->records, record, advice);
 }
 
 /* CSV with two columns */
 
-/* Imports the next row as a key and a value, unless it is the header key,value. VARVE_END: there is
- * none. */
+/* Imports the next row as a key and a value. VARVE_END: there is none. */
 static enum varve_status import_pair(struct import_pass *pass)
 {
-    struct csv_row *row = &pass->records.row;
-    const bool is_first = row->count == 0;
-    RETURN_UNLESS_OK(csv_read_row(&pass->input, pass->import->dialect, row));
-    if (is_first && row->count != 2) { /* it is probably the header of an ordinary table */
-        pass->records.header = *row;
-        *row = (struct csv_row){0};
-        return record_fail_with_fields(&pass->records, (struct varve_slice){0},
-                                       "expected two columns, or else --key FIELD");
-    }
-    if (row->count != 2 || csv_cell(row, 0).size == 0)
-        return input_fail(&pass->input, "expected two columns, a key and a value");
+    struct table *table = &pass->records.table;
+    const enum varve_status status = table_next_pair(table);
+    if (status == VARVE_OK)
+        return add_pair(pass, csv_cell(&table->row, 0), csv_cell(&table->row, 1));
+    if (status != VARVE_INVALID || pass->input.record.size == 0 || table->rows_count != 1 ||
+        table->header.count > 0 || table->row.count == 2)
+        return status;
 
-    const struct varve_slice key = csv_cell(row, 0), value = csv_cell(row, 1);
-    if (is_first && slice_is_any_case(key, "key") && slice_is_any_case(value, "value"))
-        return VARVE_OK;
-    return add_pair(pass, key, value);
+    /* The first row is probably the header of an ordinary table. */
+    const struct csv_row unused = table->header;
+    table->header = table->row;
+    table->row = unused;
+    pass->input.record = (struct varve_slice){0};
+    return record_fail_with_fields(&pass->records, (struct varve_slice){0},
+                                   "expected two columns, or else --key FIELD");
 }
 
 /* Exports */
@@ -165,6 +248,13 @@ static enum varve_status check_last_line(struct import_pass *pass, const struct 
     return VARVE_OK;
 }
 
+/* Fails for a line that the export's count includes. */
+static enum varve_status fail_item(struct import_pass *pass, const char *problem)
+{
+    pass->items++;
+    return input_fail(&pass->input, "%s", problem);
+}
+
 /* Handles a line that does not parse as an operation. It is either the last line of an export, or a
  * mistake, which gets the most helpful message. `refusal` says why the parser has refused it. */
 static enum varve_status import_other_line(struct import_pass *pass, struct varve_slice line,
@@ -186,7 +276,7 @@ static enum varve_status import_other_line(struct import_pass *pass, struct varv
         detail = "expected an export item, such as "
                  "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}";
     if (pass->items > 0 || pass->has_count)
-        return input_fail(&pass->input, "%s", detail);
+        return fail_item(pass, detail);
 
     /* This is the first line, so the file may hold other records. If it could also be an export
      * with a mistake, report both. */
@@ -233,8 +323,7 @@ static enum varve_status import_line(struct import_pass *pass, struct varve_slic
     } else if (parsed.ops[0].kind == VARVE_CLIENT_PUT) {
         status = add_decoded_item(pass, parsed.ops[0]);
     } else {
-        status = input_fail(&pass->input,
-                            "import takes only puts; for other operations use varve batch");
+        status = fail_item(pass, "import takes only puts; for other operations use varve batch");
     }
     body_refusal_deinit(&refusal);
     batch_ops_deinit(&parsed);
@@ -271,9 +360,13 @@ static enum varve_status import_next_line(struct import_pass *pass)
             break;
         RETURN_UNLESS_OK(input_read_more(input, size + LINE_STEP_BYTES));
     }
-    RETURN_UNLESS_OK(import_line(pass, varve_slice_of(input->unread.data, size)));
-    input_consume(input, size);
-    return VARVE_OK;
+
+    /* Only a failure of an item, which is counted, is confined to its line. */
+    const uint64_t items = pass->items;
+    const enum varve_status result = import_line(pass, varve_slice_of(input->unread.data, size));
+    if (result == VARVE_OK || pass->items > items)
+        input_end_record(input, size);
+    return result;
 }
 
 /* Files */
@@ -285,19 +378,33 @@ static enum varve_status import_all(struct import_pass *pass,
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK) {
         status = import_next(pass);
+        if (wants_to_skip(pass, status) && pass->input.record.size > 0)
+            status = skip_bad_record(pass, status);
         progress_set(&pass->progress, pass->input.consumed_bytes);
     }
     return status == VARVE_END ? VARVE_OK : status;
 }
 
+static void note_skipped_lines(struct import_pass *pass)
+{
+    const uint64_t last = pass->records.table.header_line - 1;
+    char text[80] = "this is the header; skipped line 1";
+    if (last > 1)
+        snprintf(text, sizeof text, "this is the header; skipped lines 1-%" PRIu64, last);
+    note_record(pass, text, "");
+}
+
 /* Imports a file or a pipe, in the format that the options and its first bytes show. */
 static enum varve_status import_stream(struct import_pass *pass)
 {
-    const struct cli *cli = pass->import->cli;
+    struct import *import = pass->import;
+    const struct cli *cli = import->cli;
     RETURN_UNLESS_OK(input_begin(&pass->input));
     pass->seems_binary = text_has_nul(pass->input.unread);
-    if (GIVEN(cli, csv) && !GIVEN(cli, key))
-        return import_all(pass, import_pair);
+    if (GIVEN(cli, csv) && !GIVEN(cli, key)) {
+        const enum varve_status status = table_begin_pairs(&pass->records.table);
+        return status == VARVE_OK ? import_all(pass, import_pair) : status;
+    }
 
     const enum varve_status status = records_begin(&pass->records);
     if (status == VARVE_END) { /* usually, the command that feeds the pipe has failed */
@@ -308,7 +415,9 @@ static enum varve_status import_stream(struct import_pass *pass)
 
     if (GIVEN(cli, key)) {
         RETURN_UNLESS_OK(
-            records_check_header(&pass->records, &pass->import->key_template, TEXT_OF(cli, value)));
+            records_check_header(&pass->records, &import->key_template, &import->value_field));
+        if (pass->records.table.has_title && !import->is_checked)
+            note_skipped_lines(pass);
         return import_all(pass, import_record);
     }
     if (pass->records.format != RECORDS_JSON_LINES)
@@ -382,8 +491,11 @@ static enum varve_status import_entry(struct import_pass *pass, FTS *walk)
 
     snprintf(pass->name, sizeof pass->name, "%s", entry->fts_path);
     const char *key = entry->fts_path + strlen(pass->import->path);
-    if (entry->fts_info == FTS_F)
-        return import_file(pass, entry->fts_accpath, key + strspn(key, "/"));
+    if (entry->fts_info == FTS_F) {
+        const enum varve_status status =
+            import_file(pass, entry->fts_accpath, key + strspn(key, "/"));
+        return wants_to_skip(pass, status) ? skip_bad_record(pass, status) : status;
+    }
     if (entry->fts_errno != 0)
         return status_of_errno(entry->fts_errno);
     if (entry->fts_info == FTS_D)
@@ -412,47 +524,51 @@ static enum varve_status import_directory(struct import_pass *pass)
 /* The command */
 
 /* Prints why reading the input has failed, and returns the exit status for that. */
-static enum cli_exit report_failure(const struct import_pass *pass, enum varve_status status)
+static enum cli_exit report_failure(struct import_pass *pass, enum varve_status status)
 {
-    const struct input *input = &pass->input;
-    if (status == VARVE_CANCELLED)
-        return CLI_INTERRUPTED;
+    if (status == VARVE_CANCELLED) /* the cause has been printed */
+        return cli_interrupted ? CLI_INTERRUPTED : CLI_OTHER;
     if (status != VARVE_INVALID && status != VARVE_DENIED)
         return cli_fail(CLI_OTHER, "%s: %s", pass->name, status_reason(status));
+    note_problem(pass);
+    if (pass->input.record.size > 0 && pass->records.number > 1)
+        cli_note("--dry-run lists the bad records, and --rejects FILE imports the others");
+    return pass->is_cut_off ? CLI_OTHER : result_of_problem(status);
+}
 
-    /* A key outside the token's prefix gives the same exit status as if the server had seen it. */
-    const enum cli_exit result = status == VARVE_DENIED ? CLI_REFUSED : CLI_USAGE;
-    if (input->record_line == 0)
-        return cli_fail(result, "%s: %s", pass->name, input->problem);
+/* Prints the summary of a pass that has ended with `result`, and returns the final exit status. */
+static enum cli_exit summarize(const struct import_pass *pass, enum cli_exit result)
+{
+    const struct cli *cli = pass->import->cli;
+    const bool is_last_pass = pass->import->loading.writes || GIVEN(cli, dry_run);
+    struct summary summary = loader_summarize(pass->loader);
+    if (!pass->import->loading.writes && result != CLI_OK) /* nothing will be written */
+        summary = (struct summary){0};
+    summary.bad = is_last_pass ? pass->bad_records : 0;
 
-    /* A NUL is no error in itself, because a cell may contain one. It only selects the advice. */
-    const char *advice = "";
-    if (pass->seems_binary)
-        advice = "; the input seems to be binary: unpack it first, as with unzip -p, xz -dc or "
-                 "bzip2 -dc, or save it as CSV";
-    else if (input->is_not_utf8)
-        advice = "; convert the file, as with iconv -f windows-1252 -t utf-8";
-
-    char record[32] = ""; /* a JSON array is often one long line */
-    if (input->element > 0)
-        snprintf(record, sizeof record, "record %" PRIu64 ", ", input->element);
-    return cli_fail(pass->is_cut_off ? CLI_OTHER : result, "%s: %sline %" PRIu64 ": %s%s",
-                    pass->name, record, input->record_line, input->problem, advice);
+    if (summary.bad > BAD_RECORDS_SHOWN)
+        cli_note("only the first %u bad records are listed", BAD_RECORDS_SHOWN);
+    if (result == CLI_OK && summary.bad > 0)
+        result = GIVEN(cli, rejects) ? CLI_CONDITION : pass->bad_result;
+    return summary_print(cli, &summary, result);
 }
 
 /* Reads the whole input, and checks or writes it as import->loading says. Prints the summary,
  * unless another pass will follow. */
-static enum cli_exit run_pass(const struct import *import)
+static enum cli_exit run_pass(struct import *import)
 {
+    const struct cli *cli = import->cli;
     const bool writes = import->loading.writes;
     struct import_pass pass = {
         .import = import,
         .input = {.file = import->file, .read_bytes = READ_BYTES},
         .records = {.input = &pass.input,
-                    .dialect = import->dialect,
-                    .array_field = TEXT_OF(import->cli, records),
-                    .allows_short_rows = GIVEN(import->cli, allow_short_rows),
-                    .needs_only_fields = GIVEN(import->cli, value)},
+                    .table = {&pass.input, &import->key_template, import->dialect,
+                              .allows_short_rows = GIVEN(cli, allow_short_rows)},
+                    .is_table = GIVEN(cli, csv) || GIVEN(cli, delimiter),
+                    .array_field = TEXT_OF(cli, records),
+                    .has_ids = GIVEN(cli, by_id),
+                    .needs_only_fields = GIVEN(cli, value)},
         .loader = loader_create(&import->loading),
     };
     if (pass.loader == NULL)
@@ -474,7 +590,8 @@ static enum cli_exit run_pass(const struct import *import)
     if (result == CLI_OK && status != VARVE_OK)
         result = report_failure(&pass, status);
     if (result != CLI_OK || writes || GIVEN(import->cli, dry_run))
-        result = loader_print_summary(pass.loader, result);
+        result = summarize(&pass, result);
+    import->is_checked = true;
 
     loader_free(pass.loader);
     buf_deinit(&pass.key);
@@ -526,7 +643,7 @@ static enum duplicate_rule choose_duplicate_rule(const struct import *import)
     if (GIVEN(cli, key) || GIVEN(cli, csv))
         return GIVEN(cli, last_wins) ? DUPLICATES_COUNTED : DUPLICATES_FAIL;
     /* A directory has none. With --if-absent, the store decides which line of an export wins. */
-    if (import->is_directory || GIVEN(cli, if_absent))
+    if (import->is_directory || (GIVEN(cli, if_absent) && !GIVEN(cli, dry_run)))
         return DUPLICATES_UNCHECKED;
     return DUPLICATES_COUNTED; /* a newer export may follow an older one */
 }
@@ -542,13 +659,16 @@ static enum cli_exit check_and_import(struct import *import)
     /* A shell reads its commands through stdio, which may hold the next bytes of standard input. */
     import->may_pause = !is_regular && !(import->cli->in_shell && import->path == NULL);
     import->loading.duplicates = choose_duplicate_rule(import);
-    if (import->is_directory &&
-        (GIVEN(import->cli, key) || GIVEN(import->cli, records) || import->dialect.delimiter != 0))
-        return cli_fail(CLI_USAGE,
-                        "--key, --records, --csv and --delimiter need a file, not a directory");
-    if (GIVEN(import->cli, dry_run))
+    const struct cli *cli = import->cli;
+    if (import->is_directory && (GIVEN(cli, key) || GIVEN(cli, records) || GIVEN(cli, by_id) ||
+                                 GIVEN(cli, csv) || GIVEN(cli, delimiter) || GIVEN(cli, rejects)))
+        return cli_fail(CLI_USAGE, "--key, --records, --by-id, --csv, --delimiter, and --rejects "
+                                   "need a file, not a directory");
+    if (GIVEN(cli, dry_run))
         return check_input(import);
 
+    if (GIVEN(cli, rejects) && rejects_create(&import->rejects, TEXT_OF(cli, rejects)) != CLI_OK)
+        return CLI_USAGE;
     if (is_regular || import->is_directory) {
         const off_t start = ftello(import->file); /* standard input may be partly read */
         const enum cli_exit result = check_input(import);
@@ -571,8 +691,11 @@ static enum cli_exit read_options(struct cli *cli, struct import *import)
         return cli_fail(CLI_USAGE, "--value needs --key");
     if (GIVEN(cli, allow_short_rows) && !GIVEN(cli, key))
         return cli_fail(CLI_USAGE, "--allow-short-rows needs --key");
-    if (GIVEN(cli, records) && (GIVEN(cli, csv) || GIVEN(cli, delimiter)))
-        return cli_fail(CLI_USAGE, "--records is for JSON, but --csv and --delimiter are for CSV");
+    if ((GIVEN(cli, records) || GIVEN(cli, by_id)) && (GIVEN(cli, csv) || GIVEN(cli, delimiter)))
+        return cli_fail(
+            CLI_USAGE, "--records and --by-id are for JSON, but --csv and --delimiter are for CSV");
+    if (NUMBER_OF(cli, ttl) > LIMIT_TTL_MS)
+        return cli_fail(CLI_USAGE, "--ttl: the limit is 100 years");
     /* Once the first record with a key is written, --if-absent would skip the last. */
     if (GIVEN(cli, last_wins) && GIVEN(cli, if_absent))
         return cli_fail(CLI_USAGE, "use --last-wins or --if-absent, but not both");
@@ -585,16 +708,16 @@ static enum cli_exit read_options(struct cli *cli, struct import *import)
                 CLI_USAGE,
                 "--delimiter needs one ASCII character other than a quote or a line break");
         import->dialect.delimiter = text[0];
-    } else if (GIVEN(cli, csv)) {
-        import->dialect.delimiter = ',';
     }
-    if (GIVEN(cli, quoting))
-        import->dialect.quoting =
-            strcmp(TEXT_OF(cli, quoting), "none") == 0 ? CSV_QUOTING_NONE : CSV_QUOTING_RFC;
+    if (GIVEN(cli, quoting)) /* the choices are csv and none */
+        import->dialect.quoting = NUMBER_OF(cli, quoting) == 0 ? CSV_QUOTING_RFC : CSV_QUOTING_NONE;
+    import->dialect.unescapes_formulas = GIVEN(cli, unescape);
+    import->value_field.name = TEXT_OF(cli, value);
 
     if (!GIVEN(cli, key))
         return CLI_OK;
-    const enum varve_status status = key_template_parse(TEXT_OF(cli, key), &import->key_template);
+    const enum varve_status status =
+        key_template_parse(TEXT_OF(cli, key), GIVEN(cli, by_id), &import->key_template);
     if (status == VARVE_INVALID)
         return cli_fail(
             CLI_USAGE,
@@ -623,16 +746,19 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
     enum cli_exit result = read_options(cli, &import);
     if (result == CLI_OK)
         result = open_and_import(&import);
-    buf_deinit(&import.key_template);
+    const enum cli_exit closed = rejects_close(&import.rejects);
+    key_template_deinit(&import.key_template);
     buf_deinit(&import.token_prefix);
-    return result;
+    return closed != CLI_OK && result != CLI_UNKNOWN ? closed : result;
 }
 
 static void print_formats(void)
 {
-    printf("With --key, each record of the file is stored as a JSON document. The file may be CSV\n"
-           "or TSV with a header, JSON lines, or a JSON array. A field of JSON may be nested.\n"
-           "  varve import users.csv --key 'example/{country}/{id}'\n"
+    printf("With --key, each record is stored as a JSON document. The file may be CSV or TSV with\n"
+           "a header, JSON Lines, or JSON arrays. In a template, {a.b} is a nested field, {id:05}\n"
+           "pads a number with zeros, {#record} is the record's number, and with --by-id, {#id}\n"
+           "is its ID. --dry-run shows sample keys, what would be replaced, and bad records.\n"
+           "  varve import users.csv --key 'example/{country}/{id:05}' --dry-run\n"
            "  varve import places.geojson --records features --key 'example/{properties.name}'\n\n"
            "An export has one line of JSON for each key, and a last line with the number of keys.\n"
            "A value without \"encoding\" is read as base64. A key may have a time to live:\n"
@@ -647,7 +773,8 @@ const struct cli_command command_import = {
     .summary = "import CSV, JSON, an export, or the files of a directory",
     .options = WITH(key) | WITH(value) | WITH(delimiter) | WITH(quoting) | WITH(last_wins) |
                WITH(strip) | WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) |
-               WITH(no_sync) | WITH(records) | WITH(allow_short_rows),
+               WITH(no_sync) | WITH(records) | WITH(allow_short_rows) | WITH(by_id) |
+               WITH(rejects) | WITH(unescape) | WITH(ttl),
     .operands_max = 1,
     .destroys_data = true,
     .needs = NEEDS_WRITER,

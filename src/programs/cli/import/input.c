@@ -101,8 +101,23 @@ void input_consume(struct input *input, size_t size)
     input->unread = slice_skip(input->unread, size);
 }
 
+void input_end_record(struct input *input, size_t size)
+{
+    input->record = varve_slice_of(input->unread.data, size);
+    input_consume(input, size);
+}
+
+bool input_first_line_has(const struct input *input, char byte)
+{
+    const uint8_t *at = input->unread.data, *end = at + input->unread.size;
+    while (at < end && *at != (uint8_t)byte && *at != '\n' && *at != '\r')
+        at++;
+    return at < end && *at == (uint8_t)byte;
+}
+
 enum varve_status input_find_record(struct input *input, const char *skipped)
 {
+    input->record = (struct varve_slice){0};
     for (;;) {
         while (input->unread.size > 0 &&
                memchr(skipped, input->unread.data[0], strlen(skipped)) != NULL)

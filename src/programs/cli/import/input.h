@@ -4,7 +4,8 @@
  *
  * All functions that take an input fail in the same way. VARVE_INVALID: the content is wrong, and
  * `problem` and `record_line` say how and where. Other failures are those of the system, and
- * status_reason describes them. Reading cannot continue after a failure.
+ * status_reason describes them. Reading can continue only after VARVE_INVALID, and only if `record`
+ * isn't empty: the problem is then confined to that record.
  */
 #ifndef PROGRAMS_CLI_IMPORT_INPUT_H
 #define PROGRAMS_CLI_IMPORT_INPUT_H
@@ -37,8 +38,9 @@ struct input {
     bool has_ended;            /* nothing follows `unread` */
     char line_end; /* CR if the first row of CSV ends with a lone CR, else LF; 0: unknown */
     uint64_t consumed_bytes, consumed_lines;
-    uint64_t record_line; /* where the current record begins, from 1; 0: there is none */
-    uint64_t element;     /* its number in a JSON array, from 1; 0: it is in none */
+    uint64_t record_line;      /* where the current record begins, from 1; 0: there is none */
+    struct varve_slice record; /* its text once it is consumed, until the next read; else empty */
+    uint64_t element;          /* its number in a JSON array, from 1; 0: it is in none */
     char problem[1024];
     bool is_not_utf8; /* that is the problem */
 };
@@ -54,6 +56,12 @@ MUST_CHECK enum varve_status input_read_more(struct input *input, size_t record_
 
 /* Removes `size` bytes from the front of `unread`. They stay valid until the next read. */
 void input_consume(struct input *input, size_t size);
+
+/* Consumes the current record, which has `size` bytes, and sets `record` to its text. */
+void input_end_record(struct input *input, size_t size);
+
+/* Returns whether the first line of `unread` contains `byte`. */
+bool input_first_line_has(const struct input *input, char byte);
 
 /* Consumes any characters of `skipped`, and begins a record at the byte after them, which is then
  * the first of `unread`. VARVE_END: the file has no such byte. */

@@ -10,6 +10,7 @@
 #include "base/minmax.h"
 #include "base/text/log_escape.h"
 #include "client/server_clock.h"
+#include "client/shard_groups.h"
 #include "os/mutex.h"
 #include "os/thread.h"
 #include "programs/cli/store_limits.h"
@@ -57,12 +58,24 @@ struct loader {
     size_t value_limit;        /* of the store, or 0 until a large record needs it */
     uint64_t expired;          /* keys that were left out */
     struct key_set seen;
+
+    /* For a pass that doesn't write. */
+    uint64_t checked; /* puts that have passed, including duplicates */
+    bool looks_up;    /* true while a dry run asks the store which keys exist */
+    char samples[SUMMARY_SAMPLES][ESCAPE_SHORT_BYTES];
 };
 
-/* With --if-absent, a check that the key is absent precedes each put. */
+/* With --if-absent, a check that the key is absent precedes each put. A dry run sends only that
+ * check. */
 static size_t ops_per_key(const struct loader *loader)
 {
-    return GIVEN(loader->options.cli, if_absent) ? 2 : 1;
+    return loader->options.writes && GIVEN(loader->options.cli, if_absent) ? 2 : 1;
+}
+
+/* Does nothing. Without it, cli_write_bulk would send a check that fits into no batch as a PUT. */
+static void ignore_skipped(void *context, const struct varve_client_op *ops,
+                           enum varve_status status)
+{
 }
 
 struct loader *loader_create(const struct loader_options *options)
@@ -73,6 +86,8 @@ struct loader *loader_create(const struct loader_options *options)
     loader->options = *options;
     loader->sender.bulk.cli = options->cli;
     loader->sender.bulk.ops_per_key = ops_per_key(loader);
+    loader->sender.bulk.on_skipped = options->writes ? NULL : ignore_skipped;
+    loader->looks_up = GIVEN(options->cli, dry_run);
     loader->batch = &loader->batches[0];
     return loader;
 }
@@ -93,8 +108,7 @@ static void *send_batch(void *context)
     struct loader *loader = context;
     struct batch_sender *sender = &loader->sender;
     struct import_batch *batch = sender->batch;
-    if (loader->options.writes)
-        sender->result = cli_write_bulk(&sender->bulk, batch->ops, batch->count);
+    sender->result = cli_write_bulk(&sender->bulk, batch->ops, batch->count);
 
     if (sender->result == CLI_OK) {
         sender->duplicates += batch->duplicates;
@@ -127,7 +141,7 @@ static enum varve_status submit_batch(struct loader *loader)
         struct varve_client_op *op = &batch->ops[i];
         op->key.data = at;
         op->value.data = at + op->key.size;
-        if (op->kind == VARVE_CLIENT_PUT)
+        if (op->kind == VARVE_CLIENT_PUT || !loader->options.writes)
             at += op->key.size + op->value.size;
     }
 
@@ -157,7 +171,19 @@ enum cli_exit loader_finish(struct loader *loader, bool is_complete)
 {
     if (is_complete)
         (void)submit_batch(loader); /* the sender keeps the failure */
-    return sender_wait(&loader->sender);
+    const enum cli_exit result = sender_wait(&loader->sender);
+    if (!loader->options.writes)
+        return result;
+
+    /* Each group of a sharded store has its own revisions. Batches that each stay within one slot
+     * don't reveal the groups, so ask. Any other store responds with an error. */
+    struct varve_client *client = loader->options.cli->store->client;
+    struct group *group = NULL;
+    if (client != NULL && loader->sender.bulk.commits > 1 &&
+        (client->groups != NULL ||
+         (result == CLI_OK && groups_read(client, &client->named, &group) == VARVE_OK)))
+        loader->sender.bulk.first_revision = 0;
+    return result;
 }
 
 /* Checking */
@@ -213,8 +239,9 @@ static bool key_set_add(struct key_set *set, struct varve_slice key)
 
 /* Remembers the key. If an earlier record had it, counts it or fails, as the options say. */
 static enum varve_status track_key(struct loader *loader, struct input *input,
-                                   struct varve_slice key)
+                                   struct varve_slice key, bool *ret_is_duplicate)
 {
+    *ret_is_duplicate = false;
     if (loader->options.duplicates == DUPLICATES_UNCHECKED)
         return VARVE_OK;
     RETURN_UNLESS_OK(key_set_reserve(&loader->seen));
@@ -229,6 +256,7 @@ static enum varve_status track_key(struct loader *loader, struct input *input,
                           "the last one with --last-wins",
                           escape_short(key, text));
     loader->batch->duplicates++;
+    *ret_is_duplicate = true;
     return VARVE_OK;
 }
 
@@ -290,6 +318,57 @@ size_t loader_read_value_limit(void *context)
     return loader->value_limit;
 }
 
+/* Ends the lookups of a dry run, with a note, if the store doesn't answer one for `key`. A token
+ * may be allowed to write keys that it cannot read. */
+static void try_lookup(struct loader *loader, struct varve_slice key)
+{
+    struct store *store = loader->options.cli->store;
+    struct varve_client_op check = {.kind = VARVE_CLIENT_CHECK, .key = key};
+    const enum varve_status status =
+        STORE_CALL(store, batch, &check, 1, VARVE_CLIENT_SYNC_DEFAULT, NULL);
+    if (status == VARVE_OK || status == VARVE_CONFLICT)
+        return;
+    cli_note("cannot look up which keys exist: %s", store_failure(store)->text);
+    loader->looks_up = false;
+}
+
+/* Adds the lookup of a dry run for the key that ends the batch's bytes. */
+static void add_lookup(struct loader *loader, size_t key_size)
+{
+    struct import_batch *batch = loader->batch;
+    const struct varve_slice key =
+        slice_skip(buf_slice(&batch->bytes), batch->bytes.size - key_size);
+    const bool has_store = loader->options.cli->store != NULL;
+    size_t sample = 0;
+    while (sample < SUMMARY_SAMPLES && loader->samples[sample][0] != '\0')
+        sample++;
+    if (sample < SUMMARY_SAMPLES)
+        escape_short(key, loader->samples[sample]);
+    if (sample == 0 && has_store)
+        try_lookup(loader, key);
+
+    if (loader->looks_up && has_store)
+        batch->ops[batch->count++] =
+            (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = key};
+    else
+        buf_clear(&batch->bytes);
+}
+
+/* Applies --ttl, unless the put expires sooner by itself. */
+static void limit_lifetime(const struct loader *loader, struct varve_client_op *put)
+{
+    const uint64_t ttl_ms = NUMBER_OF(loader->options.cli, ttl);
+    if (ttl_ms == 0)
+        return;
+    uint64_t own_ms = put->ttl_ms != 0 ? put->ttl_ms : UINT64_MAX;
+    if (put->attributes.expires_at_ms != 0)
+        own_ms = left_of(put->attributes.expires_at_ms, server_clock_earliest_ms(&loader->clock));
+    if (own_ms > ttl_ms) {
+        put->ttl_ms = ttl_ms;
+        put->attributes.expires_at_ms = 0;
+    }
+}
+
 enum varve_status loader_add(struct loader *loader, struct input *input, struct varve_client_op put)
 {
     const struct loader_options *options = &loader->options;
@@ -305,23 +384,28 @@ enum varve_status loader_add(struct loader *loader, struct input *input, struct 
         loader->expired++;
         return VARVE_OK;
     }
-    RETURN_UNLESS_OK(track_key(loader, input, put.key));
-    if (!options->writes) { /* such a pass starts no sender before loader_finish */
-        loader->sender.bulk.written++;
+    bool is_duplicate = false;
+    RETURN_UNLESS_OK(track_key(loader, input, put.key, &is_duplicate));
+    loader->checked++;
+    if (!options->writes && (is_duplicate || !GIVEN(options->cli, dry_run)))
         return VARVE_OK;
-    }
 
     put.key = slice_skip(put.key, options->strip.size);
     RETURN_UNLESS_OK(buf_append_slice(&batch->bytes, options->add));
     RETURN_UNLESS_OK(buf_append_slice(&batch->bytes, put.key));
-    RETURN_UNLESS_OK(buf_append_slice(&batch->bytes, put.value));
     put.key.size += options->add.size; /* submit_batch sets the pointers */
-    if (GIVEN(options->cli, if_absent))
-        batch->ops[batch->count++] =
-            (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = put.key};
-    batch->ops[batch->count++] = put;
-    batch->last_line = input->record_line;
-    batch->last_element = input->element;
+    if (options->writes) {
+        RETURN_UNLESS_OK(buf_append_slice(&batch->bytes, put.value));
+        limit_lifetime(loader, &put);
+        if (GIVEN(options->cli, if_absent))
+            batch->ops[batch->count++] =
+                (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = put.key};
+        batch->ops[batch->count++] = put;
+        batch->last_line = input->record_line;
+        batch->last_element = input->element;
+    } else {
+        add_lookup(loader, put.key.size);
+    }
 
     if (batch->count >= ops_per_key(loader) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES)
         return submit_batch(loader);
@@ -330,72 +414,41 @@ enum varve_status loader_add(struct loader *loader, struct input *input, struct 
 
 /* The summary */
 
-struct summary {
-    uint64_t written, kept, expired, duplicates;
-    uint64_t last_line, last_element;
-    bool is_upper_bound; /* of a dry run: fewer keys than `written` may be written */
-};
-
-static enum varve_status print_json(const struct cli *cli, const struct summary *summary,
-                                    enum cli_exit result)
+/* Returns what the import would do. The lookups count the existing keys as kept. */
+static struct summary summarize_plan(const struct loader *loader)
 {
-    const bool is_known = !summary->is_upper_bound;
-    return output_tree(json_pack("{s:o, s:o, s:o, s:o, s:b, s:b}", "written",
-                                 is_known ? tree_uint(summary->written) : json_null(), "kept",
-                                 is_known ? tree_uint(summary->kept) : json_null(), "expired",
-                                 tree_uint(summary->expired), "duplicates",
-                                 tree_uint(summary->duplicates), "complete", result == CLI_OK,
-                                 "dry_run", GIVEN(cli, dry_run)));
-}
-
-static void print_text(const struct cli *cli, const struct summary *summary, enum cli_exit result)
-{
-    const bool is_plan = GIVEN(cli, dry_run) && result == CLI_OK;
-    fprintf(stderr, "%s%" PRIu64 " key%s %s", summary->is_upper_bound ? "at most " : "",
-            summary->written, plural_s(summary->written), is_plan ? "would be written" : "written");
-    if (result == CLI_UNKNOWN)
-        fprintf(stderr, ", and perhaps more");
-    if (GIVEN(cli, if_absent) && !GIVEN(cli, dry_run))
-        fprintf(stderr, ", %" PRIu64 " existing one%s kept", summary->kept,
-                plural_s(summary->kept));
-    if (summary->expired > 0)
-        fprintf(stderr, ", %" PRIu64 " expired one%s left out", summary->expired,
-                plural_s(summary->expired));
-    if (summary->duplicates > 0)
-        fprintf(stderr, ", %" PRIu64 " duplicate%s replaced", summary->duplicates,
-                plural_s(summary->duplicates));
-    if (result != CLI_OK && summary->last_element > 0)
-        fprintf(stderr, "; all up to record %" PRIu64 " are imported", summary->last_element);
-    else if (result != CLI_OK && summary->last_line > 0)
-        fprintf(stderr, "; all records up to line %" PRIu64 " are imported", summary->last_line);
-    fputc('\n', stderr);
-}
-
-enum cli_exit loader_print_summary(const struct loader *loader, enum cli_exit result)
-{
-    const struct cli *cli = loader->options.cli;
-    const struct batch_sender *sender = &loader->sender;
+    const bool keeps = GIVEN(loader->options.cli, if_absent);
+    const uint64_t existing = loader->sender.bulk.kept, duplicates = loader->sender.duplicates;
     struct summary summary = {
+        .written = loader->checked - duplicates - (keeps ? existing : 0),
+        .kept = keeps ? existing + duplicates : 0,
+        .expired = loader->expired,
+        .duplicates = keeps ? 0 : duplicates,
+        .is_plan = true,
+        .is_upper_bound = (keeps && !loader->looks_up) || loader->seen.has_overflowed,
+        .is_looked_up = loader->looks_up,
+        .replaced = keeps ? 0 : existing,
+    };
+    memcpy(summary.samples, loader->samples, sizeof summary.samples);
+    return summary;
+}
+
+struct summary loader_summarize(const struct loader *loader)
+{
+    const struct batch_sender *sender = &loader->sender;
+    if (loader->seen.has_overflowed)
+        cli_note("the table that finds duplicates was full after %u keys; duplicates among the "
+                 "later keys were not detected",
+                 HASHES_MAX);
+    if (!loader->options.writes)
+        return summarize_plan(loader);
+    return (struct summary){
         .written = sender->bulk.written - sender->duplicates,
         .kept = sender->bulk.kept,
         .expired = loader->expired,
         .duplicates = sender->duplicates,
         .last_line = sender->last_line,
         .last_element = sender->last_element,
-        .is_upper_bound =
-            GIVEN(cli, dry_run) && (GIVEN(cli, if_absent) || loader->seen.has_overflowed),
+        .first_revision = sender->bulk.first_revision,
     };
-    if (!loader->options.writes && result != CLI_OK) /* what it has counted will never be written */
-        summary = (struct summary){0};
-
-    if (loader->seen.has_overflowed)
-        cli_note("the table that finds duplicates was full after %u keys; duplicates among the "
-                 "later keys were not detected",
-                 HASHES_MAX);
-    if (!GIVEN(cli, json)) {
-        print_text(cli, &summary, result);
-        return result;
-    }
-    const enum varve_status status = print_json(cli, &summary, result);
-    return result != CLI_OK ? result : output_exit_status(status);
 }

@@ -7,6 +7,7 @@
 
 #include "programs/cli/command.h"
 #include "programs/cli/import/input.h"
+#include "programs/cli/import/summary.h"
 
 enum duplicate_rule {
     DUPLICATES_FAIL,
@@ -20,7 +21,7 @@ struct loader_options {
     struct varve_slice token_prefix; /* borrowed; empty if the token has none, or it is unknown */
     enum duplicate_rule duplicates;
     size_t value_bytes_max;
-    bool writes; /* false: it only checks */
+    bool writes; /* false: it only checks, and in a dry run looks up which keys exist */
 };
 
 /* Returns a loader for one pass over the input, or NULL if there is no memory. Until loader_finish,
@@ -45,9 +46,8 @@ size_t loader_read_value_limit(void *context);
  * otherwise drops them. Returns the exit status of the writes. */
 enum cli_exit loader_finish(struct loader *loader, bool is_complete);
 
-/* Prints how many keys were written or skipped, also after a failure. `result` is the exit status
- * of the import. Returns that, or CLI_OTHER if only the printing has failed. */
-enum cli_exit loader_print_summary(const struct loader *loader, enum cli_exit result);
+/* Returns what was written or skipped, even after a failure. Call loader_finish first. */
+struct summary loader_summarize(const struct loader *loader);
 
 /* Call loader_finish first. */
 void loader_free(struct loader *loader);

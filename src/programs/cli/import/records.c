@@ -1,6 +1,6 @@
 /*
  * json/scanner.h finds and checks each JSON record. Only the punctuation around the records is
- * parsed here. CSV rows come from csv.h, and are converted to JSON objects.
+ * parsed here. CSV rows come from table.h, and are converted to JSON objects.
  */
 #include "programs/cli/import/records.h"
 
@@ -18,8 +18,8 @@
 
 void records_deinit(struct records *records)
 {
-    csv_row_deinit(&records->header);
-    csv_row_deinit(&records->row);
+    table_deinit(&records->table);
+    buf_deinit(&records->id);
     buf_deinit(&records->document);
 }
 
@@ -47,54 +47,65 @@ static enum varve_status check_column_name(struct input *input, struct varve_sli
 
     char shown[ESCAPE_SHORT_BYTES];
     if (json_object_size(seen) == count_before)
-        return input_fail(
-            input, "the header has two columns named \"%s\"; the first line must name each column",
-            escape_short(name, shown));
+        return input_fail(input, "the header has two columns named \"%s\"; rename one of them",
+                          escape_short(name, shown));
     return VARVE_OK;
 }
 
 static enum varve_status read_header(struct records *records)
 {
+    const struct csv_row *header = &records->table.header;
     records->format = RECORDS_CSV;
-    enum varve_status status = csv_read_row(records->input, records->dialect, &records->header);
-    if (status == VARVE_OK) /* each document repeats the names */
-        status = input_check_value_size(records->input, records->header.text.size);
+    enum varve_status status = table_begin(&records->table);
     json_t *seen = json_object();
-    for (size_t i = 0; status == VARVE_OK && i < records->header.count; i++)
-        status = check_column_name(records->input, csv_cell(&records->header, i), seen);
+    for (size_t i = 0; status == VARVE_OK && i < header->count; i++) {
+        if (csv_cell(header, i).size > 0)
+            status = check_column_name(records->input, csv_cell(header, i), seen);
+    }
     json_decref(seen);
     return status;
+}
+
+/* Lets one column without a name have values, like the index that pandas and R write. */
+static enum varve_status check_unnamed_column(struct records *records, size_t column)
+{
+    if (records->value_column == 0)
+        records->value_column = column;
+    if (records->value_column != column)
+        return input_fail(records->input,
+                          "columns %zu and %zu have values but no name; name them in the header",
+                          records->value_column, column);
+    return VARVE_OK;
 }
 
 /* Reads a row, and converts it to an object with a string for each of its cells. */
 static enum varve_status read_row(struct records *records, struct varve_slice *ret_record)
 {
-    struct csv_row *row = &records->row;
-    RETURN_UNLESS_OK(csv_read_row(records->input, records->dialect, row));
-
-    /* A short row is usually damaged: it was cut off, or has lost a delimiter. */
-    const bool is_short = row->count < records->header.count;
-    if (row->count > records->header.count || (is_short && !records->allows_short_rows))
-        return input_fail(records->input, "the row has %zu column%s, but the header has %zu%s",
-                          row->count, row->count == 1 ? "" : "s", records->header.count,
-                          is_short ? "; if that is intended, use --allow-short-rows" : "");
+    const struct csv_row *row = &records->table.row, *header = &records->table.header;
+    const enum varve_status status = table_next_row(&records->table);
+    records->number++;
+    RETURN_UNLESS_OK(status);
 
     struct item_writer writer;
     buf_clear(&records->document);
     writer_init(&writer, &records->document);
     writer_object_begin(&writer);
-    for (size_t i = 0; i < row->count; i++) {
-        if (!utf8_is_valid(csv_cell(row, i)))
+    for (size_t i = 0; i < row->count && i < header->count; i++) {
+        const struct varve_slice name = csv_cell(header, i), cell = csv_cell(row, i);
+        if (!utf8_is_valid(cell))
             return fail_not_utf8(records->input);
+        if (name.size == 0 && slice_trim(cell).size == 0 && records->value_column != i + 1)
+            continue; /* as far as we know, this column has neither a name nor a value */
+        if (name.size == 0)
+            RETURN_UNLESS_OK(check_unnamed_column(records, i + 1));
         if (records->needs_only_fields)
             continue;
 
         /* Check first, because escaping can make a cell six times as large. */
-        const struct varve_slice name = csv_cell(&records->header, i);
-        RETURN_UNLESS_OK(input_check_value_size(records->input, records->document.size + name.size +
-                                                                    csv_cell(row, i).size));
+        RETURN_UNLESS_OK(
+            input_check_value_size(records->input, records->document.size + name.size + cell.size));
         writer_escaped_name(&writer, name);
-        writer_string(&writer, csv_cell(row, i));
+        writer_string(&writer, cell);
     }
     writer_object_end(&writer);
     *ret_record = buf_slice(&records->document);
@@ -124,32 +135,59 @@ static enum varve_status skip_expected(struct input *input, const char *allowed,
     return VARVE_OK;
 }
 
-/* Fails with jansson's description of the error in `record`, which begins the unread input. */
-static enum varve_status fail_syntax(struct input *input, struct varve_slice record)
+/* Fails with jansson's description of the error in `text`, which begins the unread input. `at` is
+ * where the scanner has stopped. */
+static enum varve_status fail_syntax(struct input *input, struct varve_slice text,
+                                     const uint8_t *at)
 {
+    /* These are the signs of a truncated line, whose error shows only at its end or later. */
+    const bool has_byte = at > text.data && at < text.data + text.size;
+    if (has_byte && (*at == '\n' || *at == '\r' || (*at == '{' && at[-1] == '\n')))
+        return input_fail(input, "a quote or bracket of this record is not closed, a comma is "
+                                 "missing, or a string contains a raw line break");
+
+    /* What follows the line of the error depends on how much happens to be buffered. */
+    const uint8_t *feed = memchr(at, '\n', (size_t)(text.data + text.size - at));
+    if (feed != NULL && at > text.data)
+        text.size = (size_t)(feed - text.data) + 1;
+
+    struct buf masked = {0};
     json_t *tree = NULL;
     struct syntax_error error;
-    const enum varve_status status = tree_parse(record, (struct varve_slice){0}, &tree, &error);
+    enum varve_status status = scanner_mask_surrogates(text, &masked);
+    if (status == VARVE_OK)
+        status = tree_parse(buf_slice(&masked), (struct varve_slice){0}, &tree, &error);
     json_decref(tree);
-    if (status == VARVE_OK) /* jansson allows more levels than the scanner */
-        return input_fail(input, "the record is nested too deeply");
-    if (status != VARVE_INVALID)
-        return status;
 
     /* A record may span many lines, so name that of the error. */
-    input_consume(input, (size_t)(error.at - record.data));
-    input->record_line = input->consumed_lines + 1;
-    return input_fail(input, "invalid JSON: %s", error.detail);
+    for (const uint8_t *byte = masked.data; status == VARVE_INVALID && byte < error.at; byte++)
+        input->record_line += *byte == '\n';
+    buf_deinit(&masked);
+    if (status == VARVE_OK) /* jansson allows more levels than the scanner */
+        return input_fail(input, "the record is nested too deeply");
+    return status == VARVE_INVALID ? input_fail(input, "invalid JSON: %s", error.detail) : status;
 }
 
-/* Reads and checks the value that begins the unread input. It is borrowed until the next read. */
-static enum varve_status read_value(struct input *input, struct varve_slice *ret_value)
+/* Fails if the incomplete record in the unread input has an error in one of its complete lines. A
+ * truncated line of JSON Lines would otherwise swallow all that follows. */
+static enum varve_status check_complete_lines(struct input *input)
+{
+    const uint8_t *feed = memrchr(input->unread.data, '\n', input->unread.size);
+    const uint8_t *at = feed != NULL ? scanner_find_grammar_error(input->unread) : NULL;
+    return at != NULL && at <= feed ? fail_syntax(input, input->unread, at) : VARVE_OK;
+}
+
+/* Finds the value that begins the unread input, without checking or consuming it. */
+static enum varve_status find_value(struct records *records, struct varve_slice *ret_value)
 {
     /* A number, true, false or null is complete only if something follows it. */
+    struct input *input = records->input;
     const bool is_enclosed = strchr("\"{[", input->unread.data[0]) != NULL;
     struct scanner scanner = scanner_of(input->unread);
     while (!scanner_take_value(&scanner, ret_value) ||
            (!is_enclosed && scanner.at == scanner.end)) {
+        if (records->format == RECORDS_JSON_LINES)
+            RETURN_UNLESS_OK(check_complete_lines(input));
         if (input->has_ended)
             return input_fail(input, "a quote or bracket of this record is not closed");
         if (input->unread.size > INPUT_RECORD_BYTES_MAX)
@@ -160,10 +198,21 @@ static enum varve_status read_value(struct input *input, struct varve_slice *ret
         RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
         scanner = scanner_of(input->unread);
     }
+    return VARVE_OK;
+}
 
-    if (scanner_find_error(*ret_value, /* depth */ 0) != NULL)
-        return fail_syntax(input, *ret_value);
-    input_consume(input, ret_value->size);
+static enum varve_status check_value(struct input *input, struct varve_slice value)
+{
+    const uint8_t *at = scanner_find_grammar_error(value);
+    return at != NULL ? fail_syntax(input, value, at) : VARVE_OK;
+}
+
+/* Reads and checks the value that begins the unread input. It is borrowed until the next read. */
+static enum varve_status read_value(struct records *records, struct varve_slice *ret_value)
+{
+    RETURN_UNLESS_OK(find_value(records, ret_value));
+    RETURN_UNLESS_OK(check_value(records->input, *ret_value));
+    input_consume(records->input, ret_value->size);
     return VARVE_OK;
 }
 
@@ -171,13 +220,54 @@ static enum varve_status read_value(struct input *input, struct varve_slice *ret
  * export could not embed it as a document. */
 static enum varve_status read_object(struct records *records, struct varve_slice *ret_record)
 {
-    RETURN_UNLESS_OK(expect(records->input, "{", "a JSON object as the next record"));
-    RETURN_UNLESS_OK(read_value(records->input, ret_record));
+    static const char expected[] = "a JSON object as the next record";
+    struct input *input = records->input;
+    const bool is_line = records->format == RECORDS_JSON_LINES;
+    RETURN_UNLESS_OK(expect(input, is_line ? "{" : VALUE_FIRST_BYTES, expected));
+    RETURN_UNLESS_OK(find_value(records, ret_record));
+
+    /* The brackets of a malformed line don't show where it ends. In an array, a comma must follow,
+     * which confirms the end. */
+    const enum varve_status status = ret_record->data[0] == '{'
+                                         ? check_value(input, *ret_record)
+                                         : input_fail(input, "expected %s", expected);
+    if (status == VARVE_OK || !is_line)
+        input_end_record(input, ret_record->size);
+    RETURN_UNLESS_OK(status);
 
     buf_clear(&records->document);
     RETURN_UNLESS_OK(buf_reserve(&records->document, ret_record->size));
     records->document.size = scanner_compact(*ret_record, records->document.data);
     *ret_record = buf_slice(&records->document);
+    return VARVE_OK;
+}
+
+enum varve_status records_skip_malformed(struct records *records)
+{
+    struct input *input = records->input;
+    if (records->format != RECORDS_JSON_LINES || input->unread.size == 0)
+        return VARVE_OK;
+
+    /* The next record is a line that begins with a brace. Inside a record of several lines, such a
+     * line may also be a nested object, which follows a comma, a colon, or a bracket. */
+    bool is_first_line = true;
+    uint8_t last = 0;
+    size_t size = 1;
+    for (;; size++) {
+        if (size == input->unread.size && !input->has_ended)
+            RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
+        const uint8_t *at = input->unread.data + size;
+        if (size == input->unread.size)
+            break;
+        if (at[-1] == '\n' && *at == '{' && (is_first_line || memchr(",:[", last, 3) == NULL))
+            break;
+        is_first_line &= at[-1] != '\n';
+        last = *at > ' ' ? *at : last;
+    }
+    while (size > 1 &&
+           (input->unread.data[size - 1] == '\n' || input->unread.data[size - 1] == '\r'))
+        size--;
+    input_end_record(input, size);
     return VARVE_OK;
 }
 
@@ -200,7 +290,7 @@ static enum varve_status skip_to_field(struct records *records, const char *path
 
         struct varve_slice text;
         RETURN_UNLESS_OK(expect(input, "\"", "the name of a member"));
-        RETURN_UNLESS_OK(read_value(input, &text));
+        RETURN_UNLESS_OK(read_value(records, &text));
         const bool is_field = scanner_string_is(text, varve_slice_str(path));
         const bool is_outer = !is_exact && scanner_string_is(text, outer);
         RETURN_UNLESS_OK(skip_expected(input, ":", "a colon"));
@@ -208,7 +298,7 @@ static enum varve_status skip_to_field(struct records *records, const char *path
         if (is_field)
             return VARVE_OK;
         if (!is_outer || input->unread.data[0] != '{') {
-            RETURN_UNLESS_OK(read_value(input, &text));
+            RETURN_UNLESS_OK(read_value(records, &text));
             continue;
         }
 
@@ -221,19 +311,28 @@ static enum varve_status skip_to_field(struct records *records, const char *path
     }
 }
 
-/* Consumes all up to the first element of the array that `array_field` names. */
-static enum varve_status begin_named_array(struct records *records)
+/* Consumes all up to the first record of a page. */
+static enum varve_status begin_page(struct records *records)
 {
     struct input *input = records->input;
-    RETURN_UNLESS_OK(input_find_record(input, JSON_BLANKS));
-    records->format = RECORDS_WRAPPED_ARRAY;
+    records->needs_comma = false;
+    records->array_depth = 0;
+    if (records->array_field == NULL && records->has_ids)
+        return skip_expected(input, "{", "a JSON object with the records of --by-id");
+    if (records->array_field == NULL)
+        return skip_expected(input, "[", "the end of the input, or another array");
+
     RETURN_UNLESS_OK(skip_expected(input, "{", "a JSON object, which has the field of --records"));
     const enum varve_status status =
         skip_to_field(records, records->array_field, /* needs_comma */ false, /* is_exact */ false);
     if (status == VARVE_END)
         return input_fail(input, "the field \"%s\" of --records is missing", records->array_field);
     RETURN_UNLESS_OK(status);
-    return skip_expected(input, "[", "an array in the field of --records");
+    if (records->has_ids)
+        return skip_expected(input, "{", "an object in the field of --records, as --by-id needs");
+    return skip_expected(input, "[",
+                         "an array in the field of --records; for an object of "
+                         "records, add --by-id");
 }
 
 /* Consumes the rest of an object around the named array. `path` leads from that object to the
@@ -252,9 +351,9 @@ static enum varve_status finish_object(struct records *records, const char *path
     return status;
 }
 
-/* Reads from the array's closing bracket to the end of the input. Returns VARVE_END or a failure.
- */
-static enum varve_status finish_array(struct records *records)
+/* Reads from the bracket that closes a page to the first record of the next page. Returns VARVE_END
+ * if there is no next page. */
+static enum varve_status turn_page(struct records *records)
 {
     struct input *input = records->input;
     input_consume(input, 1);
@@ -269,39 +368,46 @@ static enum varve_status finish_array(struct records *records)
             input, "}", "}; if the object has other members, name the array with --records FIELD"));
     }
     RETURN_UNLESS_OK(input_find_record(input, JSON_BLANKS));
-    return input_fail(input, "expected the end of the input after the array");
+    if (records->array_field == NULL && records->format == RECORDS_WRAPPED_ARRAY)
+        return input_fail(input, "expected the end of the input; if more objects follow, name "
+                                 "their array with --records FIELD");
+    return begin_page(records);
 }
 
 static enum varve_status read_element(struct records *records, struct varve_slice *ret_record)
 {
     struct input *input = records->input;
-    const bool needs_comma = input->element > 0;
-    if (needs_comma)
-        RETURN_UNLESS_OK(expect(input, ",]", "a comma or ] after the record"));
-    else
-        RETURN_UNLESS_OK(expect(input, "{]", "a JSON object as the first record"));
-    if (input->unread.data[0] == ']')
-        return finish_array(records);
+    const uint8_t closing = records->has_ids ? '}' : ']';
+    for (;;) {
+        if (records->needs_comma)
+            RETURN_UNLESS_OK(expect(input, (char[]){',', (char)closing, '\0'},
+                                    records->has_ids ? "a comma or } after the record"
+                                                     : "a comma or ] after the record"));
+        else
+            RETURN_UNLESS_OK(
+                expect(input, VALUE_FIRST_BYTES "]}", "a JSON record; for CSV, use --csv"));
+        if (input->unread.data[0] != closing)
+            break;
+        RETURN_UNLESS_OK(turn_page(records));
+    }
 
-    if (needs_comma)
+    if (records->needs_comma)
         input_consume(input, 1);
-    input->element++;
+    records->needs_comma = true;
+    input->element = ++records->number;
+    if (records->has_ids) {
+        RETURN_UNLESS_OK(expect(input, "\"", "the ID of a record"));
+        RETURN_UNLESS_OK(read_value(records, ret_record));
+        RETURN_UNLESS_OK(buf_assign(&records->id, *ret_record));
+        RETURN_UNLESS_OK(skip_expected(input, ":", "a colon"));
+    }
     return read_object(records, ret_record);
 }
 
 /* Recognizing the format */
 
-/* Returns the size of the text up to its first line break. */
-static size_t first_line_size(struct varve_slice text)
-{
-    size_t size = 0;
-    while (size < text.size && text.data[size] != '\n' && text.data[size] != '\r')
-        size++;
-    return size;
-}
-
 /* Returns whether `text` is long enough to show the format. For an object that takes its first
- * member and the character after it, and for CSV the first line. */
+ * member and the character after it. */
 static bool shows_format(struct varve_slice text)
 {
     struct scanner scanner = scanner_of(text);
@@ -310,7 +416,7 @@ static bool shows_format(struct varve_slice text)
         return false;
     if (scanner_is_next(&scanner, '{'))
         return scanner_take_member(&scanner, &name, &value) && !scanner_is_at_end(&scanner);
-    return scanner_is_next(&scanner, '[') || first_line_size(text) < text.size;
+    return true;
 }
 
 /* Moves the scanner past {"name": if an array follows, and no second member is in sight. Such an
@@ -330,10 +436,13 @@ static bool take_wrapper(struct scanner *scanner)
 enum varve_status records_begin(struct records *records)
 {
     struct input *input = records->input;
-    if (records->dialect.delimiter != 0)
+    if (records->is_table)
         return read_header(records);
-    if (records->array_field != NULL)
-        return begin_named_array(records);
+    if (records->array_field != NULL || records->has_ids) {
+        records->format = records->array_field != NULL ? RECORDS_WRAPPED_ARRAY : RECORDS_ARRAY;
+        RETURN_UNLESS_OK(input_find_record(input, JSON_BLANKS));
+        return begin_page(records);
+    }
 
     RETURN_UNLESS_OK(input_find_record(input, "\r\n"));
     while (!input->has_ended && input->unread.size < LOOKAHEAD_BYTES &&
@@ -348,9 +457,6 @@ enum varve_status records_begin(struct records *records)
     } else if (scanner_is_next(&scanner, '{')) {
         records->format = take_wrapper(&scanner) ? RECORDS_WRAPPED_ARRAY : RECORDS_JSON_LINES;
     } else {
-        const bool has_tab =
-            memchr(input->unread.data, '\t', first_line_size(input->unread)) != NULL;
-        records->dialect.delimiter = has_tab ? '\t' : ',';
         return read_header(records);
     }
 
@@ -366,5 +472,6 @@ enum varve_status records_next(struct records *records, struct varve_slice *ret_
     if (records->format != RECORDS_JSON_LINES)
         return read_element(records, ret_record);
     RETURN_UNLESS_OK(input_find_record(records->input, JSON_BLANKS));
+    records->number++;
     return read_object(records, ret_record);
 }

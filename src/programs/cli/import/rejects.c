@@ -1,0 +1,48 @@
+/* Each record is flushed immediately, so an import that is killed has saved all that it skipped. */
+#include "programs/cli/import/rejects.h"
+
+#include <errno.h>
+
+enum cli_exit rejects_create(struct rejects *rejects, const char *path)
+{
+    /* An existing file may be the input, or hold the only copy of an earlier run's records. */
+    *rejects = (struct rejects){path, fopen(path, "wxe")};
+    if (rejects->file == NULL)
+        return cli_fail(CLI_USAGE, "--rejects: cannot create %s: %s", path, strerror(errno));
+    return CLI_OK;
+}
+
+/* Writes `text` between two strings. */
+static bool write_text(FILE *file, const char *before, struct varve_slice text, const char *after)
+{
+    return fputs(before, file) >= 0 && fwrite(text.data, 1, text.size, file) == text.size &&
+           fputs(after, file) >= 0;
+}
+
+bool rejects_add(struct rejects *rejects, const struct records *records)
+{
+    FILE *file = rejects->file;
+    if (file == NULL)
+        return true;
+    const struct varve_slice header = buf_slice(&records->table.header_text);
+    const struct varve_slice record = records->input->record;
+    const bool needs_header = header.size > 0 && !rejects->has_records;
+    rejects->has_records = true;
+
+    const char *end = record.data[record.size - 1] == '\n' ? "" : "\n";
+    if ((!needs_header || write_text(file, "", header, "\n")) &&
+        (!records->has_ids || write_text(file, "{", buf_slice(&records->id), ":")) &&
+        write_text(file, "", record, records->has_ids ? "}\n" : end) && fflush(file) == 0)
+        return true;
+    cli_note("--rejects: cannot write %s: %s", rejects->path, strerror(errno));
+    return false;
+}
+
+enum cli_exit rejects_close(struct rejects *rejects)
+{
+    if (rejects->file == NULL)
+        return CLI_OK;
+    if (fclose(rejects->file) != 0 || (!rejects->has_records && remove(rejects->path) != 0))
+        return cli_fail(CLI_OTHER, "--rejects: %s: %s", rejects->path, strerror(errno));
+    return CLI_OK;
+}
