@@ -26,7 +26,7 @@ jobs:
           - scale/import_files scale/killed_move scale/small_server
           - scale/overwriting scale/partitions scale/slow_link scale/stream scale/two_million_keys
           - clients/event_source clients/java clients/raw_clients clients/typescript
-          - clients/redis_clients clients/redis_cluster clients/refusals
+          - clients/redis_clients clients/redis_cluster clients/refusals clients/spreadsheet
           - system/arm64 system/container system/musl system/upgrade system/without_apt
           - system/debian system/gvisor system/readme
           - system/virtual_machine

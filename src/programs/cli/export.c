@@ -1,6 +1,6 @@
 /*
  * varve export. An export is the stream of GET /kv/range: one item per line, and a last line with
- * the number of items.
+ * the number of items. With --format, it has only the values.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -8,6 +8,7 @@
 #include "base/text/shell_quote.h"
 #include "client/item_json.h"
 #include "programs/cli/command.h"
+#include "programs/cli/export_values.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_successor.h"
 
@@ -16,6 +17,9 @@
 struct export_state {
     enum value_encoding encoding;
     bool is_encoded; /* true if the values arrive as base64 text */
+    bool has_only_values;
+    struct value_lines values; /* for --format */
+    bool has_bad_value;        /* true if one didn't fit that format, which has been reported */
     struct buf line;
     uint64_t count;
     struct key_bound next; /* the first key after those that are printed */
@@ -23,14 +27,36 @@ struct export_state {
     struct progress progress;
 };
 
+static enum varve_status print_item(struct export_state *export,
+                                    const struct varve_client_item *item)
+{
+    RETURN_UNLESS_OK(export->is_encoded ? item_text_write_encoded(&export->line, item)
+                                        : item_text_write(&export->line, item, export->encoding));
+    return output_json(buf_slice(&export->line));
+}
+
+static enum varve_status print_value(struct export_state *export,
+                                     const struct varve_client_item *item)
+{
+    buf_clear(&export->line);
+    const enum varve_status status =
+        value_lines_append(&export->values, item->value, &export->line);
+    if (status == VARVE_INVALID) {
+        progress_erase(&export->progress);
+        cli_note_key(item->key, export->values.problem);
+        export->has_bad_value = true;
+    }
+    RETURN_UNLESS_OK(status);
+    if (export->values.is_csv)
+        return output_value(buf_slice(&export->line), /* raw */ false);
+    return output_json(buf_slice(&export->line));
+}
+
 static enum varve_status export_item(void *context, const struct varve_client_item *item)
 {
     struct export_state *export = context;
-    enum varve_status status = export->is_encoded
-                                   ? item_text_write_encoded(&export->line, item)
-                                   : item_text_write(&export->line, item, export->encoding);
-    if (status == VARVE_OK)
-        status = output_json(buf_slice(&export->line));
+    const enum varve_status status =
+        export->has_only_values ? print_value(export, item) : print_item(export, item);
     key_bound_after(&export->next, item->key);
     progress_set(&export->progress, ++export->count);
     return status;
@@ -86,12 +112,30 @@ static enum varve_status print_last_line(struct buf *line, const struct item_end
     return output_written_line(&writer);
 }
 
-/* Runs `varve export`: prints each key of the range with its value, and then a last line with their
- * number. */
-static enum cli_exit run_export(struct cli *cli, int count, char **operands)
+/* Checks --format and the options that depend on it. Leaves the header line of --columns in
+ * export->line. */
+static enum cli_exit read_format(const struct cli *cli, struct export_state *export)
 {
-    /* The choices of --encoding are in the order of enum value_encoding. */
-    struct export_state export = {.encoding = (enum value_encoding)NUMBER_OF(cli, encoding)};
+    export->has_only_values = GIVEN(cli, format);
+    export->values.is_csv = GIVEN(cli, format) && NUMBER_OF(cli, format) == 0; /* csv|jsonl */
+    if (GIVEN(cli, format) && GIVEN(cli, encoding))
+        return cli_fail(CLI_USAGE, "use --format or --encoding, but not both");
+    if (!GIVEN(cli, columns))
+        return CLI_OK;
+    if (!export->values.is_csv)
+        return cli_fail(CLI_USAGE, "--columns needs --format csv");
+
+    const enum varve_status status =
+        value_lines_set_columns(&export->values, TEXT_OF(cli, columns), &export->line);
+    if (status == VARVE_INVALID)
+        return cli_fail(CLI_USAGE, "--columns: %s", export->values.problem);
+    return status == VARVE_OK ? CLI_OK : cli_fail(CLI_OTHER, "out of memory");
+}
+
+/* Prints each key of the range with its value, and then a last line with their number. */
+static enum cli_exit print_export(struct cli *cli, int count, char **operands,
+                                  struct export_state *export)
+{
     struct varve_client_range range = {.stale = GIVEN(cli, stale)};
     struct item_end end = {0};
     if (!cli_read_range(cli, count, operands, &range))
@@ -108,16 +152,21 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
         return cli_fail_store(cli, status, NULL);
 
     setvbuf(stdout, NULL, _IOFBF, OUTPUT_BYTES);
-    progress_begin(&export.progress, "keys", /* has_output */ true, total);
-    store_set_keeps_base64(cli->store, export.encoding == VALUE_BASE64);
-    export.is_encoded = store_keeps_base64(cli->store);
-    status = export_range(cli->store, range, &export, &end.revision);
+    progress_begin(&export->progress, "keys", /* has_output */ true, total);
+    store_set_keeps_base64(cli->store,
+                           export->encoding == VALUE_BASE64 && !export->has_only_values);
+    export->is_encoded = store_keeps_base64(cli->store);
+    status = output_value(buf_slice(&export->line), /* raw */ false);
+    if (status == VARVE_OK)
+        status = export_range(cli->store, range, export, &end.revision);
     store_set_keeps_base64(cli->store, false);
-    progress_end(&export.progress);
+    progress_end(&export->progress);
+    if (export->has_bad_value)
+        return cli_fail(CLI_OTHER, "the output is incomplete: it ends before that key");
 
     /* The operand is a prefix. If nothing matches, the user may have meant it as the output file,
      * and must not believe that `varve export keys.json` has saved anything. */
-    if (status == VARVE_OK && count > 0 && export.count + end.damaged == 0) {
+    if (status == VARVE_OK && count > 0 && export->count + end.damaged == 0) {
         char word[SHELL_WORD_BYTES];
         if (!GIVEN(cli, key64) && looks_like_a_file(operands[0]))
             return cli_fail(CLI_USAGE, "no key begins with %s; for a file, use: varve export > %s",
@@ -126,12 +175,11 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     }
 
     /* Only a complete export gets the last line, by which an import knows that it is whole. */
-    end.count = export.count;
-    if (status == VARVE_OK)
-        status = print_last_line(&export.line, &end);
-    buf_deinit(&export.line);
+    end.count = export->count;
+    if (status == VARVE_OK && !export->has_only_values)
+        status = print_last_line(&export->line, &end);
 
-    if (status == VARVE_OK && export.is_mixed)
+    if (status == VARVE_OK && export->is_mixed)
         return cli_fail(CLI_OTHER,
                         "the export is complete, but not a consistent snapshot: its reader paused "
                         "or was too slow, and the store changed meanwhile; export to a file first");
@@ -140,13 +188,34 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     return cli_report(cli, status);
 }
 
+static enum cli_exit run_export(struct cli *cli, int count, char **operands)
+{
+    /* The choices of --encoding are in the order of enum value_encoding. */
+    struct export_state export = {.encoding = (enum value_encoding)NUMBER_OF(cli, encoding)};
+    enum cli_exit result = read_format(cli, &export);
+    if (result == CLI_OK)
+        result = print_export(cli, count, operands, &export);
+    value_lines_deinit(&export.values);
+    buf_deinit(&export.line);
+    return result;
+}
+
+static void print_formats(void)
+{
+    printf("--format prints only the values, which must be JSON, without their keys or expiry\n"
+           "times. In CSV, a cell that a spreadsheet would evaluate gets a leading apostrophe,\n"
+           "which import --unescape removes. Every CSV cell comes back as a string.\n"
+           "  varve export example/user/ --format csv --columns id,name\n");
+}
+
 const struct cli_command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
-    .summary = "print keys and values as lines of JSON, which import reads",
+    .summary = "print keys and values for import, or only the values as CSV or JSON Lines",
     .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(after) | WITH(encoding) |
-               WITH(skip_damaged) | WITH(stale) | WITH(group),
+               WITH(skip_damaged) | WITH(stale) | WITH(group) | WITH(format) | WITH(columns),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_export,
+    .print_details = print_formats,
 };
