@@ -16,6 +16,11 @@ endif
 
 subdir('json')
 subdir('client')
+
+if not has_programs
+  subdir_done()
+endif
+
 subdir('offsite')
 subdir('secret')
 subdir('cluster')

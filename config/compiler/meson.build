@@ -8,6 +8,17 @@ if not cc.version().version_compare(cc.get_id() == 'clang' ? '>= 19' : '>= 16')
     cc.get_id(), cc.version()), 'Set CC to choose another one.')
 endif
 
+# A parent project's options can replace our default_options; which ones do depends on the version
+# of Meson. These flags follow Meson's own on the command line, and apply only to our sources.
+if meson.is_subproject()
+  add_project_arguments(
+    '--std=gnu2x', # Meson warns about the spelling with one hyphen
+    '-UNDEBUG', # as b_ndebug=false
+    '-Wno-pedantic', # we use GNU extensions
+    '-Wno-error', # the parent can't fix a warning that its compiler or flags find here
+    language: 'c')
+endif
+
 add_project_arguments(cc.get_supported_arguments([
     '-D_GNU_SOURCE',
     '-fno-strict-aliasing',
