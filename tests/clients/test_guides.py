@@ -16,6 +16,7 @@ import time
 
 import pytest
 
+from constants import KEY_BYTES_MAX
 from harness import (
     TOP,
     WAIT_TIMEOUT_S,
@@ -88,8 +89,7 @@ class GuideCase(ProcessCase):
         )
 
 
-@pytest.mark.gate
-class MovingIn(GuideCase):
+class MovingCase(GuideCase):
     def setUp(self):
         super().setUp()
         store_readers_keys(self)
@@ -100,7 +100,7 @@ class MovingIn(GuideCase):
                 return item["key"].encode()
             return base64.urlsafe_b64decode(item["key64"] + "==")
 
-        page = self.daemon.request("GET", "/kv/range").json()
+        page = self.daemon.request("GET", "/kv/range?limit=1000").json()
         return {key_of(item): item for item in page["items"]}
 
     def assert_store_has_exactly(self, pairs):
@@ -117,6 +117,9 @@ class MovingIn(GuideCase):
 
         self.assert_store_has_exactly(pairs | {key: b"newer"})
 
+
+@pytest.mark.gate
+class MovingIn(MovingCase):
     def test_csv_example_writes_only_example_keys(self):
         page = (TOP / "api/guides/migration.md").read_text()
         rows, command = re.search(r"\$ cat users.csv\n(.*?) *\$ (.*?)\n", page, re.S).groups()
@@ -221,21 +224,46 @@ class MovingIn(GuideCase):
         self.assert_store_has_exactly(PAIRS)
         self.assert_repeat_keeps_newer_value(convert_and_import, PAIRS)
 
-    def start_redis(self, port):
-        """Returns a client, once it responds."""
+
+# Put in front of the guide's script, this runs a statement between two of the script's round trips.
+INTERFERE = """
+import redis, sys
+pipelines, execute = 0, redis.client.Pipeline.execute
+def execute_and_interfere(*arguments, **options):
+    global pipelines
+    replies = execute(*arguments, **options)
+    pipelines += 1
+    if pipelines == %d:
+        %s
+    return replies
+redis.client.Pipeline.execute = execute_and_interfere
+"""
+AFTER_FIRST_TYPES, AFTER_FIRST_VALUES = 1, 2  # each page of the scan takes two pipelines
+SEVERAL_PAGES = {b"key/%d" % number: b"%d" % number for number in range(500)}
+
+
+@pytest.mark.gate
+class MovingInFromRedis(MovingCase):
+    def setUp(self):
+        super().setUp()
+        self.port = free_port()
+        self.script, command = self.blocks("migration.md", "Move in from Redis")
+        self.command = command.replace("6379", str(self.port))
+        self.save_script()
+
+    def save_script(self, preamble=""):
+        (self.dir / "export_redis.py").write_text(preamble + self.script)
+
+    def start_redis(self, *settings):
+        """Returns a client once the server responds."""
         # Redis is one program with several names. Only this one comes without a running service.
         self.start_server(
-            "redis-server",
-            "--port",
-            str(port),
-            "--bind",
-            "127.0.0.1",
-            "--save",
-            "",
+            *("redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--save", ""),
+            *settings,
             executable=require_program("redis-check-rdb"),
         )
         redis = require_module("redis")
-        client = self.enterContext(redis.Redis(port=port))
+        client = self.enterContext(redis.Redis(port=self.port))
 
         def responds():
             try:
@@ -246,31 +274,175 @@ class MovingIn(GuideCase):
         until(responds)
         return client
 
-    def test_the_guides_program_imports_the_strings_of_redis_with_their_expiries(self):
-        port, ttl_s = free_port(), 9000
-        source = self.start_redis(port)
-        strings = PAIRS | {b"\0": b"NUL", b"counter": b"7"}
-        source.mset(strings)
-        source.expire("counter", ttl_s)
-        source.hset("hash", "field", "value")
-        program, command = self.blocks("migration.md", "Move in from Redis")
-        (self.dir / "export_redis.py").write_text(program)
-        command = command.replace("6379", str(port))
+    def command_accepting(self, patterns):
+        return self.command.replace(" |", " %s |" % patterns)
 
-        done = self.shell(command)
+    def errors_of_failing(self, command):
+        """The shell doesn't have pipefail, so it's the import that must fail."""
+        return self.shell("! " + command).stderr.decode()
 
-        self.assertIn(b"left out: b'hash'", done.stderr)
+    def test_strings_keep_their_bytes(self):
+        strings = PAIRS | SEVERAL_PAGES | {b"\0": b"NUL"}
+        self.start_redis().mset(strings)
+
+        self.shell(self.command)
+
         self.assert_store_has_exactly(strings)
-        expiries = {
-            key: item["expires_at"]
-            for key, item in self.stored_items().items()
-            if "expires_at" in item
+        self.assert_repeat_keeps_newer_value(self.command, strings)
+
+    def test_hashes_lists_and_sets_become_json(self):
+        source = self.start_redis()
+        source.hset("hash", mapping={"größe": 7, "": '"a"\n'})
+        source.rpush("list", "b", "a", "b", "")
+        source.sadd("set", "red", "blue", 9, 10)
+
+        self.shell(self.command)
+
+        self.assert_store_has_exactly(
+            {
+                b"hash": r'{"größe":"7","":"\"a\"\n"}'.encode(),
+                b"list": b'["b","a","b",""]',
+                b"set": b'["10","9","blue","red"]',
+            }
+        )
+
+    def test_keys_keep_their_ttls(self):
+        source, ttl_s = self.start_redis(), 9000
+        source.mset({"counter": 7, "permanent": ""})
+        source.hset("hash", "field", "value")
+        source.expire("counter", ttl_s)
+        source.expire("hash", ttl_s)
+
+        self.shell(self.command)
+
+        items = self.stored_items()
+        self.assertNotIn("expires_at", items[b"permanent"])
+        for key in (b"counter", b"hash"):  # the delta allows for a slow machine
+            self.assertAlmostEqual(items[key]["expires_at"], time.time() + ttl_s, delta=600)
+
+    def test_left_out_key_is_named_and_fails_the_command(self):
+        source = self.start_redis()
+        long_key = "k" * (KEY_BYTES_MAX + 1)
+        cases = {
+            "sorted set": (("ZADD", "k", 1, "a"), "'k': type zset is not supported"),
+            "stream": (("XADD", "k", "*", "a", "b"), "'k': type stream is not supported"),
+            "binary field": (("HSET", "k", b"\xff", "a"), "'k': 'utf-8' codec can't decode"),
+            "binary value": (("HSET", "k", "a", b"\xff"), "'k': 'utf-8' codec can't decode"),
+            "binary element": (("SADD", "k", b"\xff"), "'k': 'utf-8' codec can't decode"),
+            "empty key": (("SET", "", "a"), "'': key must be 1 to 4096 bytes"),
+            "long key": (("SET", long_key, "a"), "'%s': key must be 1 to 4096 bytes" % long_key),
         }
-        self.assertEqual(list(expiries), [b"counter"])
-        self.assertAlmostEqual(
-            expiries[b"counter"], time.time() + ttl_s, delta=600
-        )  # allows for a slow machine
-        self.assert_repeat_keeps_newer_value(command, strings)
+        for name, (write, message) in cases.items():
+            with self.subTest(name):
+                source.flushall()
+                source.set("other", "value")
+                source.execute_command(*write)
+
+                errors = self.errors_of_failing(self.command)
+
+                self.assertIn("left out " + message, errors)
+                self.assertIn("the export is incomplete", errors)
+
+    def test_patterns_accept_only_the_losses_they_match(self):
+        source = self.start_redis()
+        source.zadd("scores:2027", {"ada": 1})
+        source.xadd("events", {"a": "b"})
+        source.set("scores:title", "Top ten")
+
+        self.errors_of_failing(self.command_accepting("'scores:*'"))
+        done = self.shell(self.command_accepting("'scores:*' events"))
+
+        self.assertIn(b"left out 'scores:2027'", done.stderr)
+        self.assert_store_has_exactly({b"scores:title": b"Top ten"})
+
+    def test_hash_with_expiring_field_fails_the_command(self):
+        """Debian 12's Redis is older than HEXPIRE, so the replies of Redis 8 are simulated."""
+        self.start_redis().hset("session", mapping={"user": "ada", "code": "1234"})
+        self.save_script(
+            "import redis\n"
+            "call = redis.Redis.execute_command\n"
+            "replies = {('INFO', 'keyspace'): {'db0': {'subexpiry': 1}},\n"
+            "           ('HPTTL', b'session'): [-1, 9000]}\n"
+            "redis.Redis.execute_command = lambda self, *words, **options: (\n"
+            "    replies.get(words[:2]) or call(self, *words, **options))\n"
+        )
+
+        errors = self.errors_of_failing(self.command)
+
+        self.assertIn("left out 'session': hash fields have their own TTLs", errors)
+
+    def test_keys_that_scan_returns_twice_are_stored_once(self):
+        self.start_redis().mset(SEVERAL_PAGES)
+        self.save_script(INTERFERE % (AFTER_FIRST_VALUES, "globals()['cursor'] = None"))
+
+        done = self.shell(self.command)
+
+        written, kept = map(int, re.findall(rb"\d+", done.stderr))
+        self.assertGreater(written + kept, len(SEVERAL_PAGES), "the first page was not repeated")
+        self.assert_store_has_exactly(SEVERAL_PAGES)
+
+    def test_keys_that_vanish_during_the_export_are_not_stored(self):
+        source = self.start_redis()
+        source.mset({"stays": "value", "string": "value"})
+        source.hset("hash", "field", "value")
+        source.zadd("zset", {"ada": 1})
+        self.save_script(INTERFERE % (AFTER_FIRST_TYPES, "source.delete('string', 'hash', 'zset')"))
+
+        self.shell(self.command)
+
+        self.assert_store_has_exactly({b"stays": b"value"})
+
+    def test_key_that_changes_its_type_fails_the_command(self):
+        self.start_redis().hset("k", "field", "value")
+        self.save_script(INTERFERE % (AFTER_FIRST_TYPES, "source.set('k', 'string')"))
+
+        errors = self.errors_of_failing(self.command)
+
+        self.assertIn("left out 'k': WRONGTYPE", errors)
+
+    def test_lost_connection_fails_the_command(self):
+        self.start_redis().mset(SEVERAL_PAGES)
+        self.save_script(INTERFERE % (AFTER_FIRST_VALUES, "source.shutdown()"))
+
+        errors = self.errors_of_failing(self.command_accepting("'*'"))
+
+        self.assertIn("ConnectionError", errors)
+        self.assertIn("the export is incomplete", errors)
+
+    def test_reconnecting_to_another_server_fails_the_command(self):
+        """The client reconnects silently, but a cursor is valid in only one process."""
+        self.start_redis().mset(SEVERAL_PAGES)
+        self.port = free_port()
+        self.start_redis()
+        reconnect = "source.connection_pool = redis.ConnectionPool(port=%d)" % self.port
+        self.save_script(INTERFERE % (AFTER_FIRST_VALUES, reconnect))
+
+        errors = self.errors_of_failing(self.command)
+
+        self.assertIn("Redis restarted", errors)
+
+    def test_read_only_user_logs_in_with_password_from_environment(self):
+        source = self.start_redis()
+        source.execute_command("ACL SETUSER ada on >p@ss/word ~* +@read +info +select")
+        source.set("k", "value")
+        source.move("k", 1)
+        self.env["REDISCLI_AUTH"] = "p@ss/word"
+
+        self.shell(self.command.replace("//", "//ada@").replace("/0", "/1"))
+
+        self.assert_store_has_exactly({b"k": b"value"})
+
+    def test_cluster_primary_exports_keys_of_different_slots(self):
+        """A transaction around a page of keys would fail with CROSSSLOT."""
+        source = self.start_redis("--cluster-enabled", "yes", "--cluster-port", str(free_port()))
+        source.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)  # all slots
+        until(lambda: b"cluster_state:ok" in source.execute_command("CLUSTER", "INFO"))
+        source.set("a", "1")
+        source.set("b", "2")
+
+        self.shell(self.command)
+
+        self.assert_store_has_exactly({b"a": b"1", b"b": b"2"})
 
 
 class OtherLanguages(GuideCase):
