@@ -7,6 +7,7 @@
 #include <stdckdint.h>
 #include <stdio.h>
 #include <string.h>
+#include <strings.h>
 
 #include "base/minmax.h"
 
@@ -37,6 +38,16 @@ static const struct {
     /* clang-format on */
 };
 
+/* Returns whether `text` contains an amount whose unit is a capital M, such as "6M" in "6M2d". */
+static bool may_mean_months(const char *text)
+{
+    for (const char *at = strchr(text, 'M'); at != NULL; at = strchr(at + 1, 'M')) {
+        if (at > text && isdigit((unsigned char)at[-1]) && !isalpha((unsigned char)at[1]))
+            return true;
+    }
+    return false;
+}
+
 /* Takes one amount, such as "30m" or "64K", from the front of `*text`. Sets *ret_number to its
  * digits and *ret_factor to the value of its unit. `is_first`: no amount has preceded it. Returns
  * false if there are no digits, they overflow, or the unit is wrong. */
@@ -57,7 +68,7 @@ static bool take_amount(const struct flag *flag, const char **text, bool is_firs
     *text = rest + size;
     for (const struct unit_suffix *unit = number_kinds[flag->kind].units; unit->text != NULL;
          unit++) {
-        if (strlen(unit->text) == size && memcmp(rest, unit->text, size) == 0) {
+        if (strlen(unit->text) == size && strncasecmp(rest, unit->text, size) == 0) {
             *ret_factor = unit->factor;
             return true;
         }
@@ -93,12 +104,13 @@ static const char *choices_of(const struct flag *flag)
     return flag->kind == FLAG_SWITCH ? "false|true" : flag->form;
 }
 
-/* Finds the index of `text` among `choices`, such as "a|b|c". Returns false if it is not there. */
+/* Finds the index of `text` among `choices`, such as "a|b|c", ignoring letter case. Returns false
+ * if it is not there. */
 static bool read_choice(const char *choices, const char *text, uint64_t *ret_index)
 {
     for (*ret_index = 0;; ++*ret_index) {
         size_t size = strcspn(choices, "|");
-        if (size == strlen(text) && strncmp(choices, text, size) == 0)
+        if (size == strlen(text) && strncasecmp(choices, text, size) == 0)
             return true;
         if (choices[size] == '\0')
             return false;
@@ -131,6 +143,13 @@ bool flag_read(const struct flag *flag, const char *text, uint64_t *ret_number,
     const bool has_only_digits = text[0] != '\0' && text[strspn(text, "0123456789")] == '\0';
     if (flag->kind == FLAG_DURATION && has_only_digits && text[0] != '0') {
         snprintf(ret_reason, FLAG_TEXT_BYTES, "\"%.24s\" needs a unit, as in %.24ss", text, text);
+        return false;
+    }
+    if (flag->kind == FLAG_DURATION && may_mean_months(text)) {
+        snprintf(ret_reason, FLAG_TEXT_BYTES,
+                 "\"%.64s\" is ambiguous: M could mean minutes or months; use m for minutes, or d "
+                 "for days",
+                 text);
         return false;
     }
 

@@ -7,6 +7,9 @@
  *   -r, -rl, -n5, -n 5           letters
  *   --                           only operands follow
  *
+ * Units, choices, true, and false match in any letter case, so use a choice's index rather than its
+ * text. The exception is M in a duration, which is rejected because it could mean months.
+ *
  * A shell variable that is not set must not change the meaning of a command. So an empty value is
  * refused, and so is the next flag in place of a value.
  */

@@ -210,6 +210,8 @@ class Places(FolderCase):
         for url, options, variable in (
             ("http://db.example", [token, "--insecure"], "false"),
             ("http://db.example", [token], "true"),
+            ("http://db.example", [token], "True"),
+            ("http://db.example", [], "FALSE"),
             ("http://db.example", [], "false"),
             ("https://db.example", [token], "false"),
             ("http://localhost:1", [token], "false"),

@@ -12,6 +12,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -215,9 +216,9 @@ static enum varve_status read_insecure_variable(struct varve_client_options *opt
                                                 struct varve_error *ret_error)
 {
     const char *text = getenv("VARVE_CLIENT_INSECURE");
-    if (text == NULL || strcmp(text, "false") == 0)
+    if (text == NULL || strcasecmp(text, "false") == 0)
         return VARVE_OK;
-    if (strcmp(text, "true") != 0)
+    if (strcasecmp(text, "true") != 0)
         return error_set(ret_error, VARVE_INVALID, "VARVE_CLIENT_INSECURE must be true or false");
     options->insecure = true;
     return VARVE_OK;

@@ -14,7 +14,7 @@
 /* A smaller size is a number whose unit was forgotten. */
 #define SIZE_BYTES_MIN (1u << 20)
 
-/* Parses `word` as a size or else as a time to live, and stores it in `rule`. Returns false if it
+/* Parses `word` as a time to live or else as a size, and stores it in `rule`. Returns false if it
  * is neither, or if the rule already has a value of that kind. */
 static bool read_size_or_ttl(struct varve_slice word, struct cache_rule *rule)
 {
@@ -26,10 +26,11 @@ static bool read_size_or_ttl(struct varve_slice word, struct cache_rule *rule)
     uint64_t number = 0, *member = NULL;
     snprintf(text, sizeof text, "%.*s", (int)word.size, (const char *)word.data);
 
-    if (flag_read(&sizes, text, &number, reason))
-        member = &rule->size_bytes;
-    else if (flag_read(&times, text, &number, reason))
+    /* "30m" is valid as both, and means minutes here. "30M" is only valid as a size. */
+    if (flag_read(&times, text, &number, reason))
         member = &rule->ttl_ms;
+    else if (flag_read(&sizes, text, &number, reason))
+        member = &rule->size_bytes;
     if (member == NULL || *member != 0)
         return false;
     *member = number;

@@ -73,6 +73,9 @@ static const struct valid_line {
     {"a duration of 0 needs no unit", "--ttl=0 --idle-timeout=10ms", "ttl:0 idle_timeout:10 "},
     {"durations in milliseconds", "--ttl=2d --idle-timeout=3m",
      "ttl:172800000 idle_timeout:180000 "},
+    {"words in another case", "--yes=True --long=FALSE --style=LEVELED", "yes:1 style:1 "},
+    {"units in another case", "--size=2m --ttl=1H1m1S --idle-timeout=10MS",
+     "size:2097152 ttl:3661000 idle_timeout:10 "},
 };
 
 TEST_EACH(valid_line_yields_its_flags_and_operands, line, valid_lines)
@@ -89,6 +92,8 @@ static const struct invalid_line {
     const char *name, *words, *message_part;
 } invalid_lines[] = {
     {"duration without a unit", "--ttl=10", "--ttl: \"10\" needs a unit, as in 10s"},
+    {"minutes or months", "--ttl=6M", "M could mean minutes or months"},
+    {"minutes or months among other units", "--ttl=6M10MS", "M could mean minutes or months"},
     {"duration without a number", "--ttl=s", "--ttl: \"s\" is not"},
     {"duration above 2^64 ms", "--ttl=213503982335d", "--ttl: \"213503982335d\" is not"},
     {"size of 2^64", "--size=18446744073709551616", "is not a size"},

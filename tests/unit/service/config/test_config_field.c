@@ -136,8 +136,8 @@ TEST(malformed_or_overflowing_size_is_refused)
     char reason[CONFIG_REASON_BYTES];
     config_init(&config);
     const struct config_field *size = config_field_find("max_body_bytes");
-    static const char *const bad_sizes[] = {"", "K", "1 K", "1k", "1KB", "1T", "-1K", "+1024",
-                                            "1.5M", "0x400", "1024 ", " 1024", "1Kx", "1KiBB",
+    static const char *const bad_sizes[] = {"", "K", "1 K", "1KB", "1T", "-1K", "+1024", "1.5M",
+                                            "0x400", "1024 ", " 1024", "1Kx", "1KiBB",
                                             /* Each of these is 2^64 bytes. */
                                             "18446744073709551616", "17179869184G",
                                             "18014398509481984K"};
@@ -177,7 +177,7 @@ TEST(malformed_or_too_short_duration_is_refused)
     char reason[CONFIG_REASON_BYTES];
     config_init(&config);
     const struct config_field *duration = config_field_find("idle_timeout");
-    static const char *const bad_durations[] = {"",    "s",   "1y",   "1h30", "30m1h", "1s1s", "1S",
+    static const char *const bad_durations[] = {"",    "s",   "1y",   "1h30", "30m1h", "1s1s", "1M",
                                                 "1 s", "-1s", "1.5s", "1sm",  "99ms",  "1500"};
 
     for (size_t i = 0; i < COUNT_OF(bad_durations); i++)
