@@ -106,13 +106,25 @@ const char *token_parse_name(struct varve_slice field, char ret_name[TOKEN_NAME_
     return NULL;
 }
 
-unsigned token_scope_find(struct varve_slice name)
+static unsigned find_scope(struct varve_slice name,
+                           bool (*is_equal)(struct varve_slice, const char *))
 {
     for (size_t i = 0; i < ARRAY_COUNT(scope_names); i++) {
-        if (slice_is(name, scope_names[i].name))
+        if (is_equal(name, scope_names[i].name))
             return scope_names[i].scope;
     }
     return 0;
+}
+
+unsigned token_scope_find(struct varve_slice name)
+{
+    return find_scope(name, slice_is);
+}
+
+static bool begins_any_case(struct varve_slice field, const char *word)
+{
+    return field.size >= strlen(word) &&
+           slice_is_any_case(varve_slice_of(field.data, strlen(word)), word);
 }
 
 /* Parses a list such as "read,write" into a mask of enum token_scope. Returns NULL, or what is
@@ -125,10 +137,10 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
         size_t size = field.size;
         struct varve_slice name = take_until(&field, ',');
         has_comma = name.size < size; /* so a final comma gives an empty name, which is refused */
-        unsigned scope = token_scope_find(name);
+        unsigned scope = find_scope(name, slice_is_any_case);
         if (scope == 0 || (scopes & scope) != 0)
-            return "expected a comma-separated list of scopes without duplicates (read, write, "
-                   "admin, backup, metrics, peer)";
+            return "expected a comma-separated list of scopes without spaces or duplicates (read, "
+                   "write, admin, backup, metrics, peer)";
         scopes |= scope;
     }
     *ret_scopes = scopes;
@@ -147,7 +159,7 @@ static bool is_digest_of_nothing(const uint8_t digest[TOKEN_DIGEST_BYTES])
 /* Parses "sha256:" and 64 hexadecimal digits. Returns NULL, or what is wrong. */
 static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOKEN_DIGEST_BYTES])
 {
-    if (!slice_begins(field, varve_slice_str(DIGEST_PREFIX)) ||
+    if (!begins_any_case(field, DIGEST_PREFIX) ||
         !hex_decode(slice_skip(field, strlen(DIGEST_PREFIX)), ret_digest, TOKEN_DIGEST_BYTES))
         return "a digest must be sha256: followed by 64 hexadecimal digits";
     return is_digest_of_nothing(ret_digest) ? "this is the digest of an empty token" : NULL;
@@ -156,7 +168,7 @@ static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOK
 /* Parses the name, the scopes and the digest of a line. Returns NULL, or what is wrong. */
 static const char *parse_token(const struct varve_slice fields[FIELDS], struct token *ret_token)
 {
-    struct token token = {.is_anonymous = slice_is(fields[2], ANONYMOUS)};
+    struct token token = {.is_anonymous = slice_is_any_case(fields[2], ANONYMOUS)};
     const char *wrong = token_parse_name(fields[0], token.name);
     if (wrong == NULL)
         wrong = parse_scopes(fields[1], &token.scopes);
@@ -195,9 +207,9 @@ static const char *parse_expiry(struct varve_slice field, struct token *token)
 /* Parses a field that follows the digest into `token`. Returns NULL, or what is wrong. */
 static const char *parse_limit(struct varve_slice field, struct token *token)
 {
-    if (slice_begins(field, varve_slice_str(PREFIX_NAME)) && token->prefix.size == 0)
+    if (begins_any_case(field, PREFIX_NAME) && token->prefix.size == 0)
         return parse_prefix(field, token);
-    if (slice_begins(field, varve_slice_str(EXPIRES_NAME)) && token->expires_at_ms == 0)
+    if (begins_any_case(field, EXPIRES_NAME) && token->expires_at_ms == 0)
         return parse_expiry(field, token);
     return "only " PREFIX_NAME " and " EXPIRES_NAME " may follow the digest, each once";
 }

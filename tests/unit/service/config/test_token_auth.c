@@ -133,8 +133,6 @@ TEST(invalid_line_is_refused_with_its_number_or_its_fault)
         {"a read one", "64 hexadecimal"},
         {"a read " SHA_OF_ONE "0", "64 hexadecimal"},
         {"a read sha256:", "64 hexadecimal"},
-        {"a read SHA256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed",
-         "64 hexadecimal"},
         {"a read sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431e",
          "64 hexadecimal"},
         {"a read sha256:g692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed",
@@ -144,7 +142,8 @@ TEST(invalid_line_is_refused_with_its_number_or_its_fault)
         /* The SHA-256 of the empty text. */
         {"a read sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
          "an empty token"},
-        {"a Read " SHA_OF_ONE, "scopes"},
+        {"a read,READ " SHA_OF_ONE, "duplicates"},
+        {"a read, write " SHA_OF_ONE, "without spaces"},
         {"a read, " SHA_OF_ONE, "scopes"},
         {"a ,read " SHA_OF_ONE, "scopes"},
         {"a , " SHA_OF_ONE, "scopes"},
@@ -170,6 +169,25 @@ static bool covers_key(const struct token *token, const char *key)
 {
     struct access access = token_access(token);
     return access_covers(&access, varve_slice_str(key), NULL);
+}
+
+TEST(fixed_words_work_in_any_case)
+{
+    struct token_list *clean =
+        ck_parse(L("App read,write " SHA_OF_ONE " prefix=App/ expires=2030-03-01T12:00:00Z\n"
+                   "Public read anonymous prefix=Images/\n"));
+
+    struct token_list *typed = ck_parse(
+        L("App READ,Write SHA256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed "
+          "Prefix=App/ EXPIRES=2030-03-01T12:00:00Z\n"
+          "Public Read Anonymous PREFIX=Images/\n"));
+
+    ck_assert(token_list_has(clean, token_list_find(typed, L("one"))));
+    ck_assert(token_list_has(clean, token_list_anonymous(typed)));
+    ck_assert(covers_key(token_list_anonymous(typed), "Images/a"));
+    ck_assert(!covers_key(token_list_anonymous(typed), "images/a"));
+    token_list_free(clean);
+    token_list_free(typed);
 }
 
 /* `end` is exclusive. An empty bound is no bound. */
