@@ -5,6 +5,8 @@ xxhash_dep = dependency('libxxhash')
 
 # One static library a folder; each may use only what stands above it here.
 lib_inc = [public_inc, src_inc]
+# Static names repeat across files, so a parent project's unity build must not merge the files.
+no_unity = ['unity=off']
 subdir('base')
 subdir('os')
 subdir('format')

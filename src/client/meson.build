@@ -4,5 +4,6 @@ client_sources = files('item_json.c', 'item_reader.c', 'size_gauge.c', 'request.
   'expiration_tracker.c', 'server_clock.c')
 client_deps = [os_dep, json_dep, dependency('libcurl', version: '>= 7.81'), dependency('jansson')]
 client_lib = static_library('varve-client-parts', client_sources, include_directories: lib_inc,
-  implicit_include_directories: false, dependencies: client_deps, pic: true)
+  implicit_include_directories: false, dependencies: client_deps, pic: true,
+  override_options: no_unity)
 client_dep = declare_dependency(link_with: client_lib, dependencies: client_deps)
