@@ -62,7 +62,10 @@ packages_of() {
         [ "$suite" = gate ] || echo golang-go # for the guide to other languages
         echo nodejs npm
         ;;
-    install) echo check clang-19 nodejs python3 bash-completion zsh fish ;;
+    install)
+        echo check clang-19 nodejs python3 bash-completion zsh fish
+        echo git curl npm python3-venv python3-setuptools python3-wheel # to install from a git URL
+        ;;
     readme) echo python3 curl openssl zsh mount nodejs ;;
     cluster) packages_of integration ;;
     systemd) echo check python3 systemd procps iproute2 curl openssl ;;
@@ -369,8 +372,10 @@ part_simulation() {
 part_install() {
     step dependencies pytest "$top/tests/tools/test_dependencies.py"
     step shared-build pytest "$top/tests/tools/test_shared_build.py"
-    step install-build build_release &&
-        sh "$top/tests/install/run.sh" "$PWD/build-gcc"
+    step install-build build_release || return 1
+    step from-git env VARVED="$PWD/build-gcc/src/programs/varved" \
+        sh "$top/tests/install/apart.sh" pytest "$top/tests/install/from_git.py"
+    sh "$top/tests/install/run.sh" "$PWD/build-gcc"
 }
 
 part_readme() {
@@ -496,8 +501,10 @@ install_tools() {
         if is_in "$part" "lint format"; then
             install_from_npm tests/tools/linters linters || return 1
         fi
-        if is_in "$part" "integration cluster coverage"; then
+        if is_in "$part" "integration cluster coverage install"; then
             install_from_npm tests/tools npm && link_runtimes || return 1
+        fi
+        if is_in "$part" "integration cluster coverage"; then
             fetch_server nginx || return 1
             [ "$suite" = gate ] || fetch_haproxy || return 1
         fi

@@ -65,6 +65,7 @@ def paste(root, script, output, failing=""):
             "BASH_ENV": "/" + STAND_INS.name,
             "PASTE": output,
             "FAILING": failing,
+            "repository": "file:///varve.git",  # the reader sets it to install from a git URL
         },
         stdin=subprocess.DEVNULL,
         capture_output=True,
