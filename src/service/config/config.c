@@ -9,6 +9,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include <strings.h>
 
 #include "base/command_line_flags.h"
 #include "base/slice.h"
@@ -31,7 +32,7 @@ const struct config_field config_fields[CONFIG_FIELD_COUNT] = {
 const struct config_field *config_field_find(const char *name)
 {
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {
-        if (strcmp(config_fields[i].name, name) == 0)
+        if (strcasecmp(config_fields[i].name, name) == 0)
             return &config_fields[i];
     }
     return NULL;
@@ -86,7 +87,7 @@ static bool set_number(const struct config_field *field, void *member, const cha
                        char *ret_reason)
 {
     const struct flag flag = flag_of(field);
-    const bool is_auto = may_be_auto(field->kind) && strcmp(text, "auto") == 0;
+    const bool is_auto = may_be_auto(field->kind) && strcasecmp(text, "auto") == 0;
     char reason[FLAG_TEXT_BYTES];
     uint64_t number = 0;
     if (!is_auto && !flag_read(&flag, text, &number, reason))
@@ -138,11 +139,16 @@ static bool set_text(char *ret_value, const char *text, char *ret_reason)
     return true;
 }
 
+static bool is_none(const char *text)
+{
+    return strcasecmp(text, NO_TEXT) == 0;
+}
+
 static bool set_optional_text(char *ret_value, const char *text, char *ret_reason)
 {
     if (!set_text(ret_value, text, ret_reason))
         return false;
-    if (strcmp(text, NO_TEXT) == 0)
+    if (is_none(text))
         *ret_value = '\0';
     return true;
 }
@@ -156,7 +162,7 @@ static bool set_hosts(char *ret_value, const char *text, char *ret_reason)
 
 static bool set_origins(char *ret_value, const char *text, char *ret_reason)
 {
-    if (strcmp(text, NO_TEXT) != 0 && !origin_list_is_valid(text))
+    if (!is_none(text) && !origin_list_is_valid(text))
         return refuse(ret_reason,
                       "\"%.64s\" is not a list of origins of the form https://app.example, without "
                       "a path, a * or the default port of the scheme",
@@ -166,7 +172,7 @@ static bool set_origins(char *ret_value, const char *text, char *ret_reason)
 
 static bool set_caches(char *ret_value, const char *text, char *ret_reason)
 {
-    if (strcmp(text, NO_TEXT) != 0 && !cache_rules_check(text, ret_reason))
+    if (!is_none(text) && !cache_rules_check(text, ret_reason))
         return false;
     return set_optional_text(ret_value, text, ret_reason);
 }
@@ -206,7 +212,8 @@ static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, con
         snprintf(host, sizeof host, "%.*s", (int)size, text);
 
     /* No name is resolved, so localhost is the only one that is accepted. */
-    if (strcmp(host, "localhost") == 0)
+    const bool is_localhost = !bracketed && strcasecmp(host, "localhost") == 0;
+    if (is_localhost)
         snprintf(host, sizeof host, "127.0.0.1");
     if (!is_numeric_host(host, bracketed))
         return refuse(ret_reason,
@@ -216,6 +223,8 @@ static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, con
 
     if (!set_text(ret_value, text, ret_reason))
         return false;
+    if (is_localhost) /* so that a reload doesn't take another spelling for a new address */
+        memcpy(ret_value, "localhost", strlen("localhost"));
     memcpy(ret_host, host, sizeof host);
     *ret_port = (uint16_t)port;
     return true;
@@ -234,7 +243,7 @@ bool config_field_set(const struct config_field *field, struct service_config *c
     case CONFIG_ADDRESS: /* only `listen` has this kind */
         return set_address(member, config->listen_host, &config->listen_port, text, ret_reason);
     case CONFIG_OPTIONAL_ADDRESS: /* only `resp_listen` has this kind */
-        if (strcmp(text, NO_TEXT) == 0)
+        if (is_none(text))
             return set_optional_text(member, text, ret_reason);
         return set_address(member, config->resp_host, &config->resp_port, text, ret_reason);
     case CONFIG_OPTIONAL_TEXT:

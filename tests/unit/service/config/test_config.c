@@ -1,9 +1,11 @@
 /* Settings: all sources, their precedence, and the error texts. */
 #include "service/config/config.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <stdio.h>
 
+#include "service/config/cache_rules.h"
 #include "sizes.h"
 #include "support.h"
 #include "tmpdir.h"
@@ -353,7 +355,9 @@ TEST(variables_that_begin_with_varve_underscore_are_settings)
 TEST(unknown_or_invalid_variable_is_refused_by_name)
 {
     ck_load_refused(NO_ARGS, ENV("VARVE_COLOUR=1"), "VARVE_COLOUR");
-    ck_load_refused(NO_ARGS, ENV("VARVE_log_level=debug"), "VARVE_log_level");
+    ck_load_refused(NO_ARGS, ENV("VARVE_log_level=debug"),
+                    "VARVE_log_level: variable names must be uppercase");
+    ck_load_refused(NO_ARGS, ENV("VARVE_config=a"), "must be uppercase");
     ck_load_refused(NO_ARGS, ENV("VARVE_LOG-LEVEL=info"), "VARVE_LOG-LEVEL");
     ck_load_refused(NO_ARGS, ENV("VARVE_=1"), "VARVE_");
     ck_load_refused(NO_ARGS, ENV("VARVE_LISTEN=nowhere"), "VARVE_LISTEN");
@@ -465,6 +469,115 @@ TEST(config_file_may_have_a_bom_comments_blanks_crlf_colons_and_quotes)
     tmpdir_remove(&dir);
 }
 
+/* Checks that two configuration files yield the same settings. */
+static void ck_files_equivalent(const char *typed, const char *clean)
+{
+    const char *const texts[] = {typed, clean};
+    struct buf printed[COUNT_OF(texts)] = {};
+    struct tmpdir dir = {0};
+    tmpdir_make(&dir);
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
+        struct service_config config;
+        ck_load(&config, ARGS("--config", write_config_file(&dir, texts[i], strlen(texts[i]))),
+                NO_ENV);
+        ck_ok(config_print(&config, &printed[i]));
+    }
+    ck_bytes(buf_slice(&printed[0]), buf_slice(&printed[1]));
+    buf_deinit(&printed[0]);
+    buf_deinit(&printed[1]);
+    tmpdir_remove(&dir);
+}
+
+static const struct ordinary_form {
+    const char *name, *typed, *clean;
+} ordinary_forms[] = {
+    {"capitals", "LOG_LEVEL = WARNING\nConsole = False\n",
+     "log_level = warning\nconsole = false\n"},
+    {"capitals in quotes", "backup_dir = \"None\"\n", "backup_dir = none\n"},
+    {"localhost", "listen = LocalHost:80\n", "listen = localhost:80\n"},
+    {"size unit", "memory_budget = 512m\n", "memory_budget = 512MiB\n"},
+    {"duration unit", "idle_timeout = 1H30m\n", "idle_timeout = 90m\n"},
+    {"no spaces", "sync=false\n", "sync = false\n"},
+    {"colon", "sync: false\n", "sync = false\n"},
+    {"tabs and trailing spaces", "\tsync\t=\tfalse  \n", "sync = false\n"},
+    {"empty lines", "\n \nsync = false\n\n\n", "sync = false\n"},
+    {"mixed line ends", "sync = false\r\n\r\nconsole = false", "sync = false\nconsole = false\n"},
+    {"joined Windows files", "\xef\xbb\xbfsync = false\r\n\xef\xbb\xbflog_level = error\r\n",
+     "sync = false\nlog_level = error\n"},
+};
+
+TEST_EACH(ordinary_form_gives_same_settings_as_clean_file, form, ordinary_forms)
+{
+    ck_files_equivalent(form->typed, form->clean);
+}
+
+/* The defaults cover every setting's name, as well as none, auto, and most units. */
+TEST(every_default_works_in_capitals)
+{
+    for (const struct config_field *field = config_fields;
+         field < config_fields + CONFIG_FIELD_COUNT; field++) {
+        /* A path keeps its case, and M doesn't mean minutes. */
+        if (field->kind == CONFIG_TEXT || strchr(field->default_text, '\0')[-1] == 'm')
+            continue;
+        char line[128];
+        snprintf(line, sizeof line, "%s = %s\n", field->name, field->default_text);
+        for (char *at = line; *at != '\0'; at++)
+            *at = (char)toupper((unsigned char)*at);
+
+        ck_files_equivalent(line, "");
+    }
+}
+
+TEST(flags_and_variables_take_words_in_any_case_but_keep_paths)
+{
+    struct service_config config;
+    ck_load(&config, ARGS("--log-level=DEBUG", "--sync=False", "--data-dir=None"),
+            ENV("VARVE_LOG_FORMAT=Json", "VARVE_TOKEN_FILE=NONE", "VARVE_SECRET_FILE=./None"));
+
+    ck_assert_int_eq(config.log_level, VARVE_LOG_DEBUG);
+    ck_assert(!config.engine.sync_writes);
+    ck_assert_int_eq(config.log_format, CONFIG_LOG_JSON);
+    ck_assert_str_eq(config.token_file, "");
+    ck_assert_str_eq(config.secret_file, "./None");
+    ck_assert_str_eq(config.data_dir, "None"); /* it isn't optional, so none has no meaning */
+}
+
+/* A cache rule accepts both sizes and durations, so there the case of M decides. */
+TEST(cache_rule_tells_minutes_from_mebibytes)
+{
+    struct service_config config;
+    ck_load(&config, ARGS("--cache=A/ 30m 20M, b/ 2gib 1H"), NO_ENV);
+
+    ck_assert_uint_eq(cache_rules_ttl_ms(config.cache, L("A/key")), 30 * 60 * 1000);
+    ck_assert_uint_eq(cache_rules_size(config.cache, L("A/")), MIB(20));
+    ck_assert_uint_eq(cache_rules_ttl_ms(config.cache, L("b/key")), 60 * 60 * 1000);
+    ck_assert_uint_eq(cache_rules_size(config.cache, L("b/")), MIB(2048));
+    ck_load_refused(ARGS("--cache=a/ 500m"), NO_ENV, "could mean a size or minutes");
+}
+
+static const struct unusable_form {
+    const char *name, *typed, *cause;
+} unusable_forms[] = {
+    {"two spellings", "console = true\nCONSOLE = false\n",
+     "line 2: CONSOLE: already set on line 1"},
+    {"title", "Shop settings\nsync = false\n", "line 1: expected \"name = value\", or # for a"},
+    {"no separator", "sync false\n", "expected \"name = value\""},
+    {"dash in a name", "Log-Level = info\n", "did you mean log_level?"},
+    {"no-break space after a name", "sync\xc2\xa0= false\n", "no-break space"},
+    {"indented with a no-break space", "\xc2\xa0# comment\n", "no-break space"},
+    {"minutes or months", "idle_timeout = 5M\n", "M could mean minutes or months"},
+};
+
+TEST_EACH(unusable_form_is_rejected_with_its_cause, form, unusable_forms)
+{
+    ck_file_refused(varve_slice_str(form->typed), form->cause);
+}
+
+TEST(utf16_file_is_rejected_with_its_cause)
+{
+    ck_file_refused(L("\xff\xfe#\0\r\0\n\0"), "save it as UTF-8");
+}
+
 /* Each call has the content of a file, and what the error must mention. */
 TEST(invalid_config_file_is_refused_with_the_line_of_its_first_error)
 {
@@ -486,7 +599,6 @@ TEST(invalid_config_file_is_refused_with_the_line_of_its_first_error)
     ck_file_refused(L("data_dir = ; none\n"), "line 1: data_dir: it is empty");
     ck_file_refused(L("log_level =\n"), "line 1: log_level");
     ck_file_refused(L("= info\n"), "line 1");
-    ck_file_refused(L("Log_Level = info\n"), "line 1: Log_Level");
     ck_file_refused(L("log-level = info\n"), "line 1: log-level");
     ck_file_refused(L("config = x\n"), "line 1: config");
     ck_file_refused(L("log_level = in\0fo\n"), "line 1");
