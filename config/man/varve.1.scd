@@ -259,66 +259,91 @@ _PREFIX_.
 	may be missing the last acknowledged writes. In a sharded store, use *backup create --stale*
 	instead.
 
-*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--records* _FIELD_] [*--delimiter* _CHAR_] [*--quoting* csv|none] [*--allow-short-rows*] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
+*export* [_PREFIX_] *--format* csv|jsonl [*--columns* _NAME_,...]
+	Print only the values, without keys, expiry times, or a last line. The other options of *export*
+	apply, except *--encoding*. With *jsonl*, each value must be JSON, and is printed on one line
+	without the whitespace between its tokens.
+
+	With *csv*, each value must be a JSON object. The columns are those of *--columns*, which is a
+	row of CSV, or else the first record's fields. Strings are quoted, nested values are written as
+	JSON, and null is an empty cell. A string that a spreadsheet could evaluate gets a leading
+	apostrophe. Importing the table gives strings for all cells.
+
+	A value that doesn't fit the format, or a field without a column, stops the export with exit
+	status 7.
+
+*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--records* _FIELD_] [*--by-id*] [*--delimiter* _CHAR_] [*--quoting* csv|none] [*--allow-short-rows*] [*--unescape*] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--ttl* _TIME_] [*--rejects* _FILE_] [*--dry-run*] [*--no-sync*]
 	Store each record of _FILE_, or of standard input, as a JSON document. With *--value*, store only
-	that field. *--key* names a field, or is a template such as *user/{country}/{id}*, in which *{{*
-	and *}}* are literal braces. In JSON, a dot names a nested field, as in *properties.name*; a member
-	with that exact name comes first.
+	that field. With *--ttl*, the keys expire after _TIME_. The guide _files.md_ has examples and the
+	rules for each format.
 
-	Input that begins with *{* or *[* is JSON: one object after another, an array of objects, or an
-	object whose only member is such an array. If the object has other members, as in GeoJSON, name
-	the array with *--records*. A record loses the white space between its tokens. Its numbers and
-	strings keep their bytes. An error in an array names its record, counted from 1.
+	*--key* names a field, or is a template such as *user/{country}/{id}*. In a template, *{id:05}*
+	pads a whole number to five digits, *{#record}* is the record's number, counted from 1, and *{{*
+	and *}}* are literal braces. In JSON, a dot selects a nested field, as in *properties.name*, unless
+	a field has that exact name.
 
-	Other input is CSV with a header, or TSV if its first line has a tab. *--csv* selects commas, and
-	*--delimiter* any other character. The header must have the fields of *--key* and *--value*, and
-	each row as many cells as the header. With *--allow-short-rows*, a row may omit its last fields.
-	A row ends with LF or CR LF. A lone CR is part of its cell, unless the header ends with one. Cells
-	stay strings. All text must be UTF-8.
+	Input that begins with *{* or *[* is JSON: one object after another, one or more arrays of
+	objects, or an object whose only field is such an array. If the object has other fields, as in
+	GeoJSON, or several objects follow each other, specify the array with *--records*. With *--by-id*,
+	an object takes the place of the array. Its values are the records, and *{#id}* is a record's name.
 
-	A cell may stand in quotes, as spreadsheets write it. With *--quoting none*, a quote is an
-	ordinary character, as in the TSV of many databases. If a quote joins lines of TSV that are
-	complete rows by themselves, *--quoting* is required.
+	Other input is a table with a header, and so is any input with *--csv* or *--delimiter*. Without
+	*--delimiter*, the header decides between commas, tabs, semicolons, and bars. With
+	*--allow-short-rows*, a row may omit its last fields. A row ends with LF or CR LF. A lone CR is
+	part of its cell, unless the first row ends with one. Cells stay strings. All text must be UTF-8.
 
-	A bad record, a missing or empty key field, or a key that an earlier record has, stops the import
-	with exit status 2. *--last-wins* allows such duplicates. Only the first 7,000,000 keys are
-	remembered to find them; the import says so if there were more.
+	Cells may be quoted, as spreadsheets write them. With *--quoting none*, a quote is an ordinary
+	character, as in the TSV of many databases. If a quote joins lines of TSV that are complete rows
+	by themselves, *--quoting* is required. *--unescape* removes the apostrophe that *export* puts
+	before a formula.
 
-	A record has at most 64 MiB, and so has each other member beside the array of *--records*. CSV has
-	at most 100,000 columns. A value above the server's limit is a bad record.
+	A record is bad if it is malformed, a key field is missing or empty, its value exceeds the
+	server's limit, or an earlier record has the same key. *--last-wins* allows such duplicates. Only
+	the first 7,000,000 keys are remembered to find them; the import says so if there were more. A
+	record can have at most 64 MiB, and so can each field alongside the array of *--records*. A table
+	can have at most 100,000 columns.
 
-	Every import checks a file or directory completely before it writes. From a pipe it writes as it
-	reads, within a second if the pipe pauses, and after an error it says how far it got.
+	A bad record stops the import with exit status 2. With *--rejects*, it is written to _FILE_
+	instead, and the import continues and exits with 5. _FILE_ must not exist, and is removed again if
+	no record was bad.
 
-	*--dry-run* only checks. It does not look up which keys exist, nor whether the token has the scope
-	*write*. A key outside the token's prefix fails the check, with exit status 4. A token that may
-	not read */stats* cannot learn the server's limit for values, so a value above that is refused
-	only when it is sent.
+	Every import checks a file or directory completely before it writes. From a pipe, it writes as it
+	reads, within a second if the pipe pauses, and after an error it says how far it got. It reports
+	the revision before its first write, for *backup undo*, unless the store is sharded.
 
-*import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
-	Write the keys that *export* has printed, from _FILE_ or from standard input (*-*). Several
-	exports may follow each other, and the last line with a key wins. If an import is interrupted,
-	run it again. *--strip* removes a prefix from each key, and *--add* adds one. *--if-absent*
-	skips keys that exist.
+	*--dry-run* writes nothing. It prints the first five keys, how many keys are new and how many
+	would be replaced, the first 20 bad records, and the total number of bad records. The exit status
+	is the same as for a real import, but it doesn't check whether the token has the *write* scope. A
+	key outside the token's prefix fails the check with exit status 4. Without the *read* scope, it
+	can't tell which keys exist. A token that isn't allowed to read */stats* can't learn the server's
+	limit for values, so a larger value is rejected only when it is sent.
+
+*import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--ttl* _TIME_] [*--rejects* _FILE_] [*--dry-run*] [*--no-sync*]
+	Write the keys that *export* printed, from _FILE_ or from standard input (*-*). Several exports
+	may follow each other, and the last line with a key wins. If an import is interrupted, run it
+	again. *--strip* removes a prefix from each key, and *--add* adds one. *--if-absent* skips keys
+	that exist.
 
 	The last line must be {"count":_N_}, with the number of keys. If it is missing, the export may
-	have been cut off, and the import stops with exit status 7. After you have filtered an export,
-	correct that line; the error message has the number. Members that a filter such as *jq* adds to
-	the last line of *export* are ignored. The guide _recipes.md_ shows how to change many keys so.
+	have been truncated, and the import stops with exit status 7. After you filter an export, correct
+	that line; the error message includes the number. Fields that a filter such as *jq* adds to the
+	last line of *export* are ignored. The guide _recipes.md_ shows how to change many keys this way.
 
-	Keys keep their modification time and their expiry. Keys that have expired according to the
-	server's clock are left out. A value that is too large for a batch is sent alone. It then gets
-	a new modification time, and may expire a little later.
+	Keys keep their modification time and their expiry, unless *--ttl* ends sooner. Keys that have
+	expired according to the server's clock are omitted. A value that is too large for a batch is
+	sent alone. It then gets a new modification time, and may expire a little later.
 
-	A line has the same form as a put in *batch*, so it may have "ttl" or "ttl_ms". An unknown
-	member, or another operation, stops the import with a usage error.
+	A line has the same form as a put in *batch*, so it may have "ttl" or "ttl_ms". A line with an
+	unknown field or another operation is a bad record.
 
 	With *--csv* and no *--key*, the input has two columns, key and value, and may have the header
-	*key,value* in upper or lower case. Duplicate keys need *--last-wins*. With a _DIRECTORY_, each
-	regular file becomes a value, whose key is its path within the directory. A directory that holds
-	a store or a backup is refused.
+	*key,value* in any letter case. Without a header or *--delimiter*, the separator is a comma, and
+	an unquoted semicolon in the first key is an error. Duplicate keys need *--last-wins*.
 
-	The guide _migration.md_ has examples, also for the data of Consul, etcd and Redis.
+	With a _DIRECTORY_, each regular file becomes a value, and its key is its path within the
+	directory. A directory that contains a store or a backup is rejected.
+
+	The guide _migration.md_ has examples for the data of Consul, etcd, and Redis.
 
 ## Monitoring
 
@@ -581,7 +606,7 @@ tag. *cp* works between any slots, and reads one snapshot per group.
 *2*	usage error++
 *3*	the server is unreachable, or another process has the directory open++
 *4*	the server rejected the token or the request, or is temporarily rejecting writes++
-*5*	a condition wasn't met and nothing was written; or *cp* or *mv* skipped a key++
+*5*	a condition wasn't met and nothing was written; or *cp*, *mv*, or *import --rejects* skipped a key++
 *6*	a write may or may not have happened++
 *7*	any other failure
 

@@ -276,6 +276,20 @@ class OneNode(UndoCase):
 
         self.assertEqual(self.content(), {"user/a": item(b"good")})
 
+    def test_import_reports_revision_that_undoes_it(self):
+        self.put(["user/a"], b"good")
+        sender = self.start_backup(self.nodes)
+        sender.until(self.spans)
+        done = run_varve(
+            url_of(*self.nodes), "import", "--csv", "--json", given=b"user/a,bad\n", env=self.env
+        )
+        revision = json.loads(done.stdout)["revision_before"]
+        sender.until(lambda: self.spans()[0]["last_revision"] > revision)
+
+        self.undo("user/", "--until", str(revision), "--overwrite", "--yes")
+
+        self.assertEqual(self.content(), {"user/a": item(b"good")})
+
     def test_undo_reads_a_single_backup_from_its_directory(self):
         self.put(["user/a", "user/b"], b"good")
         good = self.content()

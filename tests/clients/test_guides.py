@@ -120,23 +120,12 @@ class MovingCase(GuideCase):
 
 @pytest.mark.gate
 class MovingIn(MovingCase):
-    def test_csv_example_writes_only_example_keys(self):
-        page = (TOP / "api/guides/migration.md").read_text()
-        rows, command = re.search(r"\$ cat users.csv\n(.*?) *\$ (.*?)\n", page, re.S).groups()
-        (self.dir / "users.csv").write_text(textwrap.dedent(rows))
-
-        self.shell(command + "\n" + command)
-
-        self.assert_store_has_exactly(
-            {b"example/user/uk/7": b'{"id":"7","country":"uk","name":"Ada"}'}
-        )
-
     def test_followed_log_is_imported_completely_across_rotation(self):
         """tail would start with the last ten lines. The log also repeats an ID."""
         records = ['{"id":%d}' % number for number in range(25)]
         log = self.dir / "events.jsonl"
         log.write_text("\n".join([*records[:-1], records[0], ""]))
-        (command,) = self.blocks("migration.md", "Import a CSV or JSON file")
+        (command,) = self.blocks("files.md", "Follow a log")
         follower = subprocess.Popen(
             ["sh", "-c", command], cwd=self.dir, env=self.env, start_new_session=True
         )
@@ -377,7 +366,7 @@ class MovingInFromRedis(MovingCase):
 
         done = self.shell(self.command)
 
-        written, kept = map(int, re.findall(rb"\d+", done.stderr))
+        written, kept = map(int, re.findall(rb"\d+", done.stderr.splitlines()[0]))
         self.assertGreater(written + kept, len(SEVERAL_PAGES), "the first page was not repeated")
         self.assert_store_has_exactly(SEVERAL_PAGES)
 

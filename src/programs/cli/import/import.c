@@ -58,7 +58,7 @@ struct import_pass {
     bool is_cut_off;          /* the failure is an empty input, or an export without its end */
     bool seems_binary;        /* the first bytes of the input include a NUL */
     uint64_t bad_records;     /* that were skipped */
-    enum cli_exit bad_result; /* the exit status for the last of them */
+    enum cli_exit bad_result; /* the exit status for the first of them */
 
     /* For exports. Several may follow each other, and each ends with a line that has its count. */
     uint64_t items; /* since the last such line */
@@ -131,7 +131,8 @@ static enum varve_status skip_bad_record(struct import_pass *pass, enum varve_st
     struct import *import = pass->import;
     const bool is_last_pass = import->loading.writes || GIVEN(import->cli, dry_run);
     pass->bad_records++;
-    pass->bad_result = result_of_problem(status);
+    if (pass->bad_records == 1)
+        pass->bad_result = result_of_problem(status);
     if (is_last_pass && pass->bad_records <= BAD_RECORDS_SHOWN)
         note_problem(pass);
     pass->input.is_not_utf8 = false;
