@@ -62,7 +62,9 @@ class RoundTrips(ExportCase):
 
     def test_json_comes_back_byte_for_byte(self):
         values = {
-            str(number): compact({"id": number, random_string(self.rng) + "x": random_json(self.rng)})
+            str(number): compact(
+                {"id": number, random_string(self.rng) + "x": random_json(self.rng)}
+            )
             for number in range(DOCUMENTS)
         }
 

@@ -37,7 +37,8 @@ class DryRun(ImportCase):
         total = BATCH_KEYS + 100
         existing = range(0, total, 3)
 
-        for self.url in "./data", start_daemon(self).url:
+        for url in "./data", start_daemon(self).url:
+            self.url = url
             self.varve("import", "--csv", given=pairs(existing))
             before = self.varve("export")  # its last line has the store's revision
 
@@ -145,7 +146,8 @@ class Templates(ImportCase):
 @pytest.mark.quick
 class Writes(ImportCase):
     def test_revision_before_import_precedes_its_first_batch(self):
-        for self.url in "./data", start_daemon(self).url:
+        for url in "./data", start_daemon(self).url:
+            self.url = url
             before = self.varve_json("put", "other", "v", "--json")["revision"]
 
             message = self.varve_stderr("import", "--csv", given=pairs(range(BATCH_KEYS + 1)))

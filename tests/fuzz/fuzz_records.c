@@ -75,13 +75,13 @@ static void log_file(struct varve_slice file, struct key_template *template, str
     struct buf key = {0};
     bool has_errors = false;
     records.input = &input;
-    records.table = (struct table){&input, template, {.unescapes_formulas = true}};
+    records.table = (struct csv_table){&input, template, {.unescapes_formulas = true}};
 
     enum varve_status status = input_begin(&input);
     if (status == VARVE_OK)
         status = records_begin(&records);
     if (status == VARVE_OK)
-        status = records_check_header(&records, template, &(struct record_field){0});
+        status = records_check_header(&records, template, &(struct import_field){0});
     while (status == VARVE_OK) {
         status = log_record(&records, template, &key, log);
         if (status == VARVE_INVALID && input.record.size > 0) {

@@ -7,8 +7,8 @@ title="spreadsheet"
 . "$(dirname "$0")/../../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
 
-# Prints what LibreOffice shows for the CSV file $1. It splits at commas, semicolons, and tabs, trims
-# spaces, and evaluates formulas.
+# Prints what LibreOffice shows for the CSV file $1. It splits at commas, semicolons, and tabs,
+# trims spaces, and evaluates formulas.
 show() {
     soffice "-env:UserInstallation=file://$work/profile" --headless \
         --infilter='CSV:44/59/9,34,76,1,,0,false,true,false,false,true,0,true' \
@@ -19,8 +19,8 @@ command -v soffice >/dev/null || install_packages libreoffice-calc-nogui || fail
 prepare
 cd "$work" || fail "no directory to work in"
 varve="$build/src/programs/varve"
-"$varve" --url ./store put k \
-    '{"=6*7":"=6*7","plus":"+6*7","minus":"-6*7","at":"@SUM(6*7)","space":" =6*7","split":"a;=6*7"}' &&
+"$varve" --url ./store put k '{"=6*7":"=6*7", "plus":"+6*7", "minus":"-6*7", "at":"@SUM(6*7)",
+    "space":" =6*7", "split":"a;=6*7"}' &&
     "$varve" --url ./store export --format csv >escaped.csv || fail "cannot export"
 tr -d "'" <escaped.csv >plain.csv
 

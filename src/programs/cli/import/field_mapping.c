@@ -90,7 +90,7 @@ static enum varve_status fail_missing(struct records *records, struct varve_slic
     return record_fail_with_fields(records, record, problem);
 }
 
-static enum varve_status find_column(struct records *records, struct record_field *field)
+static enum varve_status find_column(struct records *records, struct import_field *field)
 {
     const struct csv_row *header = &records->table.header;
     if (field->name == NULL || field->source != FIELD_OF_RECORD)
@@ -108,7 +108,7 @@ static enum varve_status find_column(struct records *records, struct record_fiel
 }
 
 enum varve_status records_check_header(struct records *records, struct key_template *template,
-                                       struct record_field *value)
+                                       struct import_field *value)
 {
     if (records->format != RECORDS_CSV)
         return VARVE_OK;
@@ -119,7 +119,7 @@ enum varve_status records_check_header(struct records *records, struct key_templ
 
 /* Sets `ret_text` to the cell of a CSV row, or to the text of a JSON value. It must exist. */
 static enum varve_status find_field(struct records *records, struct varve_slice record,
-                                    const struct record_field *field, struct varve_slice *ret_text)
+                                    const struct import_field *field, struct varve_slice *ret_text)
 {
     if (records->format != RECORDS_CSV) {
         *ret_text = field->source == FIELD_RECORD_ID ? buf_slice(&records->id)
@@ -133,7 +133,7 @@ static enum varve_status find_field(struct records *records, struct varve_slice 
 }
 
 /* Appends a text from find_field: the content of a JSON string, or anything else as it is. */
-static enum varve_status append_unquoted(struct records *records, const struct record_field *field,
+static enum varve_status append_unquoted(struct records *records, const struct import_field *field,
                                          struct varve_slice text, struct buf *out)
 {
     if (records->format == RECORDS_CSV || text.data[0] != '"') {
@@ -158,7 +158,7 @@ static enum varve_status append_unquoted(struct records *records, const struct r
 }
 
 enum varve_status record_append_field(struct records *records, struct varve_slice record,
-                                      const struct record_field *field, struct buf *out)
+                                      const struct import_field *field, struct buf *out)
 {
     struct varve_slice text = {0};
     RETURN_UNLESS_OK(find_field(records, record, field, &text));
@@ -166,7 +166,7 @@ enum varve_status record_append_field(struct records *records, struct varve_slic
 }
 
 static enum varve_status append_key_field(struct records *records, struct varve_slice record,
-                                          const struct record_field *field, struct buf *key)
+                                          const struct import_field *field, struct buf *key)
 {
     char digits[DIGITS_MAX];
     if (field->source == FIELD_RECORD_NUMBER)
@@ -186,9 +186,9 @@ static enum varve_status append_key_field(struct records *records, struct varve_
     return append_unquoted(records, field, text, key);
 }
 
-/* Pads the end of the key, from the offset `from`, with zeros. Anything but a whole number that fits
- * into the width would sort in the wrong place, so it is an error. */
-static enum varve_status pad_field(struct input *input, const struct record_field *field,
+/* Pads the end of the key, from the offset `from`, with zeros. Anything but a whole number that
+ * fits into the width would sort in the wrong place, so it is an error. */
+static enum varve_status pad_field(struct input *input, const struct import_field *field,
                                    size_t from, struct buf *key)
 {
     const struct varve_slice text = slice_skip(buf_slice(key), from);
@@ -212,7 +212,7 @@ static enum varve_status pad_field(struct input *input, const struct record_fiel
 
 /* Sets the warning if the end of the key, from the offset `from`, contains the separator that
  * follows the field in the template. */
-static void check_separator(struct record_field *field, struct varve_slice key, size_t from,
+static void check_separator(struct import_field *field, struct varve_slice key, size_t from,
                             char ret_warning[KEY_WARNING_BYTES])
 {
     if (field->suffix[0] == '\0' || isalnum((uint8_t)field->suffix[0]))
@@ -239,7 +239,7 @@ enum varve_status record_make_key(struct records *records, struct varve_slice re
     ret_warning[0] = '\0';
     RETURN_UNLESS_OK(buf_assign(ret_key, varve_slice_str(template->prefix)));
     for (size_t i = 0; i < template->count; i++) {
-        struct record_field *field = &template->fields[i];
+        struct import_field *field = &template->fields[i];
         const size_t from = ret_key->size;
         RETURN_UNLESS_OK(append_key_field(records, record, field, ret_key));
         if (field->width > 0)

@@ -15,7 +15,7 @@
  * error text. */
 MUST_CHECK enum varve_status records_check_header(struct records *records,
                                                   struct key_template *template,
-                                                  struct record_field *value);
+                                                  struct import_field *value);
 
 /* Replaces `ret_key` by the template with the record's fields in it. Each of them must be a number,
  * true, false, or a string that is not empty. The first time that a field contains the separator
@@ -27,7 +27,7 @@ MUST_CHECK enum varve_status record_make_key(struct records *records, struct var
 /* Appends the field to `out`: the content of a string, or the JSON of any other value. Fails if the
  * record has no such field. */
 MUST_CHECK enum varve_status record_append_field(struct records *records, struct varve_slice record,
-                                                 const struct record_field *field, struct buf *out);
+                                                 const struct import_field *field, struct buf *out);
 
 /* Fails with `problem`, followed by the names of the fields. For CSV those come from the header.
  * If a JSON record seems to hold other records, the message also suggests --records or --by-id. */

@@ -39,7 +39,7 @@ struct import {
     bool may_pause;  /* it is a pipe or a terminal */
     bool is_checked; /* true once a first pass has printed the notes about the input */
     struct key_template key_template;
-    struct record_field value_field; /* its name is NULL without --value */
+    struct import_field value_field; /* its name is NULL without --value */
     struct rejects rejects;
     struct buf token_prefix;    /* the memory of loading.token_prefix */
     struct csv_dialect dialect; /* its delimiter is 0 unless --delimiter is given */
@@ -204,7 +204,7 @@ static enum varve_status ask_for_key(struct import_pass *pass)
 /* Imports the next row as a key and a value. VARVE_END: there is none. */
 static enum varve_status import_pair(struct import_pass *pass)
 {
-    struct table *table = &pass->records.table;
+    struct csv_table *table = &pass->records.table;
     const enum varve_status status = table_next_pair(table);
     if (status == VARVE_OK)
         return add_pair(pass, csv_cell(&table->row, 0), csv_cell(&table->row, 1));

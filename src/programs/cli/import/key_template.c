@@ -11,9 +11,9 @@ void key_template_deinit(struct key_template *template)
 }
 
 /* Parses the text between two braces, and cuts any width off it. */
-static struct record_field parse_placeholder(char *name, bool has_ids)
+static struct import_field parse_placeholder(char *name, bool has_ids)
 {
-    struct record_field field = {.name = name};
+    struct import_field field = {.name = name};
     char *colon = strrchr(name, ':');
     if (colon != NULL && colon[1] == '0' && colon[1 + strspn(colon + 1, "0123456789")] == '\0')
         field.width = strtoul(colon + 1, NULL, 10);
@@ -36,7 +36,7 @@ enum varve_status key_template_parse(const char *text, bool has_ids,
         return status_raise(VARVE_NO_MEMORY);
     if (strpbrk(text, "{}") == NULL) {
         ret_template->prefix = "";
-        ret_template->fields[ret_template->count++] = (struct record_field){to, .suffix = ""};
+        ret_template->fields[ret_template->count++] = (struct import_field){to, .suffix = ""};
         return VARVE_OK;
     }
 
@@ -55,7 +55,7 @@ enum varve_status key_template_parse(const char *text, bool has_ids,
         *to++ = '\0';
         memcpy(to, text + 1, size);
         to[size] = '\0';
-        struct record_field *field = &ret_template->fields[ret_template->count++];
+        struct import_field *field = &ret_template->fields[ret_template->count++];
         *field = parse_placeholder(to, has_ids);
         to += size + 1;
         field->suffix = to;

@@ -16,7 +16,7 @@ enum field_source {
 };
 
 /* A placeholder in a template, or the field of --value. */
-struct record_field {
+struct import_field {
     const char *name;
     const char *suffix; /* the literal text up to the next placeholder */
     enum field_source source;
@@ -29,7 +29,7 @@ struct record_field {
 struct key_template {
     char *text;         /* owned; holds the strings below */
     const char *prefix; /* the literal text before the first placeholder */
-    struct record_field *fields;
+    struct import_field *fields;
     size_t count;
 };
 void key_template_deinit(struct key_template *template);

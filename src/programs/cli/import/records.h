@@ -20,7 +20,7 @@ enum records_format {
  * `array_field`, may follow each other. Each is called a page. */
 struct records {
     struct input *input;     /* borrowed; after input_begin */
-    struct table table;      /* with the same input */
+    struct csv_table table;  /* with the same input */
     bool is_table;           /* true if the input is CSV; false to recognize the format */
     const char *array_field; /* borrowed; where the records are in a JSON object; may be NULL */
     bool has_ids;            /* true if the records are the members of an object */

@@ -24,8 +24,8 @@ struct summary {
     char samples[SUMMARY_SAMPLES][ESCAPE_SHORT_BYTES]; /* the first keys, escaped; then empty */
 };
 
-/* Prints the summary, even after a failure. `result` is the exit status of the import. Returns that,
- * or CLI_OTHER if only the printing has failed. */
+/* Prints the summary, even after a failure. `result` is the exit status of the import. Returns
+ * that, or CLI_OTHER if only the printing has failed. */
 enum cli_exit summary_print(const struct cli *cli, const struct summary *summary,
                             enum cli_exit result);
 

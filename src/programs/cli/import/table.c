@@ -10,7 +10,7 @@
 #define DELIMITERS ",\t;|" /* the first is for a table with a single column */
 #define DELIMITER_COUNT (sizeof DELIMITERS - 1)
 
-void table_deinit(struct table *table)
+void table_deinit(struct csv_table *table)
 {
     csv_row_deinit(&table->header);
     csv_row_deinit(&table->row);
@@ -53,7 +53,7 @@ static bool has_key_fields(const struct csv_row *row, const struct key_template 
 /* Finding the header */
 
 /* One row, as read with one delimiter. */
-struct reading {
+struct row_reading {
     char delimiter; /* 0 if there is no such reading */
     char rival;     /* another delimiter with which the row qualifies too, or 0 */
     size_t offset;  /* where the row begins in the unread input */
@@ -61,7 +61,7 @@ struct reading {
     bool is_indented; /* true if the first cell is empty */
 };
 
-struct search {
+struct header_search {
     const struct key_template *key;
     size_t rows_max;
     bool may_skip_single_column;    /* true if a row of one cell may be a title */
@@ -73,25 +73,25 @@ struct search {
 
 /* Reads the row at search->offset with each possible delimiter, and moves past it and the first
  * byte of its line end. Sets `ret_header` to the reading that qualifies as the header, if any. */
-static enum varve_status search_row(struct table *table, struct search *search,
-                                    struct reading *ret_header)
+static enum varve_status search_row(struct csv_table *table, struct header_search *search,
+                                    struct row_reading *ret_header)
 {
     const char given[] = {table->dialect.delimiter, '\0'};
     const char *delimiters = given[0] != '\0' ? given : DELIMITERS;
-    const struct search above = *search;
+    const struct header_search above = *search;
     struct csv_dialect dialect = table->dialect;
     struct csv_row *row = &table->row;
     size_t row_end = above.offset;
     bool is_empty = false;
     dialect.spaces = CSV_SPACES_AROUND;
-    *ret_header = (struct reading){0};
+    *ret_header = (struct row_reading){0};
     for (size_t i = 0; delimiters[i] != '\0'; i++) {
         size_t end = 0;
         dialect.delimiter = delimiters[i];
         RETURN_UNLESS_OK(csv_peek_row(table->input, above.offset, dialect, row, &end));
         row_end = max_u64(row_end, end);
 
-        const struct reading reading = {
+        const struct row_reading reading = {
             dialect.delimiter,
             .offset = above.offset,
             .count = row->count,
@@ -113,7 +113,7 @@ static enum varve_status search_row(struct table *table, struct search *search,
 
     if (is_empty) { /* to the other delimiters, ",," looks like a filled cell */
         *search = above;
-        *ret_header = (struct reading){0};
+        *ret_header = (struct row_reading){0};
     }
     if (row_end > above.offset)
         csv_learn_line_end(table->input, row_end);
@@ -132,10 +132,10 @@ static bool may_wait(const struct input *input, size_t offset)
 
 /* Sets `ret_header` to the first row that qualifies as the header, or to the second if the first
  * looks like a title. */
-static enum varve_status search_header(struct table *table, struct search search,
-                                       struct reading *ret_header)
+static enum varve_status search_header(struct csv_table *table, struct header_search search,
+                                       struct row_reading *ret_header)
 {
-    *ret_header = (struct reading){0};
+    *ret_header = (struct row_reading){0};
     for (size_t rows = 0; rows < search.rows_max && search.offset < CSV_PEEK_BYTES;) {
         /* Don't hold back the records of a single column. If a wider header follows after all, it
          * is an error, because it has too many cells. */
@@ -143,7 +143,7 @@ static enum varve_status search_header(struct table *table, struct search search
         if (search.has_row_below && may_wait(table->input, offset))
             break;
 
-        struct reading found;
+        struct row_reading found;
         const enum varve_status status = search_row(table, &search, &found);
         /* The reader reports an open quote or an oversized row when it gets there. */
         if (status == VARVE_END || status == VARVE_INVALID)
@@ -165,7 +165,7 @@ static enum varve_status search_header(struct table *table, struct search search
 }
 
 /* Consumes a first line such as "sep=;", with which Excel is told the delimiter. */
-static enum varve_status read_sep_line(struct table *table)
+static enum varve_status read_sep_line(struct csv_table *table)
 {
     size_t end = 0;
     const struct csv_dialect whole_line = {.delimiter = '\0'};
@@ -185,7 +185,7 @@ static enum varve_status read_sep_line(struct table *table)
 }
 
 /* Reads the next row that isn't empty. Spaces count as content only in a row with quotes. */
-static enum varve_status read_filled_row(struct table *table, struct csv_row *row)
+static enum varve_status read_filled_row(struct csv_table *table, struct csv_row *row)
 {
     do
         RETURN_UNLESS_OK(csv_read_row(table->input, table->dialect, row));
@@ -195,7 +195,7 @@ static enum varve_status read_filled_row(struct table *table, struct csv_row *ro
 }
 
 /* Consumes the input through the header that the search has found, and completes the dialect. */
-static enum varve_status read_header(struct table *table, struct reading found)
+static enum varve_status read_header(struct csv_table *table, struct row_reading found)
 {
     struct input *input = table->input;
     const struct csv_row *header = &table->header;
@@ -223,13 +223,13 @@ static enum varve_status read_header(struct table *table, struct reading found)
     return buf_assign(&table->header_text, input->record);
 }
 
-enum varve_status table_begin(struct table *table)
+enum varve_status table_begin(struct csv_table *table)
 {
     static const struct key_template any_fields = {0};
-    struct reading found;
+    struct row_reading found;
 
-    /* A key of only {#record} fits any row, so a comma in a single column would make it a header. */
-    struct search search = {table->key, SEARCH_ROWS, table->key->count == 0};
+    /* {#record} alone fits any row, so one comma in a single column would look like a header. */
+    struct header_search search = {table->key, SEARCH_ROWS, table->key->count == 0};
     for (size_t i = 0; i < table->key->count; i++)
         search.may_skip_single_column |= table->key->fields[i].source == FIELD_OF_RECORD;
     RETURN_UNLESS_OK(read_sep_line(table));
@@ -243,7 +243,7 @@ enum varve_status table_begin(struct table *table)
     }
 
     if (found.delimiter == 0) {
-        search = (struct search){&any_fields, SEARCH_ROWS, .may_skip_single_column = true};
+        search = (struct header_search){&any_fields, SEARCH_ROWS, .may_skip_single_column = true};
         RETURN_UNLESS_OK(search_header(table, search, &found));
     }
     /* The first row is malformed or very long. */
@@ -257,7 +257,7 @@ enum varve_status table_begin(struct table *table)
 /* Reading rows */
 
 /* Fails if the row also qualifies as the header. The rows above it may then be titles. */
-static enum varve_status check_not_header(struct table *table)
+static enum varve_status check_not_header(struct csv_table *table)
 {
     /* pandas doesn't name the column of its index. */
     const size_t named = count_filled(&table->header, 0);
@@ -273,7 +273,7 @@ static enum varve_status check_not_header(struct table *table)
 }
 
 /* Reads a row that isn't empty, and fails if the meaning of its spaces is unclear. */
-static enum varve_status read_data_row(struct table *table)
+static enum varve_status read_data_row(struct csv_table *table)
 {
     RETURN_UNLESS_OK(read_filled_row(table, &table->row));
     table->rows_count++;
@@ -284,7 +284,7 @@ static enum varve_status read_data_row(struct table *table)
     return VARVE_OK;
 }
 
-enum varve_status table_next_row(struct table *table)
+enum varve_status table_next_row(struct csv_table *table)
 {
     const struct csv_row *row = &table->row, *header = &table->header;
     RETURN_UNLESS_OK(read_data_row(table));
@@ -311,13 +311,13 @@ enum varve_status table_next_row(struct table *table)
                       row->count, table->width);
 }
 
-enum varve_status table_begin_pairs(struct table *table)
+enum varve_status table_begin_pairs(struct csv_table *table)
 {
-    struct record_field fields[] = {{"key"}, {"value"}};
+    struct import_field fields[] = {{"key"}, {"value"}};
     const struct key_template names = {.fields = fields, .count = ARRAY_COUNT(fields)};
-    struct reading found;
+    struct row_reading found;
     RETURN_UNLESS_OK(read_sep_line(table));
-    RETURN_UNLESS_OK(search_header(table, (struct search){&names, .rows_max = 1}, &found));
+    RETURN_UNLESS_OK(search_header(table, (struct header_search){&names, .rows_max = 1}, &found));
     if (found.filled != ARRAY_COUNT(fields))
         return VARVE_OK;
 
@@ -328,7 +328,7 @@ enum varve_status table_begin_pairs(struct table *table)
     return VARVE_OK;
 }
 
-enum varve_status table_next_pair(struct table *table)
+enum varve_status table_next_pair(struct csv_table *table)
 {
     const struct csv_row *row = &table->row;
     const bool is_guess = table->dialect.delimiter == 0;

@@ -9,7 +9,7 @@
 #include "programs/cli/import/key_template.h"
 
 /* To initialize, zero it and set the first four fields. */
-struct table {
+struct csv_table {
     struct input *input;            /* borrowed; after input_begin */
     const struct key_template *key; /* borrowed; the header must have its fields */
     struct csv_dialect dialect;     /* without a delimiter, the header decides that too */
@@ -22,22 +22,22 @@ struct table {
     size_t width;        /* the number of cells that each row must have, or 0 before the first */
     uint64_t rows_count; /* how many rows have been read below the header */
 };
-void table_deinit(struct table *table);
+void table_deinit(struct csv_table *table);
 
 /* Finds and reads the header, and completes the dialect. If no row qualifies, it takes the most
  * likely one, which is then missing a field. Returns VARVE_END if all rows are empty. */
-MUST_CHECK enum varve_status table_begin(struct table *table);
+MUST_CHECK enum varve_status table_begin(struct csv_table *table);
 
 /* Reads the next row that isn't empty into table->row. Its cells beyond the header are blank.
  * Returns VARVE_END if there are no more rows. */
-MUST_CHECK enum varve_status table_next_row(struct table *table);
+MUST_CHECK enum varve_status table_next_row(struct csv_table *table);
 
 /* Like table_begin for rows of a key and a value, which need no header. Consumes the first row only
  * if it is "key,value". */
-MUST_CHECK enum varve_status table_begin_pairs(struct table *table);
+MUST_CHECK enum varve_status table_begin_pairs(struct csv_table *table);
 
 /* Like table_next_row, after table_begin_pairs. The first cell isn't empty. */
-MUST_CHECK enum varve_status table_next_pair(struct table *table);
+MUST_CHECK enum varve_status table_next_pair(struct csv_table *table);
 
 /* Returns the index of the column with this exact name, or else of the only one whose name differs
  * in letter case or surrounding spaces. Returns header->count if there is none. */
