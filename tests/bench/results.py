@@ -1,5 +1,5 @@
 """Puts the output of a benchmark into RESULTS.md, between <!-- NAME --> and <!-- end -->. Then
-derives the tables in README.md and the picture from the tables of RESULTS.md.
+derives the table in README.md and the picture from the tables of RESULTS.md.
 
     results.py [NAME COMMAND FILE]
 """
@@ -35,14 +35,6 @@ STORES = {
     "cold": {"varve": "", "LevelDB": "LevelDB ", "RocksDB": "RocksDB "},
 }
 
-# The rows of the table of disk use and bytes written in README.md: title and scenario.
-WEAR_SHOWN = [
-    ("a log whose oldest entries are deleted", "retention"),
-    ("a cache of large objects", "cache"),
-    ("random overwrites of 1 KB", "overwrites"),
-]
-WEAR_TABLE = re.compile(r"\| bytes written for each byte put \|\n.*\n((?:\|.*\n)+)")
-
 
 def section(page, name):
     return re.search(rf"<!-- {name} -->\n(.*?)<!-- end -->", page, re.S)
@@ -52,11 +44,9 @@ def replace(page, match, text):
     return page[: match.start(1)] + text + page[match.end(1) :]
 
 
-def figure(page, name, row, column, table_title=""):
+def figure(page, name, row, column):
     """The median in the first such cell of a benchmark's tables; None if there is none."""
     for table in re.findall(r"(?:^\|.*\n)+", section(page, name)[1], re.M):
-        if not table.startswith("| " + table_title):
-            continue
         heads, *lines = (
             [cell.strip() for cell in line[1:-1].split("|")] for line in table.splitlines()
         )
@@ -86,18 +76,6 @@ def speed_rows(page):
         yield f"| {title} | {own} | {', '.join(others)} |\n"
 
 
-def wear_rows(page):
-    def cell(scenario, table_title):
-        own, other = (
-            figure(page, "wear", scenario, column, table_title)
-            for column in ("varve, tiered", "RocksDB")
-        )
-        return f"{own:.2f} (RocksDB {other:.2f})"
-
-    for title, scenario in WEAR_SHOWN:
-        yield f"| {title} | {cell(scenario, 'space')} | {cell(scenario, 'write')} |\n"
-
-
 def measured(command, path):
     commit = subprocess.run(
         ["git", "rev-parse", "--short", "HEAD"],
@@ -117,7 +95,6 @@ def main(name=None, *run):
         page = replace(page, section(page, name), measured(*run))
     results.write_text(page, encoding="utf-8")
     front = replace(front, picture.TABLE.search(front), "".join(speed_rows(page)))
-    front = replace(front, WEAR_TABLE.search(front), "".join(wear_rows(page)))
     readme.write_text(front, encoding="utf-8")
     (HERE / "figures.svg").write_text(
         picture.draw(picture.read_rows(front)) + "\n", encoding="utf-8"

@@ -4,5 +4,5 @@
 #
 #   sh tests/bench/wear.sh
 #
-# The README shows its figures. Takes 25 minutes, and needs some GB of disk.
+# Takes 25 minutes, and needs some GB of disk.
 MEMTABLE=64M exec sh "$(dirname "$0")/scenarios.sh" retention cache overwrites

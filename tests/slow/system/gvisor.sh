@@ -39,9 +39,8 @@ chown -R 1234:1234 api config include src tests
 
 must sandboxed python3 tests/slow/system/quickstart.py sh config/quickstart.sh
 
-# The README's blocks under "Try it": the first starts the server, and the others use curl.
-sed -n -e '/^## How it is built/q' -e '/^```sh$/,/^```$/{/^```/!p}' README.md |
-    sed -e 1d -e 's/^curl /curl -fsS /' >"$work/curl.sh"
+# The README's requests to the quickstart server.
+sed -n 's|^curl \(.*http://127\.0\.0\.1:7070/\)|curl -fsS \1|p' README.md >"$work/curl.sh"
 must sandboxed sh -ec '
     sh config/quickstart.sh &
     until curl -sf -o /dev/null http://127.0.0.1:7070/health; do kill -0 $!; sleep 1; done

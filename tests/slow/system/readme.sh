@@ -9,11 +9,12 @@ title="README"
 . "$(dirname "$0")/../../support/script.sh"
 . "$(dirname "$0")/systems.sh"
 
-# blocks_of LANGUAGES: prints the README's blocks in these languages, up to "Install it". Only the
-# server's address is changed.
+# blocks_of LANGUAGES: prints the README's blocks in these languages, up to "Install it", without
+# the commands that run Docker and the tests. Only the server's address is changed.
 blocks_of() {
     sed -En -e '/^## Install it/q' -e "/^\`\`\`($1)\$/,/^\`\`\`\$/{/^\`\`\`/!p}" \
-        "$clone/README.md" | sed "s/127.0.0.1:7070/$address/"
+        "$clone/README.md" |
+        sed -e '/^docker /d' -e '\|^sh tests/run.sh$|d' -e "s/127.0.0.1:7070/$address/"
 }
 
 # visit COMMANDS: runs them as the user, in the repository's folder, and prints their output.
