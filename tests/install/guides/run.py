@@ -77,7 +77,7 @@ INTERPRETERS = {
 }
 QUICKSTART = "sh config/quickstart.sh"
 RUN_TESTS = "sh tests/run.sh"
-README_LINES_MAX = 200
+README_WORDS_MAX = 1700  # as counted by wc -w
 START_S, STOP_S, BLOCK_S = 300, 60, 120  # a hung command fails after this time
 
 COMMIT_TIME = re.compile(r'("(?:modified_at|time)_ms":)\d{13}\b')
@@ -277,8 +277,10 @@ def check_readme():
     for command in (QUICKSTART, RUN_TESTS):
         if f"```sh\n{command}\n```" not in text:
             return f"does not show `{command}`"
-    lines = text.count("\n")
-    return f"has {lines} lines" if lines > README_LINES_MAX else None
+    words = len(text.split())
+    if words > README_WORDS_MAX:
+        return f"has {words} words; the limit is {README_WORDS_MAX}"
+    return None
 
 
 def parse_arguments():
