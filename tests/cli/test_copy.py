@@ -39,7 +39,7 @@ class InADirectory(CopyCase):
             self.put_all({"a": b"new", "b": b"old"})
 
             message = self.varve_stderr(command, "a", "b", code=VarveExit.CONDITION_FAILED)
-            self.assertIn("b: skipped: this key exists; --overwrite", message)
+            self.assertIn("b: skipped: this key already exists; --overwrite", message)
             self.assertEqual(self.stored_values(), {"a": b"new", "b": b"old"})
 
             self.varve(command, "a", "b", "--overwrite")

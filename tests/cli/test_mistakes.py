@@ -338,7 +338,7 @@ class PutAsInOtherPrograms(FolderCase):
     def test_a_dash_or_an_at_sign_with_a_file_is_stored_only_after_two_dashes(self):
         pathlib.Path(self.dir, "app.yaml").touch()
 
-        for value, advice in ("-", "leave out the -"), ("@app.yaml", "--file app.yaml"):
+        for value, advice in ("-", "omit the -"), ("@app.yaml", "--file app.yaml"):
             self.varve("put", "k", "@old")  # there is no file of this name
 
             self.assertIn(advice, self.varve_stderr("put", "k", value, code=VarveExit.USAGE))

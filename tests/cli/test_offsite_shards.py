@@ -741,7 +741,7 @@ class SlowSender(ShardedCase):
         with start_varve(self.east, "cluster", "move", "0-%d" % (SLOTS - 1), "--to=west") as move:
             self.addCleanup(move.kill)
             until(
-                lambda: "waits for the continuous backup" in varve(self.east, "cluster", "status")
+                lambda: "waiting for the continuous backup" in varve(self.east, "cluster", "status")
             )
             self.assertIsNone(move.poll())
             sender.process.send_signal(signal.SIGCONT)

@@ -263,8 +263,8 @@ class Life(unittest.TestCase):
 
     def check_that_wrong_moves_are_refused(self):
         in_both_groups = "8000-9000"
-        self.assertIn("one owner", self.refusal_of("move", in_both_groups, "--to=b"))
-        self.assertIn("one owner", self.refusal_of("move", in_both_groups, "--to=a"))
+        self.assertIn("a single owner", self.refusal_of("move", in_both_groups, "--to=b"))
+        self.assertIn("a single owner", self.refusal_of("move", in_both_groups, "--to=a"))
         self.assertIn("no group", self.refusal_of("move", "1", "--to=c"))  # c is not added yet
         self.refusal_of("rebalance", "--empty=a,b")
         for wrong in (
@@ -443,7 +443,7 @@ class Life(unittest.TestCase):
             self.assertEqual(node.request("GET", "/raw/" + moved).body, b"new")
             self.assertEqual(node.request("GET", "/raw/" + kept).status, 200)
         self.assertIn(slots + " have two owners, a and b", self.refusal_of("status"))
-        self.assertIn("not confirmed", self.refusal_of("move", str(slot_of(kept)), "--to=a"))
+        self.assertIn("unconfirmed slots", self.refusal_of("move", str(slot_of(kept)), "--to=a"))
 
         # The operator has to give up the claim of b explicitly.
         self.assertIn("--drop", self.refusal_of("confirm", "b"))

@@ -199,8 +199,9 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
     const bool accepts = GIVEN(cli, accept_data_loss);
     struct losses losses = {.verb = accepts ? "lost" : "would be lost"};
     if (GIVEN(cli, json))
-        return cli_fail(CLI_USAGE,
-                        "discard-damaged prints no JSON; POST /admin/discard-damaged does");
+        return cli_fail(
+            CLI_USAGE,
+            "discard-damaged does not support --json; for JSON, use POST /admin/discard-damaged");
     enum varve_status status =
         STORE_CALL(cli->store, discard_damaged, accepts, print_loss, &losses);
     if (status != VARVE_OK)
@@ -211,12 +212,12 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
     if (losses.count == 0) {
         /* The store looks only at tables in which it has met damage, so this proves nothing. */
         cli_note("no table is known to be damaged in a way that loses data");
-        cli_note("damage is found only when a read or varve backup create meets it; "
-                 "to check everything, run varve-tool verify on the closed store");
+        cli_note("corruption is detected only when a read or varve backup create encounters it; to "
+                 "check everything, run varve-tool verify on the closed store");
     } else {
         cli_note("keys written since the damaged table are kept, even if they lie in these ranges");
         if (accepts)
-            cli_note("the store's folder lost/ lists the deleted keys");
+            cli_note("the deleted keys are listed in the store's lost/ directory");
     }
     if (!accepts)
         cli_note("nothing was changed; add --accept-data-loss to discard this data");

@@ -73,7 +73,7 @@ static void on_skipped(void *context, const struct varve_client_op *ops, enum va
     else if (GIVEN(copy->cli, overwrite)) /* then only a dry run checks the destination */
         copy->would_replace++;
     else
-        report_skipped(copy, new_key, "skipped: this key exists; --overwrite replaces it");
+        report_skipped(copy, new_key, "skipped: this key already exists; --overwrite replaces it");
 }
 
 /* Adds the operations for one key to the page. They borrow the bytes of `item` and `new_key`. The
@@ -242,7 +242,8 @@ static enum varve_status add_saved_item(struct key_copy *copy, FILE *file, struc
 
 static enum cli_exit fail_temporary_file(enum varve_status status)
 {
-    return cli_fail(CLI_OTHER, "a temporary file in %s: %s; TMPDIR selects another folder",
+    return cli_fail(CLI_OTHER,
+                    "cannot use a temporary file in %s: %s; set TMPDIR to use another directory",
                     scratch_folder(), status_reason(status));
 }
 

@@ -206,8 +206,8 @@ static enum cli_exit write_value(struct cli *cli, struct varve_slice key, struct
 static enum cli_exit put_operand(struct cli *cli, struct varve_slice key, const char *value)
 {
     if (!cli->has_double_dash && strcmp(value, "-") == 0)
-        return cli_fail(CLI_USAGE, "to store standard input, leave out the -; "
-                                   "to store a dash, use: put KEY -- -");
+        return cli_fail(CLI_USAGE,
+                        "to store standard input, omit the -; to store a dash, use: put KEY -- -");
 
     char file_word[SHELL_WORD_BYTES], value_word[SHELL_WORD_BYTES];
     if (!cli->has_double_dash && value[0] == '@' && access(value + 1, F_OK) == 0)
@@ -249,7 +249,7 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
 const struct cli_command command_put = {
     .name = "put",
     .operands = "KEY [VALUE]",
-    .summary = "write a value; without VALUE, the bytes of --file or of standard input",
+    .summary = "write a value; without VALUE, read it from --file or standard input",
     .options = WITH(file) | WITH(ttl) | WITH(if_absent) | WITH(if_revision) | WITH(no_sync),
     .operands_min = 1,
     .operands_max = 2,

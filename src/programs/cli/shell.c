@@ -253,8 +253,7 @@ static enum cli_exit split_line(struct shell *shell, const char *line, int *ret_
     const enum varve_status status = quote_json_words(shell, line, &quoted);
     tok_reset(shell->tokens);
     if (status == VARVE_INVALID)
-        result =
-            cli_fail(CLI_USAGE, "this is not valid JSON on one line; as text, it needs quotes");
+        result = cli_fail(CLI_USAGE, "not valid JSON on one line; to pass it as text, quote it");
     else if (status == VARVE_TOO_LARGE)
         result = fail_too_long(shell);
     else if (status != VARVE_OK)

@@ -176,7 +176,7 @@ static const struct subcommand subcommands[] = {
                 "shop --scopes read,write --prefix shop/", 1, 1,
                 WITH(scopes) | WITH(prefix) | WITH(ttl), .required_options = WITH(scopes)},
     [LS] = {"ls", "", "list the tokens, with their scopes and prefixes", "", 0, 0, WITH(stale)},
-    [REVOKE] = {"revoke", "NAME", "make a token invalid on all nodes", "shop", 1, 1},
+    [REVOKE] = {"revoke", "NAME", "revoke a token on all nodes", "shop", 1, 1},
     [EXPORT] = {"export", "", "print the digests of the managed tokens, as a token file",
                 "> tokens.txt", 0, 0, WITH(stale)},
     [IMPORT] = {"import", "[FILE]", "add the tokens of an export or a token file",
@@ -305,9 +305,9 @@ enum varve_status token_share(struct varve_client *client, struct group *from, s
     const struct token *stray = status == VARVE_OK ? find_missing(present, wanted, &clock) : NULL;
     if (stray != NULL)
         status = request_fail(client, VARVE_INVALID,
-                              "group %s has a token %s that group %s lacks; revoke it there, "
-                              "and run this again",
-                              to->listed.name, stray->name, from->listed.name);
+                              "group %s has token %s, but group %s does not; revoke the token in "
+                              "group %s and run this command again",
+                              to->listed.name, stray->name, from->listed.name, to->listed.name);
 
     /* If `to` lacks some, import the list of `from` there. Its text is still the last response. */
     if (status == VARVE_OK && find_missing(wanted, present, &clock) != NULL) {

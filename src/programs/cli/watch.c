@@ -74,7 +74,7 @@ static enum varve_status run_command(struct watch *watch, FILE **input, const ch
         return VARVE_OK;
 
     /* Tell the user how to get this commit again. Without a position, it was the initial keys. */
-    watch->result = cli_fail(CLI_OTHER, "the --exec command has failed; to try again, use %s%s",
+    watch->result = cli_fail(CLI_OTHER, "the --exec command failed; to try again, use %s%s",
                              watch->done[0] != '\0' ? "--since " : "--initial", watch->done);
     return VARVE_END;
 }
@@ -236,7 +236,7 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
 
     if (status != VARVE_OK && strcmp(store_failure(cli->store)->code, "needs_group") == 0)
         return cli_fail(CLI_REFUSED, "each group has its own change feed; choose one with --group, "
-                                     "or give a prefix with a whole tag, such as {user1}/");
+                                     "or specify a prefix with a complete tag, such as {user1}/");
     enum cli_exit result = watch.result;
     if (result == CLI_OK) /* the feed itself has failed, so nothing has been printed yet */
         result = cli_fail_store(cli, status, NULL);

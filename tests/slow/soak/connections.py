@@ -37,7 +37,7 @@ CODES_OF_MESSAGES = {
     "^TRYAGAIN|the cluster cannot be reached": "no_quorum",
     "^WRONGPASS|^ERR the command was cancelled": "invalid_token",
     "^ERR the write may or may not": "outcome_unknown",
-    "may lack later writes": "backup is behind",
+    "may be missing later writes": "backup is behind",
     "An earlier time works": "backup has a handover",
 }
 CODES_OF_EXITS = {

@@ -480,15 +480,15 @@ static enum varve_status get_backup(const struct cli *cli, struct varve_client *
 enum backup_subcommand { CREATE, LS, GET, RM, TO, KEY, UNDO, VERSIONS };
 
 static const char bucket_help[] =
-    "BUCKET is a folder, or s3://NAME/PREFIX. The credentials for S3 come from\n"
-    "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from AWS_PROFILE. Its address comes\n"
+    "BUCKET is a directory or s3://NAME/PREFIX. S3 credentials come from\n"
+    "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from AWS_PROFILE. The endpoint comes\n"
     "from AWS_REGION or AWS_ENDPOINT_URL.\n";
 
 static const struct subcommand subcommands[] = {
-    [CREATE] = {"create", "[NAME]", "make a single backup on the server", "monday", 0, 1,
+    [CREATE] = {"create", "[NAME]", "create a one-off backup on the server", "monday", 0, 1,
                 WITH(salvage) | WITH(stale)},
     [LS] = {"ls", "[BUCKET]",
-            "list the server's backups, or the times that varve-tool restore finds in BUCKET",
+            "list the server's backups, or the times in BUCKET that varve-tool restore can use",
             "s3://my-bucket/shop", 0, 1, WITH(key_file), .details = bucket_help},
     [GET] = {"get", "NAME DIR", "download a backup from the server", "monday /mnt/monday", 2, 2},
     [RM] = {"rm", "NAME", "remove a backup from the server", "monday", 1, 1},
@@ -499,7 +499,7 @@ static const struct subcommand subcommands[] = {
     [KEY] = {"key", "", "print a new key for encrypting a bucket", "",
              .details = "To save it: (umask 077 && set -C && varve backup key > backup.key)\n"},
     [UNDO] = {"undo", "BUCKET|NAME PREFIX|--all",
-              "restore keys on the server: from BUCKET as of --until, or from a single backup",
+              "restore keys on the server: from BUCKET as of --until, or from a one-off backup",
               "s3://my-bucket/shop user/ --until 1h", 1, 2,
               WITH(until) | WITH(all) | WITH(overwrite) | WITH(yes) | WITH(history) | WITH(group) |
                   WITH(key_file),
@@ -516,7 +516,7 @@ static enum cli_exit run_on_server(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
     if (client == NULL)
-        return cli_fail(CLI_USAGE, "varve backup %s is for the backups of a server",
+        return cli_fail(CLI_USAGE, "varve backup %s needs a server, not a directory",
                         subcommands[cli->subcommand].name);
     if (GIVEN(cli, key_file))
         return cli_fail(CLI_USAGE, "--key-file needs a bucket");
@@ -560,7 +560,7 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
 const struct cli_command command_backup = {
     .name = "backup",
     .operands = "SUBCOMMAND ...",
-    .summary = "make, list or download backups, or back up continuously to a bucket",
+    .summary = "create, list, or download backups, or back up continuously to a bucket",
     .needs = NEEDS_STORE,
     .run = backup,
     .subcommands = subcommands,

@@ -326,7 +326,7 @@ static enum varve_status apply_handover(struct lister *lister,
     struct slot_map *map = &lister->base_folder->map;
     const enum varve_status status = change_read_map(handover, map);
     if (status != VARVE_OK)
-        return error_set(&lister->error, status, "a map of slots in the bucket cannot be read");
+        return error_set(&lister->error, status, "cannot read a slot map in the bucket");
     const bool is_foreign = is_foreign_in(lister, map);
     const uint64_t revision = handover->item.revision;
     if (is_foreign == lister->is_foreign)
@@ -340,7 +340,7 @@ static enum varve_status apply_handover(struct lister *lister,
         char time[UTC_TEXT_BYTES];
         RETURN_UNLESS_OK(print_value_at(lister, revision - 1));
         progress_erase(&lister->progress);
-        cli_note("at %s the key has moved %s group %s; --group %s lists its %s values",
+        cli_note("at %s the key moved %s group %s; --group %s lists its %s values",
                  utc_format(handover->time_ms, time), is_foreign ? "to" : "here from", other, other,
                  is_foreign ? "later" : "earlier");
     }
@@ -470,7 +470,7 @@ static enum varve_status choose_start(struct lister *lister)
     const struct history *history = lister->history;
     if (history->base_count == 0)
         return bucket_fail(&lister->source.bucket, NULL, VARVE_NOT_FOUND, &lister->error,
-                           "has no base of the history " HISTORY_FORMAT, history->id);
+                           "has no base backup for history " HISTORY_FORMAT, history->id);
     if (!GIVEN(lister->cli, since))
         return VARVE_OK; /* begin with the oldest base, and list every commit */
 
@@ -502,7 +502,7 @@ static enum varve_status choose_folder(struct lister *lister)
     if (lister->base_folder == NULL)
         return error_no_memory(&lister->error);
     if (source->group != NULL && lister->history->group == NULL) {
-        cli_note("no backup in %s has the label of group %s", source->address, source->group);
+        cli_note("no backup in %s is labeled with group %s", source->address, source->group);
         return VARVE_END;
     }
     if (source->folder_count == 1)
@@ -519,7 +519,7 @@ static enum varve_status choose_folder(struct lister *lister)
         }
         cli_note("the key belongs to group %s, which has no backup here", owner->listed.name);
     } else if (client != NULL) {
-        cli_note("cannot ask which group has the key: %s", client->failure.text);
+        cli_note("cannot find out which group owns the key: %s", client->failure.text);
     }
     cli_note("the bucket has several groups; choose one with --group");
     return VARVE_END;
@@ -553,7 +553,7 @@ static enum cli_exit list_versions(struct lister *lister)
     char time[UTC_TEXT_BYTES];
     const struct history *history = lister->history;
     if (lister->printed_kind == ROW_UNKNOWN && lister->is_foreign)
-        cli_note("the key has not belonged to group %s in this period", history->group);
+        cli_note("the key did not belong to group %s during this period", history->group);
     const enum cli_exit result = output_end(lister->has_damage ? CLI_OTHER : CLI_OK);
     if (result == CLI_PIPE_CLOSED)
         return result;

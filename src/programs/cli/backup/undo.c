@@ -255,7 +255,7 @@ static enum varve_status print_summary(const struct undo *undo, bool is_complete
 {
     if (!GIVEN(undo->cli, json))
         return output_format("%s%" PRIu64 " restored; skipped: %" PRIu64
-                             " written meanwhile, %" PRIu64 " expired meanwhile\n",
+                             " written in the meantime, %" PRIu64 " expired in the meantime\n",
                              is_complete ? "" : "not finished: ", undo->bulk.written,
                              undo->bulk.kept, undo->expired_count);
 
@@ -336,7 +336,7 @@ enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix
         return cli_fail(CLI_USAGE,
                         "varve backup undo needs a server, and does not run in the shell");
     if ((prefix != NULL) == GIVEN(cli, all))
-        return cli_fail(CLI_USAGE, "give either a prefix, or --all for all keys");
+        return cli_fail(CLI_USAGE, "specify either a prefix or --all for all keys");
     if (!cli_read_range(cli, prefix != NULL ? 1 : 0, &prefix, &undo.range))
         return CLI_USAGE;
     undo.range.group = NULL; /* --group names that of the backup; its keys may be anywhere now */

@@ -39,7 +39,7 @@ static enum cli_exit choose_slots(struct undo_source *source, uint64_t history,
     const struct server_position *server = find_server(source, history);
     const char *group = server != NULL && server->group[0] != '\0' ? server->group : named;
     if (named != NULL && strcmp(named, group) != 0)
-        return cli_fail(CLI_USAGE, "%s is a backup of the group %s, not %s", source->address, group,
+        return cli_fail(CLI_USAGE, "%s is a backup of group %s, not %s", source->address, group,
                         named);
     if (!has_own_map) {
         restore_find_slots(map, NULL, &source->slots);
@@ -48,7 +48,7 @@ static enum cli_exit choose_slots(struct undo_source *source, uint64_t history,
 
     unsigned slot = 0;
     if (group != NULL && slot_map_find(map, varve_slice_str(group)) < 0)
-        return cli_fail(CLI_USAGE, "the map in %s has no group %s", source->address, group);
+        return cli_fail(CLI_USAGE, "the slot map in %s has no group %s", source->address, group);
     if (group != NULL)
         restore_find_slots(map, group, &source->slots);
     if (named != NULL || slot_set_count(&source->slots) == SLOT_COUNT ||
@@ -141,8 +141,8 @@ static enum cli_exit check_folder_reaches(const struct undo_source *source,
 
     const char *group = folder->timeline.group;
     return cli_fail(CLI_OTHER,
-                    "nothing was written: the bucket ends at %s, and may lack later writes. "
-                    "If a backup of this history still runs, let it catch up; or accept that "
+                    "nothing was written: the bucket ends at %s, and may be missing later writes. "
+                    "If a backup of this history is still running, let it catch up; or accept that "
                     "state with --until %" PRIu64 "%s%s",
                     utc_format(folder->result.time_ms, time), folder->result.revision,
                     group != NULL ? " --group " : "", group != NULL ? group : "");
@@ -160,10 +160,11 @@ static enum cli_exit check_folder_is_of_store(const struct undo_source *source,
         if (slot_map_knows_a_node(&folder->map, &groups->at[i].listed))
             return CLI_OK;
     }
-    return cli_fail(CLI_USAGE,
-                    "nothing was written: the group %s in the bucket knows no node of this store. "
-                    "If you do want the values of another store, add --history " HISTORY_FORMAT,
-                    folder->timeline.group, folder->timeline.id);
+    return cli_fail(
+        CLI_USAGE,
+        "nothing was written: group %s in the bucket does not list any node of this store. If you "
+        "do want the values of another store, add --history " HISTORY_FORMAT,
+        folder->timeline.group, folder->timeline.id);
 }
 
 /* Restores the open bucket into `path`, as of the moment in --until. Fails if the bucket may lack
@@ -177,8 +178,8 @@ static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket
     if (status == VARVE_END) /* the user has been told to choose */
         return CLI_USAGE;
     if (status == VARVE_NOT_FOUND && restore->catalog.history_count > restore->folder_count)
-        cli_note("for a time before a restore or a rollback, name the earlier "
-                 "history with --history; varve backup ls BUCKET lists them");
+        cli_note("for a time before a restore or a rollback, specify the earlier history with "
+                 "--history; varve backup ls BUCKET lists them");
     if (status != VARVE_OK)
         return cli_fail_error(&error);
 
@@ -251,7 +252,7 @@ static enum cli_exit check_backup_history(struct undo_source *source, const char
     const char *named = TEXT_OF(source->cli, history);
     snprintf(history, sizeof history, HISTORY_FORMAT, info.history);
     if (named != NULL && strcmp(named, history) != 0)
-        return cli_fail(CLI_USAGE, "%s has the history %s, not %s", source->address, history,
+        return cli_fail(CLI_USAGE, "%s belongs to history %s, not %s", source->address, history,
                         named);
     if (named == NULL && find_server(source, info.history) == NULL)
         return cli_fail(CLI_USAGE,
@@ -282,7 +283,7 @@ static enum cli_exit download_named(struct single *single, const char *name)
     char path[FILENAME_BYTES_MAX + DOWNLOAD_NAME_BYTES];
     const struct download_file *file = download_list_find(&single->served, name);
     if (file == NULL)
-        return cli_fail(CLI_OTHER, "the server's backup lacks %s", name);
+        return cli_fail(CLI_OTHER, "the server's backup is missing %s", name);
     snprintf(path, sizeof path, "%s/%s", single->path, name);
     return cli_report(single->source->cli,
                       download_file(&single->download, &single->served, file, path));
@@ -363,7 +364,8 @@ static enum cli_exit read_slots(const struct single *single)
     if (map != NULL)
         status = restore_read_map(db, single->history, map, &has_own_map, NULL);
     if (status != VARVE_OK)
-        (void)error_set(&error, status, "cannot read the backup's map: %s", status_reason(status));
+        (void)error_set(&error, status, "cannot read the backup's slot map: %s",
+                        status_reason(status));
     status = restore_close_store(single->path, db, status, &error);
 
     const enum cli_exit result =
@@ -409,12 +411,13 @@ enum cli_exit undo_source_restore(struct undo_source *source, const char *path)
     struct cli *cli = source->cli;
     const bool is_bucket = bucket_is_at(source->address);
     if (is_bucket && !GIVEN(cli, until))
-        return cli_fail(CLI_USAGE, "give a time before the mistake, such as --until 1h");
+        return cli_fail(CLI_USAGE, "specify a time before the mistake, such as --until 1h");
 
     /* These options need a bucket. If there is nothing at the address, say that first. */
     const bool needs_bucket = GIVEN(cli, until) || GIVEN(cli, key_file);
     if (!is_bucket && needs_bucket && access(source->address, F_OK) != 0)
-        return cli_fail(CLI_USAGE, "%s: %s; a backup on the server takes no --until or --key-file",
+        return cli_fail(CLI_USAGE,
+                        "%s: %s; --until and --key-file do not apply to a backup on the server",
                         source->address, strerror(errno));
     if (!is_bucket && needs_bucket)
         return cli_fail(CLI_USAGE,

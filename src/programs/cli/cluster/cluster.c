@@ -26,7 +26,7 @@ static enum varve_status print_slots(const struct group *group, const struct slo
         print_line(stdout, "  node %s has copied %" PRIu64 " keys, %" PRIu64 " MB", move->driver,
                    move->keys, move->bytes / 1000000);
     if (json_is_true(json_object_get(view, "move_waits_for_backup")))
-        printf("  the move waits for the continuous backup to catch up\n");
+        printf("  the move is waiting for the continuous backup to catch up\n");
     if (move->problem[0] != '\0')
         print_line(stdout, "  the move is stuck: %s", move->problem);
     buf_deinit(&text);
@@ -80,17 +80,17 @@ static bool report_disputed_slots(const struct groups *groups, const struct grou
         while (end < SLOT_COUNT && find_second_owner(groups, group, end) == other)
             end++;
         if (other != NULL) {
-            cli_note("the slots %u-%u have two owners, %s and %s", first, end - 1,
-                     group->listed.name, other->listed.name);
+            cli_note("slots %u-%u have two owners, %s and %s", first, end - 1, group->listed.name,
+                     other->listed.name);
             has_second_owner = true;
         }
     }
 
     const unsigned unconfirmed = slot_set_count(&group->map->unconfirmed);
     if (unconfirmed > 0)
-        cli_note("group %s does not serve %u slots that are not confirmed. It must first reach "
-                 "all other groups; after a restore on new machines, run varve cluster add. If "
-                 "that does not help, see \"Resolve disputed slots\" in shards.md",
+        cli_note("group %s is not serving %u unconfirmed slots. It must first reach all other "
+                 "groups; after a restore on new machines, run varve cluster add. If that does not "
+                 "help, see \"Resolve disputed slots\" in shards.md",
                  group->listed.name, unconfirmed);
     return has_second_owner || unconfirmed > 0;
 }
@@ -148,7 +148,7 @@ static void print_group_differences(json_t *view, json_t *other)
     {
         const json_t *theirs = json_object_get(json_object_get(other, "setting_digests"), name);
         if (theirs != NULL && !json_equal(digest, theirs))
-            print_line(stdout, "  Warning: the nodes %s/%s and %s/%s differ in %s.",
+            print_line(stdout, "  Warning: nodes %s/%s and %s/%s differ in %s.",
                        member_text(view, "cluster"), member_text(view, "node"),
                        member_text(other, "cluster"), member_text(other, "node"), name);
     }
@@ -305,10 +305,9 @@ static const struct subcommand subcommands[] = {
     [RAISE_FORMAT] = {"raise-format", "", "finish a rolling upgrade; this cannot be undone", ""},
     [SHARD] = {"shard", "URL...", "combine several clusters into the groups of a sharded store",
                "https://a.example:7070 https://d.example:7070", 1, SLOT_GROUPS_MAX,
-               .details =
-                   "The store can stay in use. But first release all locks under /raw/, such "
-                   "as\nTerraform's, because they change their names.\n"},
-    [ADD] = {"add", "URL...", "add empty clusters as groups, or join restored groups again",
+               .details = "The store can stay in use, but first release all locks under /raw/, "
+                          "such as\nTerraform's, because sharding renames them.\n"},
+    [ADD] = {"add", "URL...", "add empty clusters as groups, or join restored groups to the store",
              "https://g.example:7070", 1, SLOT_GROUPS_MAX},
     [REMOVE] = {"remove", "GROUP", "remove a group that has no slots", "west", 1, 1},
     [MOVE] = {"move", "FIRST-LAST --to GROUP", "move a range of slots to another group",
@@ -319,7 +318,7 @@ static const struct subcommand subcommands[] = {
     [CONFIRM] = {"confirm", "GROUP",
                  "let a restored group serve its slots, without waiting for lost groups", "west", 1,
                  1, WITH(drop)},
-    [ASSIGN] = {"assign", "FIRST-LAST --to GROUP", "give slots that have no owner to a group",
+    [ASSIGN] = {"assign", "FIRST-LAST --to GROUP", "assign slots that have no owner to a group",
                 "0-99 --to west", 1, 1, WITH(to), .required_options = WITH(to)},
     {NULL},
 };
@@ -370,7 +369,7 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
 const struct cli_command command_cluster = {
     .name = "cluster",
     .operands = "SUBCOMMAND ...",
-    .summary = "show or change the nodes of a cluster, its groups and its slots",
+    .summary = "show or change a cluster's nodes, groups, and slots",
     .needs = NEEDS_STORE,
     .run = run_cluster,
     .subcommands = subcommands,

@@ -211,10 +211,11 @@ static enum varve_status add_claims(struct varve_client *client, const struct gr
         if (map->owners[slot] != GROUP_UNKNOWN) {
             const struct group *other = groups_find(client, map->groups[map->owners[slot]].name);
             if (!may_dispute(group, other, slot))
-                return request_fail(client, VARVE_INVALID,
-                                    "groups %s and %s both claim slot %u. If they are of the same "
-                                    "store, restore one again, and add it before you confirm it",
-                                    other->listed.name, group->listed.name, slot);
+                return request_fail(
+                    client, VARVE_INVALID,
+                    "groups %s and %s both claim slot %u. If they belong to the same store, "
+                    "restore one again, and add it before you confirm it",
+                    other->listed.name, group->listed.name, slot);
             if (slot_set_has(&group->map->unconfirmed, slot))
                 continue; /* the other may serve it, so that is the better hint */
         }
@@ -245,7 +246,7 @@ static enum varve_status publish_merged_map(struct varve_client *client)
     /* A group that is alone must not get slots that it does not claim. */
     if (status == VARVE_OK && map->group_count == 1 &&
         memchr(map->owners, GROUP_UNKNOWN, SLOT_COUNT) != NULL)
-        status = request_fail(client, VARVE_BUSY, "slots have moved meanwhile; try again");
+        status = request_fail(client, VARVE_BUSY, "slots moved in the meantime; try again");
 
     /* New groups come first. If another listed one that has no map, it would count as lost. */
     for (struct group *group = first; status == VARVE_OK && group < end; group++)
@@ -334,7 +335,7 @@ static enum varve_status try_to_add(struct varve_client *client, bool *ret_has_t
     take_slots_from_claims(client->groups);
     RETURN_UNLESS_OK(choose_token_source(client, &source, ret_has_tokens));
     if (source == NULL) /* the maps have changed since the refresh */
-        return request_fail(client, VARVE_CONFLICT, "slots have moved meanwhile; try again");
+        return request_fail(client, VARVE_CONFLICT, "slots moved in the meantime; try again");
     RETURN_UNLESS_OK(share_tokens(client, source));
     RETURN_UNLESS_OK(publish_merged_map(client));
     return share_tokens(client, source);
@@ -373,15 +374,16 @@ enum varve_status cli_cluster_add(struct varve_client *client, int count, char *
         was_restored |= group->is_pinned && slots > 0;
     }
     if (was_restored && !has_tokens)
-        cli_note("no group has managed tokens, and a backup has none. If the store had some, bring "
-                 "them back with varve token import");
+        cli_note("no group has managed tokens, and backups do not include them. If the store had "
+                 "any, restore them with varve token import");
 
     const struct group *silent = find_silent_group(client->groups);
     if (silent != NULL)
-        return request_fail(client, VARVE_UNREACHABLE,
-                            "group %s does not respond. Run this again when it is back, with its "
-                            "URL if that has changed; if it is gone, run varve cluster remove %s",
-                            silent->listed.name, silent->listed.name);
+        return request_fail(
+            client, VARVE_UNREACHABLE,
+            "group %s is not responding. Run this command again when it is back, with its URL if "
+            "that has changed; if it is gone, run varve cluster remove %s",
+            silent->listed.name, silent->listed.name);
     return VARVE_OK;
 }
 
@@ -519,13 +521,14 @@ enum varve_status cli_cluster_confirm(struct varve_client *client, const char *n
            plural_s(confirmed), dropped);
     if (slot_set_count(&left) > 0 && silent != NULL)
         return request_fail(client, VARVE_UNREACHABLE,
-                            "group %s does not respond, and may claim some of the other %u. If it "
-                            "has new addresses, run varve cluster add first",
+                            "group %s is not responding and may claim some of the remaining %u "
+                            "slots. If it has new addresses, run varve cluster add first",
                             silent->listed.name, slot_set_count(&left));
     if (slot_set_count(&left) > 0)
-        return request_fail(client, VARVE_BUSY,
-                            "other groups claim or move %u more; --drop gives up what they claim",
-                            slot_set_count(&left));
+        return request_fail(
+            client, VARVE_BUSY,
+            "other groups claim or are moving %u more; use --drop to give up the slots they claim",
+            slot_set_count(&left));
     return VARVE_OK;
 }
 
@@ -568,7 +571,7 @@ enum varve_status cli_cluster_assign(struct varve_client *client, unsigned first
         map->move.first == first && map->move.last == last)
         map->move = (struct slot_move){0};
     if (map->move.phase != SLOT_NO_MOVE)
-        return request_fail(client, VARVE_BUSY, "group %s is involved in a move of the slots %u-%u",
+        return request_fail(client, VARVE_BUSY, "group %s is involved in a move of slots %u-%u",
                             name, map->move.first, map->move.last);
 
     for (unsigned slot = first; slot <= last; slot++) {
@@ -577,8 +580,8 @@ enum varve_status cli_cluster_assign(struct varve_client *client, unsigned first
         map->owners[slot] = (uint8_t)group->self;
     }
     RETURN_UNLESS_OK(group_write(client, group));
-    printf("group %s will serve the slots %u-%u as soon as all other groups have confirmed that "
-           "they do not own them\n",
+    printf("group %s will serve slots %u-%u as soon as all other groups have confirmed that they "
+           "do not own them\n",
            name, first, last);
     return VARVE_OK;
 }

@@ -70,7 +70,7 @@ static enum varve_status write_phase(struct move_command *mover, struct group *g
     const int to = slot_map_find(map, varve_slice_str(mover->to->listed.name));
     if (from < 0 || to < 0)
         return request_fail(mover->client, VARVE_INVALID,
-                            "group %s does not know group %s; run varve cluster add for that",
+                            "group %s does not know about group %s; run varve cluster add",
                             group->listed.name, (from < 0 ? mover->from : mover->to)->listed.name);
     map->move = (struct slot_move){.phase = phase,
                                    .first = mover->first,
@@ -104,8 +104,8 @@ static bool source_has_given(const struct move_command *mover)
 static enum varve_status fail_several_owners(const struct move_command *mover)
 {
     return request_fail(mover->client, VARVE_INVALID,
-                        "slots %u-%u do not have one owner; move each group's part separately (see "
-                        "varve cluster status)",
+                        "slots %u-%u do not have a single owner; move each group's part separately "
+                        "(see varve cluster status)",
                         mover->first, mover->last);
 }
 
@@ -129,13 +129,12 @@ static enum varve_status check_can_start(struct move_command *mover)
     for (size_t i = 0; i < ARRAY_COUNT(groups); i++) {
         const struct slot_map *map = groups[i]->map;
         if (slot_set_count(&map->unconfirmed) > 0)
-            return request_fail(
-                mover->client, VARVE_BUSY,
-                "group %s has slots that are not confirmed; see varve cluster status",
-                groups[i]->listed.name);
+            return request_fail(mover->client, VARVE_BUSY,
+                                "group %s has unconfirmed slots; see varve cluster status",
+                                groups[i]->listed.name);
         if (has_move(groups[i]) && !has_same_move(mover, groups[i]))
             return request_fail(mover->client, VARVE_BUSY,
-                                "group %s is involved in another move; first run or --abort it: "
+                                "group %s is involved in another move; first finish or --abort it: "
                                 "varve cluster move %u-%u --to %s",
                                 groups[i]->listed.name, map->move.first, map->move.last,
                                 map->groups[map->move.to].name);
@@ -182,7 +181,7 @@ static enum varve_status start_move(struct move_command *mover)
     uint64_t random[2];
     const enum varve_status status = env_random(env_posix(), random, sizeof random);
     if (status != VARVE_OK)
-        return request_fail(mover->client, status, "cannot generate a random id: %s",
+        return request_fail(mover->client, status, "cannot generate a random ID: %s",
                             status_reason(status));
     snprintf(mover->id, sizeof mover->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
 
@@ -313,8 +312,8 @@ static enum varve_status run_abort(const struct cli *cli, struct move_command *m
 /* Says what applications lose when the keys are first spread over several groups. */
 static void announce_first_move(const struct group *source)
 {
-    cli_note("from this move on, a batch, a MULTI or a subscriber of changes needs keys with one "
-             "{tag}, and Redis clients must support Redis Cluster; see \"What changes for "
+    cli_note("from this move on, the keys in a batch, a MULTI, or a change subscription must share "
+             "one {tag}, and Redis clients must support Redis Cluster; see \"What changes for "
              "applications\" in shards.md. To go back, move all slots to group %s again",
              source->listed.name);
 }
@@ -432,7 +431,8 @@ static enum varve_status find_surplus(struct varve_client *client, const char *e
             i++;
         if (i == groups->count || is_settled[i] || unsettled == 1)
             return request_fail(client, VARVE_INVALID,
-                                "--empty must name groups of the store, each once, and not all");
+                                "--empty must list existing groups, without duplicates, and must "
+                                "leave at least one group");
         is_settled[i] = true;
     }
 

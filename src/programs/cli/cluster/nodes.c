@@ -167,7 +167,7 @@ static void print_differences(json_t *view)
         json_t *node = json_array_get(nodes, i);
         char names[JOINED_BYTES];
         if (member_joined(node, "differs_in", ", ", names)[0] != '\0')
-            print_line(stdout, "  Warning: the nodes %s and %s differ in %s.",
+            print_line(stdout, "  Warning: nodes %s and %s differ in %s.",
                        member_text(view, "node"), member_text(node, "name"), names);
     }
 }
@@ -193,7 +193,7 @@ static void print_diagnosis(json_t *view)
     if (member_text(view, "lost_map")[0] != '\0')
         print_line(stdout, "  Problem: %s", member_text(view, "lost_map"));
     if (member_text(etcd, "alarm")[0] != '\0')
-        print_line(stdout, "  etcd has raised the alarm %s.", member_text(etcd, "alarm"));
+        print_line(stdout, "  etcd has raised the %s alarm.", member_text(etcd, "alarm"));
     if (member_text(etcd, "foreign_url")[0] != '\0')
         print_line(stdout,
                    "  %s belongs to another cluster of the same name; see cluster-recovery.md.",
@@ -219,7 +219,7 @@ void view_print(json_t *view, const char *kind)
             width = max_u64(width, strlen(member_text(json_array_get(lists[list], i), "name")));
     }
 
-    print_line(stdout, "%s %s at revision %" PRIu64 ", says node %s, which is %s", kind,
+    print_line(stdout, "%s %s at revision %" PRIu64 ", according to node %s, which is %s", kind,
                member_text(view, "cluster"), member_uint(view, "revision"),
                member_text(view, "node"), member_text(view, "state"));
     printf("  %-*s  %-11s %8s %10s  %-7s  %-16s  URL\n", (int)width, "NODE", "STATE", "BEHIND",
@@ -245,7 +245,7 @@ enum varve_status cli_cluster_init(struct varve_client *client)
     RETURN_UNLESS_OK(api_request(client, "/admin/cluster/init", &request));
     json_t *response = api_parse(buf_slice(&client->response));
     if (json_is_true(json_object_get(response, "created")))
-        puts("created the cluster; its other hosts now join it");
+        puts("created the cluster; its other hosts will now join it");
     else
         puts("this node is already in a cluster");
     json_decref(response);
@@ -257,7 +257,7 @@ enum varve_status cli_cluster_raise_format(struct varve_client *client)
     struct request request = change_request("POST");
     RETURN_UNLESS_OK(api_request(client, "/admin/cluster/format", &request));
     json_t *response = api_parse(buf_slice(&client->response));
-    printf("the cluster writes the format %" PRIu64 "\n", member_uint(response, "format"));
+    printf("the cluster writes format %" PRIu64 "\n", member_uint(response, "format"));
     json_decref(response);
     return VARVE_OK;
 }
@@ -285,6 +285,6 @@ enum varve_status cli_cluster_remove_node(struct varve_client *client, const cha
         return VARVE_OK;
     }
     if (status == VARVE_OK)
-        print_line(stdout, "removed the node %s", name);
+        print_line(stdout, "removed node %s", name);
     return status;
 }

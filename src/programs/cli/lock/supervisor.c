@@ -125,7 +125,9 @@ struct launch {
 
     /* If the reaper and the supervisor are both killed, the kernel still kills the command. */
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0) {
-        print_line(stderr, "varve: cannot make the command exit with varve: %s", strerror(errno));
+        print_line(stderr,
+                   "varve: cannot arrange for the command to be killed when varve exits: %s",
+                   strerror(errno));
         _exit(EXIT_CANNOT_RUN);
     }
 
