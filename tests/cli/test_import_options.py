@@ -7,7 +7,7 @@ import pytest
 
 import tokens
 from cli_case import DAY_S, HOUR_S, MINUTE_S, json_lines, start_daemon
-from constants import KEY_BYTES_MAX
+from constants import KEY_BYTES_MAX, KIB
 from exit_status import VarveExit
 from import_case import BATCH_KEYS, ImportCase
 
@@ -82,6 +82,15 @@ class DryRun(ImportCase):
         self.varve("import", "--csv", "--dry-run", given=b"a,\n" + b"k" * KEY_BYTES_MAX + b",\n")
 
         self.assertEqual(self.stored_values(), {})
+
+    def test_knows_exact_size_of_row_as_json(self):
+        self.url = start_daemon(self, "--max-value-bytes=1K").url
+        escapes, rest = divmod(KIB - len('{"id":"1","a":""}'), len(r"\u0001"))
+        largest = b"id,a\n1," + b"\x01" * escapes + b"x" * rest
+
+        self.varve("import", "--key", "id", "--dry-run", given=largest)
+
+        self.assertIn("too large", self.refusal_of(largest + b"x", "--key", "id", "--dry-run"))
 
     def test_lists_first_bad_records_and_their_total(self):
         bad = BAD_RECORDS_SHOWN + 5

@@ -560,6 +560,8 @@ static enum cli_exit run_pass(struct import *import)
 {
     const struct cli *cli = import->cli;
     const bool writes = import->loading.writes;
+    /* A check needs a document only to see whether it is too large. */
+    const size_t checked_bytes = writes ? 0 : import->loading.value_bytes_max;
     struct import_pass pass = {
         .import = import,
         .input = {.file = import->file, .read_bytes = READ_BYTES},
@@ -569,7 +571,7 @@ static enum cli_exit run_pass(struct import *import)
                     .is_table = GIVEN(cli, csv) || GIVEN(cli, delimiter),
                     .array_field = TEXT_OF(cli, records),
                     .has_ids = GIVEN(cli, by_id),
-                    .needs_only_fields = GIVEN(cli, value)},
+                    .unneeded_bytes = GIVEN(cli, value) ? SIZE_MAX : checked_bytes},
         .loader = loader_create(&import->loading),
     };
     if (pass.loader == NULL)

@@ -119,7 +119,7 @@ enum varve_status input_find_record(struct input *input, const char *skipped)
 {
     input->record = (struct varve_slice){0};
     for (;;) {
-        while (input->unread.size > 0 &&
+        while (input->unread.size > 0 && input->unread.data[0] <= ' ' &&
                memchr(skipped, input->unread.data[0], strlen(skipped)) != NULL)
             input_consume(input, 1);
         input->record_line = input->consumed_lines + 1;

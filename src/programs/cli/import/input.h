@@ -63,7 +63,7 @@ void input_end_record(struct input *input, size_t size);
 /* Returns whether the first line of `unread` contains `byte`. */
 bool input_first_line_has(const struct input *input, char byte);
 
-/* Consumes any characters of `skipped`, and begins a record at the byte after them, which is then
+/* Consumes any of the white space in `skipped`, and begins a record at the next byte, which is then
  * the first of `unread`. VARVE_END: the file has no such byte. */
 MUST_CHECK enum varve_status input_find_record(struct input *input, const char *skipped);
 

@@ -86,6 +86,10 @@ static enum varve_status read_row(struct records *records, struct varve_slice *r
     records->number++;
     RETURN_UNLESS_OK(status);
 
+    /* Each byte may need an escape, and each cell needs punctuation. */
+    const size_t bytes_max = (header->text.size + row->text.size) * strlen("\\u0000") +
+                             row->count * strlen("\"\":\"\",") + strlen("{}");
+    const bool is_needed = bytes_max > records->unneeded_bytes;
     struct item_writer writer;
     buf_clear(&records->document);
     writer_init(&writer, &records->document);
@@ -98,7 +102,7 @@ static enum varve_status read_row(struct records *records, struct varve_slice *r
             continue; /* as far as we know, this column has neither a name nor a value */
         if (name.size == 0)
             RETURN_UNLESS_OK(check_unnamed_column(records, i + 1));
-        if (records->needs_only_fields)
+        if (!is_needed)
             continue;
 
         /* Check first, because escaping can make a cell six times as large. */

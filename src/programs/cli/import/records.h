@@ -24,7 +24,7 @@ struct records {
     bool is_table;           /* true if the input is CSV; false to recognize the format */
     const char *array_field; /* borrowed; where the records are in a JSON object; may be NULL */
     bool has_ids;            /* true if the records are the members of an object */
-    bool needs_only_fields;  /* true if a CSV row need not be converted to JSON */
+    size_t unneeded_bytes;   /* the caller doesn't need the JSON of a CSV row up to this size */
     enum records_format format;
     size_t array_depth;  /* how many objects lie between the outermost one and the array */
     bool needs_comma;    /* true if the current page has had a record */
@@ -40,9 +40,9 @@ void records_deinit(struct records *records);
 MUST_CHECK enum varve_status records_begin(struct records *records);
 
 /* Reads the next record, which is a valid JSON object, and is borrowed until the next call. One
- * from a JSON file loses the white space between its tokens, and keeps all other bytes. With
- * `needs_only_fields`, a CSV row is an empty object. VARVE_END: the whole input has been read, and
- * was valid. */
+ * from a JSON file loses the white space between its tokens, and keeps all other bytes. A CSV row
+ * that certainly fits into `unneeded_bytes` is returned as an empty object. VARVE_END: the whole
+ * input has been read, and was valid. */
 MUST_CHECK enum varve_status records_next(struct records *records, struct varve_slice *ret_record);
 
 /* After records_next has found malformed JSON Lines, consumes the input up to the next record and
