@@ -249,7 +249,7 @@ _PREFIX_.
 	*import* restores the exact bytes from all three.
 
 	If the output is read too slowly, the server closes the stream. The export then resumes after its
-	last key, except with *--skip-damaged*. If the store has changed meanwhile, the export is complete
+	last key, except with *--skip-damaged*. If the store has changed in the meantime, the export is complete
 	but no longer a consistent snapshot, and the exit status is 7.
 
 	*--skip-damaged* leaves out what cannot be read, instead of failing. It says how much that is, on
@@ -312,8 +312,8 @@ _PREFIX_.
 	the revision before its first write, for *backup undo*, unless the store is sharded.
 
 	*--dry-run* writes nothing. It prints the first five keys, how many keys are new and how many
-	would be replaced, the first 20 bad records, and the total number of bad records. The exit status
-	is the same as for a real import, but it doesn't check whether the token has the *write* scope. A
+	would be replaced, the first 20 bad records, and the total number of bad records. Bad records give
+	the same exit status as in a real import. It doesn't check whether the token has the *write* scope. A
 	key outside the token's prefix fails the check with exit status 4. Without the *read* scope, it
 	can't tell which keys exist. A token that isn't allowed to read */stats* can't learn the server's
 	limit for values, so a larger value is rejected only when it is sent.
@@ -334,7 +334,8 @@ _PREFIX_.
 	sent alone. It then gets a new modification time, and may expire a little later.
 
 	A line has the same form as a put in *batch*, so it may have "ttl" or "ttl_ms". A line with an
-	unknown field or another operation is a bad record.
+	unknown field or another operation is a bad record. To import the file of *--rejects*, add a last
+	line to it.
 
 	With *--csv* and no *--key*, the input has two columns, key and value, and may have the header
 	*key,value* in any letter case. Without a header or *--delimiter*, the separator is a comma, and

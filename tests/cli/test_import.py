@@ -393,6 +393,7 @@ class Pipes(ImportCase):
 
         for options, first_part, rest in (
             (["--key", "id"], b"id\na\nb", b"b\n"),
+            (["--key", "id"], b",id\r\n0,a\r\n1,b", b"b\r\n"),
             (["--csv"], b"a,\nb", b"b,\n"),
             (["--key", "id"], b'{"id":"a"}\n{"id":"b', b'b"}'),
             (["--key", "id"], b'[{"id":"a"},{"id":"b', b'b"}]'),

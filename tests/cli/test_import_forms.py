@@ -104,12 +104,17 @@ class Tables(ImportCase):
             self.imported(b"ID,id,Name\n7,1,Ada\n", "--key", "id", "--value", "name"), {"1": b"Ada"}
         )
 
+    def test_delimiter_settles_doubt_about_single_column(self):
+        values = self.imported(b"id\nx\nid;a\n", "--key", "id", "--delimiter", ",")
+
+        self.assertEqual(list(values), ["id;a", "x"])
+
     def test_skipped_lines_are_reported_once(self):
         path = self.file_with(b"Customers,\n,\nid,name\n1,Ada\n")
 
         message = self.varve_stderr("import", path, "--key", "id")
 
-        self.assertEqual(message.count("line 3: this is the header; skipped lines 1-2\n"), 1)
+        self.assertEqual(message.count("line 3: found the header; skipped lines 1-2\n"), 1)
 
     def test_unclear_table_is_rejected_with_cause(self):
         too_many_comments = "# comment\n" * SEARCH_ROWS + "id,a\n1,x\n"
@@ -117,6 +122,9 @@ class Tables(ImportCase):
         for name, text, cause in (
             ("two separators", "id,a;id\n1,x;2\n", "whether ',' or ';' separates"),
             ("two headers", "id,7,\nid,a,b\n1,x,y\n", "whether this row or line 1 is the header"),
+            ("subtitle or record", "id,\nx,\nID,a\n1,y\n", "this row or line 1 is the header"),
+            ("the same, with semicolons", "id\nx\nID;a\n1;y\n", "this row or line 1 is the header"),
+            ("better spelling", "ID,7\n,\nid,a\n1,x\n", "this row or line 1 is the header"),
             ("title or pandas", ",id\na,id\nx,1\n", "whether this row or line 1 is the header"),
             ("title as wide as the table", "All, March\nid,a\n1,x\n", "delete the titles"),
             ("header too far down", too_many_comments, "delete the titles or comments"),
@@ -125,8 +133,8 @@ class Tables(ImportCase):
             ("same name after trimming", "id,a, a\n", 'two columns named "a"'),
             ("inconsistent spaces", "id, a,b\n1,x, y\n", "whether a space after a separator"),
             ("two unnamed columns", "id,,\n1,x,\n2,,y\n", "columns 2 and 3 have values but no"),
-            ("comma in a cell", "id,a,b\n1,x,\n2,x, y,\n", "4 columns, but the first row has 3"),
-            ("lost separator", "id,a,b,\n1,x,y,\n2,xy,\n", "3 columns, but the first row has 4"),
+            ("comma in a cell", "id,a,b\n1,x,\n2,x, y,\n", "4 columns, but line 2 has 3"),
+            ("lost separator", "id,a,b,\n1,x,y,\n2,xy,\n", "3 columns, but line 2 has 4"),
             ("Markdown", "| id | a |\n|---|---|\n| 1 | x |\n", 'field "id" is missing'),
         ):
             with self.subTest(name):
@@ -134,14 +142,22 @@ class Tables(ImportCase):
 
         self.assertEqual(self.stored_values(), {})
 
-    def test_key_without_fields_skips_only_clear_title(self):
-        """Any row has the fields of this key, so a cell with a comma could pass for the header."""
+    def test_key_without_fields_never_skips_filled_row(self):
+        """Any row has the fields of this key, so a wider record could pass for the header."""
         options = "--key", "{#record}"
 
         self.assertEqual(
-            self.imported_documents(b"All;\n;\na;b\nx;y\n", *options), {"1": {"a": "x", "b": "y"}}
+            self.imported_documents(b";\na;b\nx;y\n", *options), {"1": {"a": "x", "b": "y"}}
         )
-        self.assertIn("is the header", self.refusal_of(b"name\nAda\nHopper, Grace\n", *options))
+        for text in b"name\nHopper, Grace\n", b"mail,\na@x,bounced\nb@x,\n":
+            self.assertIn("is the header", self.refusal_of(text, *options))
+
+    def test_without_key_message_lists_likely_header(self):
+        for text in (
+            b';"Prices, 2026";;\n;Updated:;Jan 3;\n;id;a;b\n;1;x;y\n',
+            b"id,a,b\n1,x,red|green|blue|black\n",
+        ):
+            self.assertIn('"id", "a", "b"\n', self.refusal_of(text))
 
     def test_header_is_found_however_slowly_pipe_delivers_it(self):
         """The import parses the title, which has the key's field, before the header arrives."""
@@ -150,7 +166,7 @@ class Tables(ImportCase):
         with subprocess.Popen(
             command, stdin=subprocess.PIPE, bufsize=0, cwd=self.dir, env=harness.clean_env()
         ) as importer:
-            for part in b"id,\n", b"March,\n", b"id,", b"a\n1,x\n":
+            for part in b"id,\n", b",\n", b"id,", b"a\n1,x\n":
                 importer.stdin.write(part)
                 with self.assertRaises(subprocess.TimeoutExpired):
                     importer.wait(0.3)  # longer than PAUSE_INTERVAL_MS in input.c

@@ -245,10 +245,20 @@ class Rejects(ImportCase):
     def test_existing_file_is_never_overwritten(self):
         path = self.file_with(b"a,1\n,2\n")
 
-        message = self.refusal_of(b"", path, "--csv", "--rejects", path)
+        for options in [], ["--dry-run"]:
+            message = self.refusal_of(b"", path, "--csv", "--rejects", path, *options)
 
-        self.assertIn("File exists", message)
+            self.assertIn("already exists", message)
         self.assertEqual(pathlib.Path(path).read_bytes(), b"a,1\n,2\n")
+
+    def test_first_row_with_extra_cell_is_not_preferred_to_later_rows(self):
+        """Its decimal comma has shifted the cells, but it looks like a trailing separator."""
+        path = self.file_with(b"id,price,note\n1,1,50,\n2,3,x\n")
+
+        message = self.refusal_of(b"", path, "--key", "id", "--rejects", "rejects")
+
+        self.assertIn("3 columns, but line 2 has 4 and the header 3", message)
+        self.assertEqual(self.stored_values(), {})
 
     def test_record_without_clear_end_stops_import(self):
         """Line 4 may be a row, or the rest of the cell above it."""

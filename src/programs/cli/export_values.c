@@ -144,7 +144,8 @@ enum varve_status value_lines_append(struct value_lines *lines, struct varve_sli
                                      struct buf *out)
 {
     if (value.size == 0 || scanner_find_grammar_error(value) != NULL)
-        return FAIL(lines, "the value is not JSON; export other values without --format");
+        return FAIL(lines,
+                    "the value is not JSON, or has a field twice; export it without --format");
     if (lines->is_csv)
         return append_row(lines, value, out);
 

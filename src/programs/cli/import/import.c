@@ -389,9 +389,9 @@ static enum varve_status import_all(struct import_pass *pass,
 static void note_skipped_lines(struct import_pass *pass)
 {
     const uint64_t last = pass->records.table.header_line - 1;
-    char text[80] = "this is the header; skipped line 1";
+    char text[80] = "found the header; skipped line 1";
     if (last > 1)
-        snprintf(text, sizeof text, "this is the header; skipped lines 1-%" PRIu64, last);
+        snprintf(text, sizeof text, "found the header; skipped lines 1-%" PRIu64, last);
     note_record(pass, text, "");
 }
 
@@ -667,11 +667,12 @@ static enum cli_exit check_and_import(struct import *import)
                                  GIVEN(cli, csv) || GIVEN(cli, delimiter) || GIVEN(cli, rejects)))
         return cli_fail(CLI_USAGE, "--key, --records, --by-id, --csv, --delimiter, and --rejects "
                                    "need a file, not a directory");
+    if (GIVEN(cli, rejects) &&
+        rejects_create(&import->rejects, TEXT_OF(cli, rejects), GIVEN(cli, dry_run)) != CLI_OK)
+        return CLI_USAGE;
     if (GIVEN(cli, dry_run))
         return check_input(import);
 
-    if (GIVEN(cli, rejects) && rejects_create(&import->rejects, TEXT_OF(cli, rejects)) != CLI_OK)
-        return CLI_USAGE;
     if (is_regular || import->is_directory) {
         const off_t start = ftello(import->file); /* standard input may be partly read */
         const enum cli_exit result = check_input(import);

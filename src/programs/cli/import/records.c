@@ -335,8 +335,8 @@ static enum varve_status begin_page(struct records *records)
     if (records->has_ids)
         return skip_expected(input, "{", "an object in the field of --records, as --by-id needs");
     return skip_expected(input, "[",
-                         "an array in the field of --records; for an object of "
-                         "records, add --by-id");
+                         "an array in the field of --records; for an array inside an object, use a "
+                         "path such as data.items, and for an object of records, add --by-id");
 }
 
 /* Consumes the rest of an object around the named array. `path` leads from that object to the

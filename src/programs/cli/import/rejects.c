@@ -2,10 +2,15 @@
 #include "programs/cli/import/rejects.h"
 
 #include <errno.h>
+#include <unistd.h>
 
-enum cli_exit rejects_create(struct rejects *rejects, const char *path)
+enum cli_exit rejects_create(struct rejects *rejects, const char *path, bool is_dry_run)
 {
     /* An existing file may be the input, or hold the only copy of an earlier run's records. */
+    if (access(path, F_OK) == 0)
+        return cli_fail(CLI_USAGE, "--rejects: %s already exists; choose a new name", path);
+    if (is_dry_run)
+        return CLI_OK;
     *rejects = (struct rejects){path, fopen(path, "wxe")};
     if (rejects->file == NULL)
         return cli_fail(CLI_USAGE, "--rejects: cannot create %s: %s", path, strerror(errno));

@@ -15,8 +15,8 @@ struct rejects {
     bool has_records;
 };
 
-/* Creates the file, which must not exist. Prints any failure. */
-enum cli_exit rejects_create(struct rejects *rejects, const char *path);
+/* Creates the file, which must not exist. A dry run only checks that. Prints any failure. */
+enum cli_exit rejects_create(struct rejects *rejects, const char *path, bool is_dry_run);
 
 /* Appends the current record of `records`, and the table's header before the first one. Returns
  * false after printing a failure. */

@@ -62,17 +62,16 @@ struct row_reading {
 };
 
 struct header_search {
-    const struct key_template *key;
+    const struct key_template *key; /* without fields, the search only guesses, for a message */
     size_t rows_max;
-    bool may_skip_single_column;    /* true if a row of one cell may be a title */
-    bool has_single_column;         /* true if the header so far has one cell */
-    bool has_row_below;             /* true if a row that isn't empty follows that header */
     size_t offset;                  /* where the next row begins in the unread input */
+    size_t rows;                    /* how many rows it has read, without empty lines */
+    bool was_empty;                 /* true if the last row was empty */
     size_t widest[DELIMITER_COUNT]; /* the most filled cells in a row so far */
 };
 
-/* Reads the row at search->offset with each possible delimiter, and moves past it and the first
- * byte of its line end. Sets `ret_header` to the reading that qualifies as the header, if any. */
+/* Reads the row at search->offset with each possible delimiter, and moves past it. Sets
+ * `ret_header` to the reading that qualifies as the header, if any. */
 static enum varve_status search_row(struct csv_table *table, struct header_search *search,
                                     struct row_reading *ret_header)
 {
@@ -105,10 +104,11 @@ static enum varve_status search_row(struct csv_table *table, struct header_searc
         if (reading.filled <= above.widest[i] || is_drawn || row->malformed_column != 0 ||
             !has_key_fields(row, search->key))
             continue;
-        if (reading.count > 1 && ret_header->count > 1)
-            ret_header->rival = reading.delimiter;
-        else if (reading.count > ret_header->count)
+        const struct row_reading other = *ret_header;
+        if (reading.count > other.count)
             *ret_header = reading;
+        if (reading.count > 1 && other.count > 1)
+            ret_header->rival = reading.count > other.count ? other.delimiter : reading.delimiter;
     }
 
     if (is_empty) { /* to the other delimiters, ",," looks like a filled cell */
@@ -117,8 +117,12 @@ static enum varve_status search_row(struct csv_table *table, struct header_searc
     }
     if (row_end > above.offset)
         csv_learn_line_end(table->input, row_end);
-    search->offset = row_end + 1;
-    search->has_row_below |= search->has_single_column && !is_empty;
+    const bool has_crlf =
+        table->input->line_end != '\r' &&
+        slice_begins(slice_skip(table->input->unread, row_end), varve_slice_str("\r\n"));
+    search->offset = row_end + (has_crlf ? 2 : 1);
+    search->rows += row_end > above.offset;
+    search->was_empty = is_empty;
     return VARVE_OK;
 }
 
@@ -130,35 +134,46 @@ static bool may_wait(const struct input *input, size_t offset)
                NULL;
 }
 
-/* Sets `ret_header` to the first row that qualifies as the header, or to the second if the first
- * looks like a title. */
+/* Returns whether the key has a field from the table, unlike a key of only {#record}. */
+static bool names_a_column(const struct key_template *key)
+{
+    for (size_t i = 0; i < key->count; i++) {
+        if (key->fields[i].source == FIELD_OF_RECORD)
+            return true;
+    }
+    return false;
+}
+
+/* Sets `ret_header` to the first row that qualifies as the header, or to the second if the first is
+ * clearly a title. If that isn't clear, check_not_header fails at the second. */
 static enum varve_status search_header(struct csv_table *table, struct header_search search,
                                        struct row_reading *ret_header)
 {
+    const bool is_guess = search.key->count == 0;
+    bool has_row_below = false; /* true if a row that isn't empty follows `ret_header` */
     *ret_header = (struct row_reading){0};
-    for (size_t rows = 0; rows < search.rows_max && search.offset < CSV_PEEK_BYTES;) {
-        /* Don't hold back the records of a single column. If a wider header follows after all, it
-         * is an error, because it has too many cells. */
-        const size_t offset = search.offset;
-        if (search.has_row_below && may_wait(table->input, offset))
+    while (search.rows < search.rows_max && search.offset < CSV_PEEK_BYTES) {
+        if (has_row_below && may_wait(table->input, search.offset)) /* don't hold back records */
             break;
-
+        const bool may_follow_record = has_row_below && !search.was_empty;
         struct row_reading found;
         const enum varve_status status = search_row(table, &search, &found);
         /* The reader reports an open quote or an oversized row when it gets there. */
         if (status == VARVE_END || status == VARVE_INVALID)
             break;
         RETURN_UNLESS_OK(status);
-        rows += search.offset > offset + 1; /* not an empty line, or the LF of CR LF */
-        if (found.delimiter == 0)
-            continue;
 
+        /* The best guess is the widest row, unless a cell of data has another delimiter in it. */
+        if (found.filled <= ret_header->filled ||
+            (ret_header->filled > 1 && found.delimiter != ret_header->delimiter)) {
+            has_row_below |= ret_header->filled > 0 && !search.was_empty;
+            continue;
+        }
         /* A title doesn't begin to the right of its table, unlike the header that pandas writes. */
-        if (ret_header->is_indented && !found.is_indented)
+        if (!is_guess && (may_follow_record || (ret_header->is_indented && !found.is_indented)))
             break;
         *ret_header = found;
-        search.has_single_column = found.count == 1;
-        if (found.filled > 1 || (search.has_single_column && !search.may_skip_single_column))
+        if (!is_guess && (found.filled > 1 || !names_a_column(search.key)))
             break;
     }
     return VARVE_OK;
@@ -204,6 +219,7 @@ static enum varve_status read_header(struct csv_table *table, struct row_reading
         table->has_title |= memchr(blanks, input->unread.data[i], sizeof blanks) == NULL;
     input_consume(input, found.offset);
 
+    table->is_delimiter_open = table->dialect.delimiter == 0 && found.count == 1;
     table->dialect.delimiter = found.delimiter;
     table->dialect.spaces = CSV_SPACES_AROUND;
     RETURN_UNLESS_OK(read_filled_row(table, &table->header));
@@ -226,12 +242,8 @@ static enum varve_status read_header(struct csv_table *table, struct row_reading
 enum varve_status table_begin(struct csv_table *table)
 {
     static const struct key_template any_fields = {0};
+    struct header_search search = {table->key, SEARCH_ROWS};
     struct row_reading found;
-
-    /* {#record} alone fits any row, so one comma in a single column would look like a header. */
-    struct header_search search = {table->key, SEARCH_ROWS, table->key->count == 0};
-    for (size_t i = 0; i < table->key->count; i++)
-        search.may_skip_single_column |= table->key->fields[i].source == FIELD_OF_RECORD;
     RETURN_UNLESS_OK(read_sep_line(table));
     RETURN_UNLESS_OK(search_header(table, search, &found));
     if (found.rival != 0 && table->key->count > 0) {
@@ -243,7 +255,7 @@ enum varve_status table_begin(struct csv_table *table)
     }
 
     if (found.delimiter == 0) {
-        search = (struct header_search){&any_fields, SEARCH_ROWS, .may_skip_single_column = true};
+        search.key = &any_fields;
         RETURN_UNLESS_OK(search_header(table, search, &found));
     }
     /* The first row is malformed or very long. */
@@ -256,15 +268,53 @@ enum varve_status table_begin(struct csv_table *table)
 
 /* Reading rows */
 
-/* Fails if the row also qualifies as the header. The rows above it may then be titles. */
+/* Returns whether the row has each field of the key, spelled exactly as in --key. */
+static bool has_exact_key_fields(const struct csv_row *row, const struct key_template *key)
+{
+    for (size_t i = 0; i < key->count; i++) {
+        const size_t column = table_find_column(row, key->fields[i].name);
+        if (key->fields[i].source == FIELD_OF_RECORD &&
+            (column == row->count || !slice_is(csv_cell(row, column), key->fields[i].name)))
+            return false;
+    }
+    return true;
+}
+
+/* Returns whether another delimiter splits the row of a single column, and gives the column's name
+ * as one of the cells. */
+static bool splits_into_header(const struct csv_table *table)
+{
+    const struct varve_slice name = csv_cell(&table->header, 0), cell = csv_cell(&table->row, 0);
+    for (const char *delimiter = DELIMITERS; *delimiter != '\0'; delimiter++) {
+        for (struct varve_slice rest = cell, part; slice_take_part(&rest, *delimiter, &part);) {
+            if (part.size < slice_trim(cell).size && part.size == name.size &&
+                strncasecmp((const char *)part.data, (const char *)name.data, name.size) == 0)
+                return true;
+        }
+    }
+    return false;
+}
+
+/* Returns whether the row could be the header, which would make the rows above it titles. */
+static bool could_be_header(const struct csv_table *table)
+{
+    const struct csv_row *row = &table->row, *header = &table->header;
+    if (table->is_delimiter_open && !row->has_quotes && splits_into_header(table))
+        return true;
+
+    /* pandas doesn't name the column of its index. */
+    const size_t named = count_filled(header, 0);
+    const size_t filled = count_filled(row, named > 1 && csv_cell(header, 0).size == 0 ? 1 : 0);
+    if (filled > named)
+        return has_key_fields(row, table->key);
+    return filled == named && has_exact_key_fields(row, table->key) &&
+           !has_exact_key_fields(header, table->key);
+}
+
 static enum varve_status check_not_header(struct csv_table *table)
 {
-    /* pandas doesn't name the column of its index. */
-    const size_t named = count_filled(&table->header, 0);
-    const size_t from = named > 1 && csv_cell(&table->header, 0).size == 0 ? 1 : 0;
-    if (count_filled(&table->row, from) <= named || !has_key_fields(&table->row, table->key))
+    if (!could_be_header(table))
         return VARVE_OK;
-
     table->input->record = (struct varve_slice){0}; /* this concerns all records */
     return input_fail(table->input,
                       "cannot tell whether this row or line %" PRIu64 " is the header; delete the "
@@ -302,13 +352,19 @@ enum varve_status table_next_row(struct csv_table *table)
 
     /* Rows may end with more or fewer empty cells than the header, but all with the same number.
      * Otherwise a comma in the text of one cell could shift the others unnoticed. */
-    if (table->width == 0)
+    if (table->width == 0) {
         table->width = row->count;
+        table->width_line = table->input->record_line;
+    }
     if (row->count == table->width ||
         (table->allows_short_rows && row->count <= max_u64(header->count, table->width)))
         return VARVE_OK;
-    return input_fail(table->input, "the row has %zu columns, but the first row has %zu",
-                      row->count, table->width);
+    if (row->count == header->count) /* the earlier rows may be the bad ones */
+        table->input->record = (struct varve_slice){0};
+    return input_fail(table->input,
+                      "the row has %zu columns, but line %" PRIu64 " has %zu and the header %zu; "
+                      "look for a missing separator, or one inside a cell without quotes",
+                      row->count, table->width_line, table->width, header->count);
 }
 
 enum varve_status table_begin_pairs(struct csv_table *table)

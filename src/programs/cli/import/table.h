@@ -17,10 +17,12 @@ struct csv_table {
     struct csv_row header, row;
     struct buf header_text; /* the header as the file spells it */
     uint64_t header_line;
-    bool has_title;      /* true if a row above the header was not empty */
-    size_t named_count;  /* the number of columns up to the last one that has a name */
-    size_t width;        /* the number of cells that each row must have, or 0 before the first */
-    uint64_t rows_count; /* how many rows have been read below the header */
+    bool has_title;         /* true if a row above the header was not empty */
+    bool is_delimiter_open; /* true if the header has one cell, and so shows no delimiter */
+    size_t named_count;     /* the number of columns up to the last one that has a name */
+    size_t width;           /* the number of cells that each row must have, or 0 before the first */
+    uint64_t width_line;    /* the line that has decided `width` */
+    uint64_t rows_count;    /* how many rows have been read below the header */
 };
 void table_deinit(struct csv_table *table);
 
