@@ -135,6 +135,7 @@ class Tables(ImportCase):
             ("two unnamed columns", "id,,\n1,x,\n2,,y\n", "columns 2 and 3 have values but no"),
             ("comma in a cell", "id,a,b\n1,x,\n2,x, y,\n", "4 columns, but line 2 has 3"),
             ("lost separator", "id,a,b,\n1,x,y,\n2,xy,\n", "3 columns, but line 2 has 4"),
+            ("stray quotes", 'id,"Size" (cm)\n1,20\n', "line 1: column 2 continues after"),
             ("Markdown", "| id | a |\n|---|---|\n| 1 | x |\n", 'field "id" is missing'),
         ):
             with self.subTest(name):
@@ -149,8 +150,21 @@ class Tables(ImportCase):
         self.assertEqual(
             self.imported_documents(b";\na;b\nx;y\n", *options), {"1": {"a": "x", "b": "y"}}
         )
-        for text in b"name\nHopper, Grace\n", b"mail,\na@x,bounced\nb@x,\n":
+        for text in b"name\nHopper, Grace\n", b"Sales\na;b\n", b"mail,\na@x,bounced\nb@x,\n":
             self.assertIn("is the header", self.refusal_of(text, *options))
+
+    def test_key_without_fields_shows_assumed_header(self):
+        message = self.varve_stderr("import", "--key", "{#record}", given=b"Sales, 2026\na,b\n")
+
+        self.assertIn("line 1: assuming the header is Sales, 2026\n", message)
+
+    def test_unnamed_column_with_values_is_in_each_document_of_file(self):
+        path = self.file_with(b"id,\n1,\n2,note\n")
+
+        self.assertEqual(
+            self.imported_documents(b"", path, "--key", "id"),
+            {"1": {"id": "1", "": ""}, "2": {"id": "2", "": "note"}},
+        )
 
     def test_without_key_message_lists_likely_header(self):
         for text in (

@@ -112,6 +112,15 @@ class DryRun(ImportCase):
         self.assertRegex(of_export, r"(?s)line 2: .*line 3: .*1 key would be written.* 2 bad")
         self.assertIn("2 bad records", of_directory)
 
+    def test_gets_through_file_of_truncated_lines(self):
+        """Searching the rest of the file for the end of each would take a quarter of an hour."""
+        lines = 200_000
+        path = self.file_with(b'{"a":{"id":1,"message":"no line has its end"\n' * lines)
+
+        message = self.refusal_of(b"", path, "--key", "a.id", "--dry-run")
+
+        self.assertIn("%d bad records" % lines, message)
+
     def test_does_not_pretend_to_have_checked_past_open_quote(self):
         message = self.refusal_of(b'id,a\n,x\n1,"y\n2,z\n', "--key", "id", "--dry-run")
 
@@ -205,8 +214,8 @@ class Rejects(ImportCase):
 
     def test_bad_json_records_are_saved_as_they_are(self):
         one, two = b'{"id":1}', b'{"id":2}'
-        lines = b'{ }\n{"id":3,"a":"cut\n{"id":4,\n{"id":5,"a":\n{"id":x}\nnull\n'
-        nested = b'{\n"id": x,\n"a": [\n{"id": 9}\n]\n}\n'
+        lines = b'{ }\n{"id":5,"a":\n{"id":x}\nnull\n{"id":3,"a":"cut,\n{"id":4,\n'
+        nested = b'{\n"id": x,\n"a": [\n{"id": 9}\n]\n}\n{"a":[\n{"id":8}\n],"id":NaN}\n'
 
         for name, text, expected, *options in (
             ("lines", b"%s\n%s%s\n" % (one, lines, two), lines),

@@ -50,7 +50,7 @@ static enum varve_status fail_with_columns(struct records *records, const char *
 {
     const struct csv_row *header = &records->table.header;
     char list[LIST_BYTES] = "";
-    for (size_t i = 0; i < header->count; i++)
+    for (size_t i = 0; i < header->count && strlen(list) + 1 < LIST_BYTES; i++)
         list_name(list, varve_slice_str(""), csv_cell(header, i));
     return input_fail(records->input, "%s; the header has %s%s%s", problem, list,
                       header->count == 1 ? " (--delimiter can split it)" : "", advice);

@@ -36,8 +36,9 @@ struct import {
     FILE *file;
     uint64_t file_bytes; /* 0: unknown */
     bool is_directory;
-    bool may_pause;  /* it is a pipe or a terminal */
-    bool is_checked; /* true once a first pass has printed the notes about the input */
+    bool may_pause;      /* it is a pipe or a terminal */
+    bool is_checked;     /* true once a first pass has printed the notes about the input */
+    size_t value_column; /* as in struct records; the first pass finds it for the second */
     struct key_template key_template;
     struct import_field value_field; /* its name is NULL without --value */
     struct rejects rejects;
@@ -386,13 +387,18 @@ static enum varve_status import_all(struct import_pass *pass,
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-static void note_skipped_lines(struct import_pass *pass)
+/* Says which row is the header, unless that is the first and the key's fields confirm it. */
+static void note_header(struct import_pass *pass)
 {
-    const uint64_t last = pass->records.table.header_line - 1;
-    char text[80] = "found the header; skipped line 1";
-    if (last > 1)
-        snprintf(text, sizeof text, "found the header; skipped lines 1-%" PRIu64, last);
-    note_record(pass, text, "");
+    const struct csv_table *table = &pass->records.table;
+    char text[ESCAPE_SHORT_BYTES] = "skipped line 1";
+    if (table->header_line > 2)
+        snprintf(text, sizeof text, "skipped lines 1-%" PRIu64, table->header_line - 1);
+    if (table->has_title)
+        note_record(pass, "found the header; ", text);
+    else if (!key_template_uses_fields(table->key))
+        note_record(pass, "assuming the header is ",
+                    escape_short(buf_slice(&table->header_text), text));
 }
 
 /* Imports a file or a pipe, in the format that the options and its first bytes show. */
@@ -417,8 +423,8 @@ static enum varve_status import_stream(struct import_pass *pass)
     if (GIVEN(cli, key)) {
         RETURN_UNLESS_OK(
             records_check_header(&pass->records, &import->key_template, &import->value_field));
-        if (pass->records.table.has_title && !import->is_checked)
-            note_skipped_lines(pass);
+        if (pass->records.format == RECORDS_CSV && !import->is_checked)
+            note_header(pass);
         return import_all(pass, import_record);
     }
     if (pass->records.format != RECORDS_JSON_LINES)
@@ -570,6 +576,7 @@ static enum cli_exit run_pass(struct import *import)
                               .allows_short_rows = GIVEN(cli, allow_short_rows)},
                     .is_table = GIVEN(cli, csv) || GIVEN(cli, delimiter),
                     .array_field = TEXT_OF(cli, records),
+                    .value_column = import->value_column,
                     .has_ids = GIVEN(cli, by_id),
                     .unneeded_bytes = GIVEN(cli, value) ? SIZE_MAX : checked_bytes},
         .loader = loader_create(&import->loading),
@@ -595,6 +602,7 @@ static enum cli_exit run_pass(struct import *import)
     if (result != CLI_OK || writes || GIVEN(import->cli, dry_run))
         result = summarize(&pass, result);
     import->is_checked = true;
+    import->value_column = pass.records.value_column;
 
     loader_free(pass.loader);
     buf_deinit(&pass.key);

@@ -64,3 +64,12 @@ enum varve_status key_template_parse(const char *text, bool has_ids,
     *to = '\0';
     return ret_template->count > 0 ? VARVE_OK : status_raise(VARVE_INVALID);
 }
+
+bool key_template_uses_fields(const struct key_template *template)
+{
+    for (size_t i = 0; i < template->count; i++) {
+        if (template->fields[i].source == FIELD_OF_RECORD)
+            return true;
+    }
+    return false;
+}

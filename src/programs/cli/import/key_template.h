@@ -41,4 +41,7 @@ void key_template_deinit(struct key_template *template);
 MUST_CHECK enum varve_status key_template_parse(const char *text, bool has_ids,
                                                 struct key_template *ret_template);
 
+/* Returns whether the template has a field of the record, unlike one with only {#record}. */
+bool key_template_uses_fields(const struct key_template *template);
+
 #endif

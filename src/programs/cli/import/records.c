@@ -6,6 +6,7 @@
 
 #include <stdlib.h>
 
+#include "base/minmax.h"
 #include "base/text/log_escape.h"
 #include "base/text/utf8.h"
 #include "json/item_writer.h"
@@ -14,6 +15,7 @@
 
 /* How much is read to recognize the format. By default, a store takes no larger record. */
 #define LOOKAHEAD_BYTES ((size_t)16 << 20)
+#define LINE_WINDOW_BYTES ((size_t)1 << 10)
 #define VALUE_FIRST_BYTES "\"{[-0123456789tfn"
 
 void records_deinit(struct records *records)
@@ -141,14 +143,17 @@ static enum varve_status skip_expected(struct input *input, const char *allowed,
 
 /* Fails with jansson's description of the error in `text`, which begins the unread input. `at` is
  * where the scanner has stopped. */
-static enum varve_status fail_syntax(struct input *input, struct varve_slice text,
+static enum varve_status fail_syntax(struct records *records, struct varve_slice text,
                                      const uint8_t *at)
 {
     /* These are the signs of a truncated line, whose error shows only at its end or later. */
+    struct input *input = records->input;
     const bool has_byte = at > text.data && at < text.data + text.size;
-    if (has_byte && (*at == '\n' || *at == '\r' || (*at == '{' && at[-1] == '\n')))
+    if (has_byte && (*at == '\n' || *at == '\r' || (*at == '{' && at[-1] == '\n'))) {
+        records->cut_at = (size_t)(at - text.data);
         return input_fail(input, "a quote or bracket of this record is not closed, a comma is "
                                  "missing, or a string contains a raw line break");
+    }
 
     /* What follows the line of the error depends on how much happens to be buffered. */
     const uint8_t *feed = memchr(at, '\n', (size_t)(text.data + text.size - at));
@@ -172,26 +177,38 @@ static enum varve_status fail_syntax(struct input *input, struct varve_slice tex
     return status == VARVE_INVALID ? input_fail(input, "invalid JSON: %s", error.detail) : status;
 }
 
-/* Fails if the incomplete record in the unread input has an error in one of its complete lines. A
- * truncated line of JSON Lines would otherwise swallow all that follows. */
-static enum varve_status check_complete_lines(struct input *input)
+/* Fails if `text`, an incomplete record, has an error in one of its complete lines. A truncated
+ * line of JSON Lines would otherwise swallow all that follows. */
+static enum varve_status check_complete_lines(struct records *records, struct varve_slice text)
 {
-    const uint8_t *feed = memrchr(input->unread.data, '\n', input->unread.size);
-    const uint8_t *at = feed != NULL ? scanner_find_grammar_error(input->unread) : NULL;
-    return at != NULL && at <= feed ? fail_syntax(input, input->unread, at) : VARVE_OK;
+    const uint8_t *feed = memrchr(text.data, '\n', text.size);
+    const uint8_t *at = feed != NULL ? scanner_find_grammar_error(text) : NULL;
+    return at != NULL && at <= feed ? fail_syntax(records, text, at) : VARVE_OK;
 }
 
 /* Finds the value that begins the unread input, without checking or consuming it. */
 static enum varve_status find_value(struct records *records, struct varve_slice *ret_value)
 {
-    /* A number, true, false or null is complete only if something follows it. */
     struct input *input = records->input;
     const bool is_enclosed = strchr("\"{[", input->unread.data[0]) != NULL;
-    struct scanner scanner = scanner_of(input->unread);
-    while (!scanner_take_value(&scanner, ret_value) ||
-           (!is_enclosed && scanner.at == scanner.end)) {
-        if (records->format == RECORDS_JSON_LINES)
-            RETURN_UNLESS_OK(check_complete_lines(input));
+    const bool is_line = records->format == RECORDS_JSON_LINES;
+
+    /* Scanning all of a large buffer for each truncated line would take quadratic time. */
+    for (size_t window = is_line ? LINE_WINDOW_BYTES : SIZE_MAX;;) {
+        const struct varve_slice text =
+            varve_slice_of(input->unread.data, min_u64(input->unread.size, window));
+        struct scanner scanner = scanner_of(text);
+        /* A number, true, false or null is complete only if something follows it. */
+        if (scanner_take_value(&scanner, ret_value) && (is_enclosed || scanner.at < scanner.end))
+            return VARVE_OK;
+        if (is_line)
+            RETURN_UNLESS_OK(check_complete_lines(records, text));
+        if (window < input->unread.size) {
+            const uint8_t *feed = memchr(text.data + window, '\n', input->unread.size - window);
+            window = 2 * (feed != NULL ? (size_t)(feed - text.data) : input->unread.size);
+            continue;
+        }
+
         if (input->has_ended)
             return input_fail(input, "a quote or bracket of this record is not closed");
         if (input->unread.size > INPUT_RECORD_BYTES_MAX)
@@ -200,22 +217,20 @@ static enum varve_status find_value(struct records *records, struct varve_slice 
                               "it holds an array of records, name that with --records FIELD",
                               INPUT_RECORD_BYTES_MAX >> 20);
         RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
-        scanner = scanner_of(input->unread);
     }
-    return VARVE_OK;
 }
 
-static enum varve_status check_value(struct input *input, struct varve_slice value)
+static enum varve_status check_value(struct records *records, struct varve_slice value)
 {
     const uint8_t *at = scanner_find_grammar_error(value);
-    return at != NULL ? fail_syntax(input, value, at) : VARVE_OK;
+    return at != NULL ? fail_syntax(records, value, at) : VARVE_OK;
 }
 
 /* Reads and checks the value that begins the unread input. It is borrowed until the next read. */
 static enum varve_status read_value(struct records *records, struct varve_slice *ret_value)
 {
     RETURN_UNLESS_OK(find_value(records, ret_value));
-    RETURN_UNLESS_OK(check_value(records->input, *ret_value));
+    RETURN_UNLESS_OK(check_value(records, *ret_value));
     input_consume(records->input, ret_value->size);
     return VARVE_OK;
 }
@@ -233,7 +248,7 @@ static enum varve_status read_object(struct records *records, struct varve_slice
     /* The brackets of a malformed line don't show where it ends. In an array, a comma must follow,
      * which confirms the end. */
     const enum varve_status status = ret_record->data[0] == '{'
-                                         ? check_value(input, *ret_record)
+                                         ? check_value(records, *ret_record)
                                          : input_fail(input, "expected %s", expected);
     if (status == VARVE_OK || !is_line)
         input_end_record(input, ret_record->size);
@@ -254,7 +269,6 @@ enum varve_status records_skip_malformed(struct records *records)
 
     /* The next record is a line that begins with a brace. Inside a record of several lines, such a
      * line may also be a nested object, which follows a comma, a colon, or a bracket. */
-    bool is_first_line = true;
     uint8_t last = 0;
     size_t size = 1;
     for (;; size++) {
@@ -263,9 +277,10 @@ enum varve_status records_skip_malformed(struct records *records)
         const uint8_t *at = input->unread.data + size;
         if (size == input->unread.size)
             break;
-        if (at[-1] == '\n' && *at == '{' && (is_first_line || memchr(",:[", last, 3) == NULL))
+        const bool follows_cut = records->cut_at > 0 && size >= records->cut_at &&
+                                 size <= records->cut_at + strlen("\r\n");
+        if (at[-1] == '\n' && *at == '{' && (follows_cut || memchr(",:[", last, 3) == NULL))
             break;
-        is_first_line &= at[-1] != '\n';
         last = *at > ' ' ? *at : last;
     }
     while (size > 1 &&
@@ -477,5 +492,6 @@ enum varve_status records_next(struct records *records, struct varve_slice *ret_
         return read_element(records, ret_record);
     RETURN_UNLESS_OK(input_find_record(records->input, JSON_BLANKS));
     records->number++;
+    records->cut_at = 0;
     return read_object(records, ret_record);
 }

@@ -29,6 +29,7 @@ struct records {
     size_t array_depth;  /* how many objects lie between the outermost one and the array */
     bool needs_comma;    /* true if the current page has had a record */
     uint64_t number;     /* of the current record, from 1; bad records count too */
+    size_t cut_at;       /* where the current record seems to be truncated, or 0 */
     size_t value_column; /* the table's column that has values but no name, from 1, or 0 */
     struct buf id;       /* with `has_ids`, the current record's name as a JSON string */
     struct buf document; /* the table's row as JSON, or a JSON record without its white space */

@@ -7,6 +7,7 @@
 #include "base/minmax.h"
 
 #define SEARCH_ROWS 20u
+#define RANK_MALFORMED 2u  /* above a single column; see rank_of */
 #define DELIMITERS ",\t;|" /* the first is for a table with a single column */
 #define DELIMITER_COUNT (sizeof DELIMITERS - 1)
 
@@ -58,7 +59,8 @@ struct row_reading {
     char rival;     /* another delimiter with which the row qualifies too, or 0 */
     size_t offset;  /* where the row begins in the unread input */
     size_t count, filled;
-    bool is_indented; /* true if the first cell is empty */
+    bool is_malformed; /* true if it has text after a closing quote */
+    bool is_indented;  /* true if the first cell is empty */
 };
 
 struct header_search {
@@ -69,6 +71,25 @@ struct header_search {
     bool was_empty;                 /* true if the last row was empty */
     size_t widest[DELIMITER_COUNT]; /* the most filled cells in a row so far */
 };
+
+/* Ranks a reading that qualifies as the header. A malformed one that splits the row still beats a
+ * single column, so that its error is reported. */
+static size_t rank_of(struct row_reading reading)
+{
+    if (reading.count <= 1)
+        return reading.is_malformed ? 0 : reading.count;
+    return reading.is_malformed ? RANK_MALFORMED : RANK_MALFORMED + reading.count;
+}
+
+static void keep_better(struct row_reading *best, struct row_reading reading)
+{
+    const bool is_better = rank_of(reading) > rank_of(*best);
+    const struct row_reading other = is_better ? *best : reading;
+    if (is_better)
+        *best = reading;
+    if (rank_of(other) > RANK_MALFORMED)
+        best->rival = other.delimiter;
+}
 
 /* Reads the row at search->offset with each possible delimiter, and moves past it. Sets
  * `ret_header` to the reading that qualifies as the header, if any. */
@@ -94,6 +115,7 @@ static enum varve_status search_row(struct csv_table *table, struct header_searc
             dialect.delimiter,
             .offset = above.offset,
             .count = row->count,
+            .is_malformed = row->malformed_column != 0,
             .filled = row->malformed_column == 0 ? count_filled(row, 0) : 1,
             .is_indented = csv_cell(row, 0).size == 0,
         };
@@ -101,14 +123,8 @@ static enum varve_status search_row(struct csv_table *table, struct header_searc
         search->widest[i] = max_u64(above.widest[i], reading.filled);
         /* In a table that is drawn with bars, as in Markdown, the rules would become records. */
         const bool is_drawn = given[0] == '\0' && reading.delimiter == '|' && reading.is_indented;
-        if (reading.filled <= above.widest[i] || is_drawn || row->malformed_column != 0 ||
-            !has_key_fields(row, search->key))
-            continue;
-        const struct row_reading other = *ret_header;
-        if (reading.count > other.count)
-            *ret_header = reading;
-        if (reading.count > 1 && other.count > 1)
-            ret_header->rival = reading.count > other.count ? other.delimiter : reading.delimiter;
+        if (reading.filled > above.widest[i] && !is_drawn && has_key_fields(row, search->key))
+            keep_better(ret_header, reading);
     }
 
     if (is_empty) { /* to the other delimiters, ",," looks like a filled cell */
@@ -132,16 +148,6 @@ static bool may_wait(const struct input *input, size_t offset)
     return input->on_pause != NULL && !input->has_ended &&
            memchr(input->unread.data + offset, input->line_end, input->unread.size - offset) ==
                NULL;
-}
-
-/* Returns whether the key has a field from the table, unlike a key of only {#record}. */
-static bool names_a_column(const struct key_template *key)
-{
-    for (size_t i = 0; i < key->count; i++) {
-        if (key->fields[i].source == FIELD_OF_RECORD)
-            return true;
-    }
-    return false;
 }
 
 /* Sets `ret_header` to the first row that qualifies as the header, or to the second if the first is
@@ -173,7 +179,7 @@ static enum varve_status search_header(struct csv_table *table, struct header_se
         if (!is_guess && (may_follow_record || (ret_header->is_indented && !found.is_indented)))
             break;
         *ret_header = found;
-        if (!is_guess && (found.filled > 1 || !names_a_column(search.key)))
+        if (!is_guess && (found.filled > 1 || !key_template_uses_fields(search.key)))
             break;
     }
     return VARVE_OK;
@@ -280,15 +286,18 @@ static bool has_exact_key_fields(const struct csv_row *row, const struct key_tem
     return true;
 }
 
-/* Returns whether another delimiter splits the row of a single column, and gives the column's name
- * as one of the cells. */
+/* Returns whether another delimiter splits the row of a single column into cells that qualify as
+ * the header: one of them is the column's name, unless the key doesn't need that. */
 static bool splits_into_header(const struct csv_table *table)
 {
     const struct varve_slice name = csv_cell(&table->header, 0), cell = csv_cell(&table->row, 0);
     for (const char *delimiter = DELIMITERS; *delimiter != '\0'; delimiter++) {
         for (struct varve_slice rest = cell, part; slice_take_part(&rest, *delimiter, &part);) {
-            if (part.size < slice_trim(cell).size && part.size == name.size &&
-                strncasecmp((const char *)part.data, (const char *)name.data, name.size) == 0)
+            const bool is_name =
+                part.size == name.size &&
+                strncasecmp((const char *)part.data, (const char *)name.data, name.size) == 0;
+            if (part.size < slice_trim(cell).size &&
+                (is_name || !key_template_uses_fields(table->key)))
                 return true;
         }
     }
@@ -318,8 +327,9 @@ static enum varve_status check_not_header(struct csv_table *table)
     table->input->record = (struct varve_slice){0}; /* this concerns all records */
     return input_fail(table->input,
                       "cannot tell whether this row or line %" PRIu64 " is the header; delete the "
-                      "lines above the header, and name each column that has values",
-                      table->header_line);
+                      "lines above the header, and name each column that has values%s",
+                      table->header_line,
+                      table->is_delimiter_open ? "; for a single column, use --delimiter" : "");
 }
 
 /* Reads a row that isn't empty, and fails if the meaning of its spaces is unclear. */
