@@ -11,7 +11,7 @@ from constants import KEY_BYTES_MAX, KIB
 from exit_status import VarveExit
 from import_case import BATCH_KEYS, ImportCase
 
-BAD_RECORDS_SHOWN = 20  # as in import.c
+BAD_RECORDS_SHOWN = 20  # as in report.c
 
 
 def pairs(numbers):

@@ -16,56 +16,15 @@
 #include "programs/cli/api_request.h"
 #include "programs/cli/import/export_line.h"
 #include "programs/cli/import/field_mapping.h"
-#include "programs/cli/import/loader.h"
-#include "programs/cli/import/rejects.h"
+#include "programs/cli/import/report.h"
 #include "programs/cli/store_limits.h"
-#include "programs/common/print_line.h"
 #include "json/base64.h"
 #include "json/batch.h"
 #include "json/limits.h"
 #include "json/scanner.h"
 
 #define READ_BYTES ((size_t)1 << 16)
-#define BAD_RECORDS_SHOWN 20u
 #define LINE_STEP_BYTES ((size_t)4 << 20) /* read between two checks of a long line */
-
-/* What the command line asks for. */
-struct import {
-    struct cli *cli;
-    char *path; /* NULL: standard input */
-    FILE *file;
-    uint64_t file_bytes; /* 0: unknown */
-    bool is_directory;
-    bool may_pause;      /* it is a pipe or a terminal */
-    bool is_checked;     /* true once a first pass has printed the notes about the input */
-    size_t value_column; /* as in struct records; the first pass finds it for the second */
-    struct key_template key_template;
-    struct import_field value_field; /* its name is NULL without --value */
-    struct rejects rejects;
-    struct buf token_prefix;    /* the memory of loading.token_prefix */
-    struct csv_dialect dialect; /* its delimiter is 0 unless --delimiter is given */
-    struct loader_options loading;
-};
-
-/* One reading of the whole input. */
-struct import_pass {
-    struct import *import;
-    char name[FILENAME_BYTES_MAX]; /* of the file that is being read, for messages */
-    struct input input;
-    struct records records;
-    struct buf key, value;
-    struct loader *loader;
-    struct progress progress;
-    bool is_cut_off;          /* the failure is an empty input, or an export without its end */
-    bool seems_binary;        /* the first bytes of the input include a NUL */
-    uint64_t bad_records;     /* that were skipped */
-    enum cli_exit bad_result; /* the exit status for the first of them */
-
-    /* For exports. Several may follow each other, and each ends with a line that has its count. */
-    uint64_t items; /* since the last such line */
-    bool has_count; /* there was such a line */
-    struct item_reader reader;
-};
 
 static enum varve_status add_pair(struct import_pass *pass, struct varve_slice key,
                                   struct varve_slice value)
@@ -76,72 +35,6 @@ static enum varve_status add_pair(struct import_pass *pass, struct varve_slice k
         (struct varve_client_op){.kind = VARVE_CLIENT_PUT, .key = key, .value = value});
 }
 
-/* Messages */
-
-/* Prints a message about the current record, or the whole input if there is none. Unlike cli_note,
- * it shows backslashes as they are, so that users can search their file for what it quotes. */
-static void note_record(struct import_pass *pass, const char *text, const char *advice)
-{
-    const struct input *input = &pass->input;
-    char record[32] = "", line[32] = ""; /* a JSON array is often one long line */
-    if (input->element > 0)
-        snprintf(record, sizeof record, "record %" PRIu64 ", ", input->element);
-    if (input->record_line > 0)
-        snprintf(line, sizeof line, "line %" PRIu64 ": ", input->record_line);
-
-    char message[PRINT_LINE_BYTES], shown[4 * PRINT_LINE_BYTES];
-    snprintf(message, sizeof message, "%s: %s%s%s%s", pass->name, record, line, text, advice);
-    const size_t size = escape_write(shown, sizeof shown, varve_slice_str(message), ESCAPE_DISPLAY);
-    progress_erase(&pass->progress);
-    fprintf(stderr, "varve: %.*s\n", (int)size, shown);
-}
-
-static void note_problem(struct import_pass *pass)
-{
-    /* A NUL is no error in itself, because a cell may contain one. It only selects the advice. */
-    const char *advice = "";
-    if (pass->input.record_line > 0 && pass->seems_binary)
-        advice = "; the input seems to be binary: unpack it first, as with unzip -p, xz -dc or "
-                 "bzip2 -dc, or save it as CSV";
-    else if (pass->input.is_not_utf8)
-        advice = "; convert the file, as with iconv -f windows-1252 -t utf-8";
-    note_record(pass, pass->input.problem, advice);
-}
-
-/* Returns the exit status for a problem in the input. A key outside the token's prefix gives the
- * same one as if the server had seen it. */
-static enum cli_exit result_of_problem(enum varve_status status)
-{
-    return status == VARVE_DENIED ? CLI_REFUSED : CLI_USAGE;
-}
-
-/* Bad records */
-
-/* Returns whether `status` is a problem in the input that this import would like to get past. */
-static bool wants_to_skip(const struct import_pass *pass, enum varve_status status)
-{
-    const struct cli *cli = pass->import->cli;
-    return (status == VARVE_INVALID || status == VARVE_DENIED) &&
-           (GIVEN(cli, dry_run) || GIVEN(cli, rejects));
-}
-
-/* Counts, lists, and saves the current record, which has failed with `status`. Returns
- * VARVE_CANCELLED after printing a failure to save it. */
-static enum varve_status skip_bad_record(struct import_pass *pass, enum varve_status status)
-{
-    struct import *import = pass->import;
-    const bool is_last_pass = import->loading.writes || GIVEN(import->cli, dry_run);
-    pass->bad_records++;
-    if (pass->bad_records == 1)
-        pass->bad_result = result_of_problem(status);
-    if (is_last_pass && pass->bad_records <= BAD_RECORDS_SHOWN)
-        note_problem(pass);
-    pass->input.is_not_utf8 = false;
-    if (import->loading.writes && !rejects_add(&import->rejects, &pass->records))
-        return VARVE_CANCELLED;
-    return VARVE_OK;
-}
-
 /* Records */
 
 /* Imports the next record by --key and --value. VARVE_END: there is none. */
@@ -150,14 +43,14 @@ static enum varve_status import_record(struct import_pass *pass)
     struct import *import = pass->import;
     struct varve_slice record;
     enum varve_status status = records_next(&pass->records, &record);
-    if (wants_to_skip(pass, status) && pass->input.record.size == 0)
+    if (report_wants_to_skip(pass, status) && pass->input.record.size == 0)
         RETURN_UNLESS_OK(records_skip_malformed(&pass->records));
     RETURN_UNLESS_OK(status);
 
     char warning[KEY_WARNING_BYTES];
     status = record_make_key(&pass->records, record, &import->key_template, &pass->key, warning);
     if (warning[0] != '\0')
-        note_record(pass, warning, "");
+        report_note(pass, warning, "");
     RETURN_UNLESS_OK(status);
     if (import->value_field.name == NULL)
         return add_pair(pass, buf_slice(&pass->key), record);
@@ -380,25 +273,11 @@ static enum varve_status import_all(struct import_pass *pass,
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK) {
         status = import_next(pass);
-        if (wants_to_skip(pass, status) && pass->input.record.size > 0)
-            status = skip_bad_record(pass, status);
+        if (report_wants_to_skip(pass, status) && pass->input.record.size > 0)
+            status = report_bad_record(pass, status);
         progress_set(&pass->progress, pass->input.consumed_bytes);
     }
     return status == VARVE_END ? VARVE_OK : status;
-}
-
-/* Says which row is the header, unless that is the first and the key's fields confirm it. */
-static void note_header(struct import_pass *pass)
-{
-    const struct csv_table *table = &pass->records.table;
-    char text[ESCAPE_SHORT_BYTES] = "skipped line 1";
-    if (table->header_line > 2)
-        snprintf(text, sizeof text, "skipped lines 1-%" PRIu64, table->header_line - 1);
-    if (table->has_title)
-        note_record(pass, "found the header; ", text);
-    else if (!key_template_uses_fields(table->key))
-        note_record(pass, "assuming the header is ",
-                    escape_short(buf_slice(&table->header_text), text));
 }
 
 /* Imports a file or a pipe, in the format that the options and its first bytes show. */
@@ -424,7 +303,7 @@ static enum varve_status import_stream(struct import_pass *pass)
         RETURN_UNLESS_OK(
             records_check_header(&pass->records, &import->key_template, &import->value_field));
         if (pass->records.format == RECORDS_CSV && !import->is_checked)
-            note_header(pass);
+            report_header(pass);
         return import_all(pass, import_record);
     }
     if (pass->records.format != RECORDS_JSON_LINES)
@@ -501,7 +380,7 @@ static enum varve_status import_entry(struct import_pass *pass, FTS *walk)
     if (entry->fts_info == FTS_F) {
         const enum varve_status status =
             import_file(pass, entry->fts_accpath, key + strspn(key, "/"));
-        return wants_to_skip(pass, status) ? skip_bad_record(pass, status) : status;
+        return report_wants_to_skip(pass, status) ? report_bad_record(pass, status) : status;
     }
     if (entry->fts_errno != 0)
         return status_of_errno(entry->fts_errno);
@@ -529,36 +408,6 @@ static enum varve_status import_directory(struct import_pass *pass)
 }
 
 /* The command */
-
-/* Prints why reading the input has failed, and returns the exit status for that. */
-static enum cli_exit report_failure(struct import_pass *pass, enum varve_status status)
-{
-    if (status == VARVE_CANCELLED) /* the cause has been printed */
-        return cli_interrupted ? CLI_INTERRUPTED : CLI_OTHER;
-    if (status != VARVE_INVALID && status != VARVE_DENIED)
-        return cli_fail(CLI_OTHER, "%s: %s", pass->name, status_reason(status));
-    note_problem(pass);
-    if (pass->input.record.size > 0 && pass->records.number > 1)
-        cli_note("--dry-run lists the bad records, and --rejects FILE imports the others");
-    return pass->is_cut_off ? CLI_OTHER : result_of_problem(status);
-}
-
-/* Prints the summary of a pass that has ended with `result`, and returns the final exit status. */
-static enum cli_exit summarize(const struct import_pass *pass, enum cli_exit result)
-{
-    const struct cli *cli = pass->import->cli;
-    const bool is_last_pass = pass->import->loading.writes || GIVEN(cli, dry_run);
-    struct summary summary = loader_summarize(pass->loader);
-    if (!pass->import->loading.writes && result != CLI_OK) /* nothing will be written */
-        summary = (struct summary){0};
-    summary.bad = is_last_pass ? pass->bad_records : 0;
-
-    if (summary.bad > BAD_RECORDS_SHOWN)
-        cli_note("only the first %u bad records are listed", BAD_RECORDS_SHOWN);
-    if (result == CLI_OK && summary.bad > 0)
-        result = GIVEN(cli, rejects) ? CLI_CONDITION : pass->bad_result;
-    return summary_print(cli, &summary, result);
-}
 
 /* Reads the whole input, and checks or writes it as import->loading says. Prints the summary,
  * unless another pass will follow. */
@@ -600,7 +449,7 @@ static enum cli_exit run_pass(struct import *import)
     if (result == CLI_OK && status != VARVE_OK)
         result = report_failure(&pass, status);
     if (result != CLI_OK || writes || GIVEN(import->cli, dry_run))
-        result = summarize(&pass, result);
+        result = report_summary(&pass, result);
     import->is_checked = true;
     import->value_column = pass.records.value_column;
 
