@@ -163,9 +163,9 @@ static enum varve_status fail_syntax(struct records *records, struct varve_slice
     struct buf masked = {0};
     json_t *tree = NULL;
     struct syntax_error error;
-    enum varve_status status = scanner_mask_surrogates(text, &masked);
-    if (status == VARVE_OK)
-        status = tree_parse(buf_slice(&masked), (struct varve_slice){0}, &tree, &error);
+    RETURN_UNLESS_OK(scanner_mask_surrogates(text, &masked));
+    const enum varve_status status =
+        tree_parse(buf_slice(&masked), (struct varve_slice){0}, &tree, &error);
     json_decref(tree);
 
     /* A record may span many lines, so name that of the error. */
