@@ -87,6 +87,7 @@ class Tables(ImportCase):
             ("clean header", "id,a\n1, x \n", {"id": "1", "a": " x "}),
             ("only the leading space is skipped", "id, a\n1, x \n", {"id": "1", "a": "x "}),
             ("in quotes", 'id , " a"\n1 , " x "\n', {"id": "1", " a": " x "}),
+            ("name of only a space", '" ",id\nid,1\n', {" ": "id", "id": "1"}),
             ("index of pandas", ",id,a\n0,1,id\n", {"": "0", "id": "1", "a": "id"}),
             ("apostrophe", "id,a\n1,'=x\n", {"id": "1", "a": "'=x"}),
         ):

@@ -41,6 +41,16 @@ static size_t count_filled(const struct csv_row *row, size_t from)
     return count;
 }
 
+/* Like count_filled for a possible header. That is read without its unquoted spaces, so any that
+ * remain are a name. */
+static size_t count_names(const struct csv_row *header, size_t from)
+{
+    size_t count = 0;
+    for (size_t i = from; i < header->count; i++)
+        count += csv_cell(header, i).size > 0;
+    return count;
+}
+
 static bool has_key_fields(const struct csv_row *row, const struct key_template *key)
 {
     for (size_t i = 0; i < key->count; i++) {
@@ -116,7 +126,7 @@ static enum varve_status search_row(struct csv_table *table, struct header_searc
             .offset = above.offset,
             .count = row->count,
             .is_malformed = row->malformed_column != 0,
-            .filled = row->malformed_column == 0 ? count_filled(row, 0) : 1,
+            .filled = row->malformed_column == 0 ? count_names(row, 0) : 1,
             .is_indented = csv_cell(row, 0).size == 0,
         };
         is_empty |= reading.filled == 0;
@@ -235,7 +245,7 @@ static enum varve_status read_header(struct csv_table *table, struct row_reading
 
     if (header->spaces_after == 0)
         table->dialect.spaces = CSV_SPACES_KEPT;
-    else if (header->spaces_after < count_filled(header, 1))
+    else if (header->spaces_after < count_names(header, 1))
         table->dialect.spaces = CSV_SPACES_UNCLEAR;
     else if (header->spaces_before == 0)
         table->dialect.spaces = CSV_SPACES_AFTER;
@@ -312,7 +322,7 @@ static bool could_be_header(const struct csv_table *table)
         return true;
 
     /* pandas doesn't name the column of its index. */
-    const size_t named = count_filled(header, 0);
+    const size_t named = count_names(header, 0);
     const size_t filled = count_filled(row, named > 1 && csv_cell(header, 0).size == 0 ? 1 : 0);
     if (filled > named)
         return has_key_fields(row, table->key);

@@ -1,6 +1,6 @@
 /*
  * programs/cli/import/table.h: finds the header of a CSV file, and reads the rows below it.
- * README.md has the rules. Fails as input.h describes. Not thread safe.
+ * api/guides/files.md has the rules. Fails as input.h describes. Not thread safe.
  */
 #ifndef PROGRAMS_CLI_IMPORT_TABLE_H
 #define PROGRAMS_CLI_IMPORT_TABLE_H
