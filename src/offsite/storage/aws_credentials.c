@@ -4,27 +4,20 @@
  */
 #include "offsite/storage/aws_credentials.h"
 
-#include <errno.h>
-#include <fcntl.h>
-#include <poll.h>
-#include <signal.h>
-#include <spawn.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/wait.h>
-#include <unistd.h>
+#include <strings.h>
 
-#include "base/minmax.h"
 #include "base/slice.h"
 #include "base/text/shell_quote.h"
 #include "format/filename.h"
-#include "os/clock.h"
+#include "os/process/subprocess.h"
 #include "os/secret_file.h"
 #include "os/utc.h"
 #include "json/jansson_tree.h"
 
-#define TEXT_BYTES_MAX ((size_t)1 << 20) /* of a file, and of the output of a process */
-#define PROCESS_TIMEOUT_MS 60000u
+#define TEXT_BYTES_MAX ((size_t)1 << 20) /* of a file */
+#define PROCESS_TIMEOUT_MS 60000
 #define NAME_BYTES 256u /* of a section or a setting; the patterns for sscanf depend on it */
 
 struct search {
@@ -164,89 +157,15 @@ static enum varve_status shared_file_read(struct search *search, const char *var
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* Appends all that comes through a pipe to `out`. Returns 0 or an errno: ETIMEDOUT after
- * PROCESS_TIMEOUT_MS, and EMSGSIZE after more than TEXT_BYTES_MAX. */
-static int pipe_drain(int fd, struct buf *out)
-{
-    const uint64_t deadline_ms = monotonic_ms() + PROCESS_TIMEOUT_MS;
-    while (out->size <= TEXT_BYTES_MAX) {
-        char piece[4096];
-        struct pollfd waited = {.fd = fd, .events = POLLIN};
-        const int ready = poll(&waited, 1, (int)left_of(deadline_ms, monotonic_ms()));
-        if (ready == 0)
-            return ETIMEDOUT;
-
-        ssize_t size = -1; /* if poll has failed, errno says why */
-        if (ready > 0)
-            size = read(fd, piece, sizeof piece);
-        if (size < 0 && errno == EINTR)
-            continue;
-        if (size <= 0)
-            return size == 0 ? 0 : errno;
-        if (buf_append(out, piece, (size_t)size) != VARVE_OK)
-            return ENOMEM;
-    }
-    return EMSGSIZE;
-}
-
-/* Starts a shell command that writes to `output_fd`. It gets neither this thread's blocked signals,
- * nor the standard input, on which the user may be asked later. Returns 0 or an errno. */
-static int command_start(char *command, int output_fd, pid_t *ret_pid)
-{
-    posix_spawn_file_actions_t actions;
-    posix_spawnattr_t attributes;
-    sigset_t none;
-    int error = posix_spawn_file_actions_init(&actions);
-    if (error != 0)
-        return error;
-
-    /* These calls allocate nothing, and fail only for wrong arguments. */
-    sigemptyset(&none);
-    posix_spawnattr_init(&attributes);
-    posix_spawnattr_setsigmask(&attributes, &none);
-    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGMASK);
-
-    error = posix_spawn_file_actions_adddup2(&actions, output_fd, STDOUT_FILENO);
-    if (error == 0)
-        error = posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
-    if (error == 0)
-        error = posix_spawn(ret_pid, "/bin/sh", &actions, &attributes,
-                            (char *[]){"sh", "-c", command, NULL}, environ);
-    posix_spawnattr_destroy(&attributes);
-    posix_spawn_file_actions_destroy(&actions);
-    return error;
-}
-
-/* Runs a command, and collects its standard output. Returns why that has failed, or NULL. */
-static const char *command_run(char *command, struct buf *out)
-{
-    pid_t pid = 0;
-    int fds[2], wait_status = 0;
-    if (pipe2(fds, O_CLOEXEC) != 0)
-        return strerror(errno);
-
-    int error = command_start(command, fds[1], &pid);
-    close(fds[1]);
-
-    if (error == 0) {
-        error = pipe_drain(fds[0], out);
-        if (error != 0)
-            kill(pid, SIGKILL);
-        while (waitpid(pid, &wait_status, 0) < 0 && errno == EINTR)
-            continue;
-    }
-    close(fds[0]);
-    if (error != 0)
-        return strerror(error);
-    return wait_status != 0 ? "it did not exit with status 0" : NULL;
-}
-
 /* Runs the profile's credential_process, and stores the keys from the JSON that it prints. */
 static enum varve_status credential_process_run(struct search *search)
 {
     struct buf output = {0};
-    const char *problem = command_run(search->command, &output);
-    json_t *json = json_loadb((const char *)output.data, output.size, 0, NULL);
+    struct varve_error error = {0};
+    char *const arguments[] = {"/bin/sh", "-c", search->command, NULL};
+    const bool has_run = subprocess_run(arguments, PROCESS_TIMEOUT_MS, &output, &error) == VARVE_OK;
+    const char *problem = has_run ? NULL : error.text;
+    json_t *json = has_run ? json_loads((const char *)output.data, 0, NULL) : NULL;
     const char *key_id = json_string_value(json_object_get(json, "AccessKeyId"));
     const char *secret = json_string_value(json_object_get(json, "SecretAccessKey"));
     const char *expiry = json_string_value(json_object_get(json, "Expiration"));

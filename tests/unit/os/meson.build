@@ -1,5 +1,5 @@
 foreach name : ['arena', 'crash_cut', 'crash_env', 'crash_posix', 'env_posix', 'fault_env',
-    'lock_lease', 'mmap_window', 'log', 'model', 'mutex', 'thread_pool']
+    'lock_lease', 'mmap_window', 'log', 'model', 'mutex', 'subprocess', 'thread_pool']
   test('unit-os-' + name,
     executable('test_os_' + name, 'test_' + name + '.c', dependencies: [testlib_dep]),
     suite: (name in ['mutex', 'thread_pool', 'crash_env', 'lock_lease']
