@@ -4,7 +4,6 @@
  */
 #include "service/config/config.h"
 
-#include <arpa/inet.h>
 #include <assert.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -177,56 +176,32 @@ static bool set_caches(char *ret_value, const char *text, char *ret_reason)
     return set_optional_text(ret_value, text, ret_reason);
 }
 
-static bool is_numeric_host(const char *host, bool bracketed)
-{
-    struct in_addr v4;
-    struct in6_addr v6;
-    if (bracketed)
-        return inet_pton(AF_INET6, host, &v6) == 1;
-    return inet_pton(AF_INET, host, &v4) == 1;
-}
-
 /* Parses `text` as "IPv4:port" or "[IPv6]:port". Stores the whole text in `ret_value`, the host
  * without brackets in `ret_host`, and the port. If `text` is invalid, returns false and writes the
  * reason. */
 static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, const char *text,
                         char *ret_reason)
 {
-    static const struct flag ports = {"port", FLAG_COUNT, .least = 1, .most = PORT_MAX};
-    char host[CONFIG_TEXT_BYTES];
-    uint64_t port = 0;
-
-    /* An IPv6 address has colons of its own, so the port follows the last one. */
-    const char *colon = strrchr(text, ':');
-    size_t size = colon != NULL ? (size_t)(colon - text) : 0;
-    if (colon == NULL || !flag_read(&ports, colon + 1, &port, ret_reason) || size >= sizeof host)
-        return refuse(
-            ret_reason,
-            "\"%.64s\" is not address:port, such as 127.0.0.1:7070, with a port from 1 to %u", text,
-            PORT_MAX);
-
-    bool bracketed = size > 2 && text[0] == '[' && text[size - 1] == ']';
-    if (bracketed)
-        snprintf(host, sizeof host, "%.*s", (int)(size - 2), text + 1);
-    else
-        snprintf(host, sizeof host, "%.*s", (int)size, text);
-
     /* No name is resolved, so localhost is the only one that is accepted. */
-    const bool is_localhost = !bracketed && strcasecmp(host, "localhost") == 0;
-    if (is_localhost)
-        snprintf(host, sizeof host, "127.0.0.1");
-    if (!is_numeric_host(host, bracketed))
+    struct host_port address = {0};
+    const bool is_localhost = strncasecmp(text, "localhost:", strlen("localhost:")) == 0;
+    if (!host_port_parse(varve_slice_str(text), &address) || address.port == 0 ||
+        !(address.is_address || is_localhost))
         return refuse(ret_reason,
-                      "\"%.64s\" must begin with an IPv4 address or a bracketed IPv6 address; "
-                      "0.0.0.0 and [::] mean all addresses",
-                      text);
-
+                      "\"%.64s\" is not an IP address and a port from 1 to %u, such as "
+                      "127.0.0.1:7070 or [::1]:7070; 0.0.0.0 and [::] mean all addresses",
+                      text, PORT_MAX);
     if (!set_text(ret_value, text, ret_reason))
         return false;
-    if (is_localhost) /* so that a reload doesn't take another spelling for a new address */
+
+    if (is_localhost) {
+        /* So that a reload doesn't take another spelling for a new address. */
         memcpy(ret_value, "localhost", strlen("localhost"));
-    memcpy(ret_host, host, sizeof host);
-    *ret_port = (uint16_t)port;
+        address.host = varve_slice_str("127.0.0.1");
+    }
+    snprintf(ret_host, CONFIG_TEXT_BYTES, "%.*s", (int)address.host.size,
+             (const char *)address.host.data);
+    *ret_port = address.port;
     return true;
 }
 
