@@ -17,6 +17,7 @@ if get_option('library_only')
 endif
 
 subdir('json')
+subdir('transport')
 subdir('client')
 
 if not has_programs

@@ -56,20 +56,27 @@ enum varve_status buf_append_zeros(struct buf *buf, size_t size)
 }
 
 /* Formats the text twice; the first pass only measures it. */
+enum varve_status buf_append_vformat(struct buf *buf, const char *format, va_list args)
+{
+    va_list copy;
+    va_copy(copy, args);
+    int length = vsnprintf(NULL, 0, format, copy);
+    va_end(copy);
+    if (length < 0)
+        return status_raise(VARVE_INVALID);
+    RETURN_UNLESS_OK(buf_reserve(buf, (size_t)length + 1));
+    vsnprintf((char *)buf->data + buf->size, (size_t)length + 1, format, args);
+    buf->size += (size_t)length;
+    return VARVE_OK;
+}
+
 enum varve_status buf_append_format(struct buf *buf, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    int length = vsnprintf(NULL, 0, format, args);
+    const enum varve_status status = buf_append_vformat(buf, format, args);
     va_end(args);
-    if (length < 0)
-        return status_raise(VARVE_INVALID);
-    RETURN_UNLESS_OK(buf_reserve(buf, (size_t)length + 1));
-    va_start(args, format);
-    vsnprintf((char *)buf->data + buf->size, (size_t)length + 1, format, args);
-    va_end(args);
-    buf->size += (size_t)length;
-    return VARVE_OK;
+    return status;
 }
 
 enum varve_status buf_assign(struct buf *buf, struct varve_slice slice)

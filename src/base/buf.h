@@ -4,6 +4,7 @@
 #ifndef BASE_BUF_H
 #define BASE_BUF_H
 
+#include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
@@ -54,6 +55,8 @@ MUST_CHECK enum varve_status buf_append_zeros(struct buf *buf, size_t size);
 /* Appends text as printf would, followed by a NUL that `size` does not count. */
 MUST_CHECK enum varve_status buf_append_format(struct buf *buf, const char *format, ...)
     PRINTF_LIKE(2, 3);
+MUST_CHECK enum varve_status buf_append_vformat(struct buf *buf, const char *format, va_list args)
+    PRINTF_LIKE(2, 0);
 
 /* Replaces the content. */
 MUST_CHECK enum varve_status buf_assign(struct buf *buf, struct varve_slice slice);

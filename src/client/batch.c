@@ -8,7 +8,8 @@
 
 #include "base/text/decimal.h"
 #include "base/text/utf8.h"
-#include "client/item_reader.h"
+#include "client/client_impl.h"
+#include "client/items/item_reader.h"
 #include "client/shard_groups.h"
 #include "os/clock.h"
 #include "json/base64.h"
@@ -112,13 +113,14 @@ static enum varve_status read_each_result(struct varve_client *client, struct it
                                           struct varve_client_op *ops, size_t count)
 {
     struct scanner results;
-    if (!item_reader_load(reader, buf_slice(&client->response)) ||
+    if (!item_reader_load(reader, request_response_body(client)) ||
         !item_read_array(reader, ITEM_FIELD_RESULTS, &results))
         return status_raise(VARVE_INVALID);
 
     /* Reserve room for all values first, so that earlier ones do not move. */
     buf_clear(&client->bytes);
-    RETURN_UNLESS_OK(buf_reserve(&client->bytes, client->response.size + BASE64_DECODE_SLACK));
+    RETURN_UNLESS_OK(
+        buf_reserve(&client->bytes, client->http.response.body.size + BASE64_DECODE_SLACK));
 
     for (size_t i = 0; i < count; i++) {
         struct varve_slice skipped;
@@ -156,7 +158,7 @@ static void read_failed_checks(struct varve_client *client, struct varve_client_
 {
     struct item_reader reader = {0}; /* numbers take no memory, so there is nothing to free */
     struct scanner failed;
-    if (!item_reader_load(&reader, buf_slice(&client->response)) ||
+    if (!item_reader_load(&reader, request_response_body(client)) ||
         !item_read_array(&reader, ITEM_FIELD_FAILED_OPS, &failed))
         return;
 
@@ -174,7 +176,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
                                      size_t count, enum varve_client_sync sync,
                                      uint64_t *ret_revision)
 {
-    struct request request = {
+    struct http_request request = {
         .method = "POST",
         .has_body = true,
         .headers = {"Content-Type: application/x-ndjson"},
@@ -195,6 +197,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
             return request_no_memory(client);
     }
     RETURN_UNLESS_OK(target_add_sync(client, sync));
+    request.body = buf_slice(&client->body);
 
     const enum varve_status status = request_perform(client, &request);
     if (status == VARVE_CONFLICT)
@@ -203,7 +206,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
         return status;
     RETURN_UNLESS_OK(read_results(client, ops, count));
     if (ret_revision != NULL)
-        *ret_revision = request.revision;
+        *ret_revision = request_revision(client);
     return VARVE_OK;
 }
 
@@ -233,7 +236,7 @@ static enum varve_status send_first_group(struct varve_client *client, struct va
                                           size_t count, struct varve_client_op *others,
                                           enum varve_client_sync sync, size_t *ret_count)
 {
-    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
+    const uint64_t end_ms = monotonic_ms() + client_timeout_ms(client);
     for (unsigned hops = 0;; hops++) {
         struct group *group = NULL;
         RETURN_UNLESS_OK(groups_find_owner(client, ops[0].key, &group));
@@ -279,7 +282,7 @@ enum varve_status varve_client_delete_range(struct varve_client *client,
                                             enum varve_client_sync sync, uint64_t *ret_revision)
 {
     const struct varve_client_range bounds = {range->prefix, range->start, range->end};
-    struct request request = {.method = "DELETE", .writes = true, .headers = {"Accept: */*"}};
+    struct http_request request = {.method = "DELETE", .writes = true, .headers = {"Accept: */*"}};
     if (bounds.prefix.size == 0 && (bounds.start.size == 0 || bounds.end.size == 0))
         return request_fail(client, VARVE_INVALID, "a deletion needs a prefix, or both bounds");
 
@@ -287,6 +290,6 @@ enum varve_status varve_client_delete_range(struct varve_client *client,
     RETURN_UNLESS_OK(target_add_sync(client, sync));
     RETURN_UNLESS_OK(request_perform(client, &request));
     if (ret_revision != NULL)
-        *ret_revision = request.revision;
+        *ret_revision = request_revision(client);
     return VARVE_OK;
 }

@@ -9,8 +9,10 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "client/item_reader.h"
-#include "client/request.h"
+#include "client/client_impl.h"
+#include "client/items/item_reader.h"
+#include "client/items/line_splitter.h"
+#include "client/physical_feed.h"
 #include "os/clock.h"
 
 #define HISTORY_DIGITS 16u
@@ -23,6 +25,7 @@ struct subscription {
     struct varve_client *client;
     varve_client_change_fn each;
     void *context;
+    bool is_physical;
     enum varve_status stopped; /* what `each` has returned */
     bool has_connected;
     char history[HISTORY_DIGITS + 1];
@@ -149,8 +152,7 @@ static enum varve_status on_feed_line(void *context, struct varve_slice line)
         return copy_text(subscriber, ITEM_FIELD_CODE, subscriber->end_code,
                          sizeof subscriber->end_code);
 
-    if (status == VARVE_OK && change.kind == CHANGE_HANDOVER &&
-        !subscriber->client->follows_physically)
+    if (status == VARVE_OK && change.kind == CHANGE_HANDOVER && !subscriber->is_physical)
         return status_raise(VARVE_CORRUPT); /* the caller does not know this kind */
 
     if (status == VARVE_OK && subscriber->has_started)
@@ -194,9 +196,10 @@ static enum varve_status read_feed(struct subscription *subscriber,
         follow->heartbeat_s != 0 ? follow->heartbeat_s : HEARTBEAT_DEFAULT_S;
     const bool resumes = subscriber->position[0] != '\0';
     const char *since = resumes ? subscriber->position : follow->since;
-    struct request request = {
+    struct http_request request = {
         .method = "GET",
-        .wait_ms = (uint32_t)min_u64(heartbeat_s * UINT64_C(1000) + client->timeout_ms, UINT32_MAX),
+        .wait_ms =
+            (uint32_t)min_u64(heartbeat_s * UINT64_C(1000) + client_timeout_ms(client), UINT32_MAX),
         .headers = {"Accept: application/x-ndjson"},
         .part = request_split_lines,
         .context = &subscriber->lines,
@@ -214,18 +217,21 @@ static enum varve_status read_feed(struct subscription *subscriber,
         RETURN_UNLESS_OK(target_add_bytes(client, "initial", varve_slice_str("true")));
     if (follow->keys_only)
         RETURN_UNLESS_OK(target_add_bytes(client, "keys_only", varve_slice_str("true")));
-    if (client->follows_physically)
+    if (subscriber->is_physical)
         RETURN_UNLESS_OK(target_add_bytes(client, "physical", varve_slice_str("true")));
     RETURN_UNLESS_OK(request_perform(client, &request));
     return report_end_of_feed(subscriber);
 }
 
-enum varve_status varve_client_follow(struct varve_client *client,
-                                      const struct varve_client_follow *follow,
-                                      varve_client_change_fn each, void *context)
+static enum varve_status subscribe(struct varve_client *client,
+                                   const struct varve_client_follow *follow, bool is_physical,
+                                   varve_client_change_fn each, void *context)
 {
-    struct subscription subscriber = {
-        .client = client, .each = each, .context = context, .pause_ms = PAUSE_MS_MIN};
+    struct subscription subscriber = {.client = client,
+                                      .each = each,
+                                      .context = context,
+                                      .is_physical = is_physical,
+                                      .pause_ms = PAUSE_MS_MIN};
     subscriber.lines = (struct request_lines){.each = on_feed_line, .context = &subscriber};
     if (follow->since != NULL && follow->since[0] == '\0')
         return request_fail(client, VARVE_INVALID, "the position is empty");
@@ -250,4 +256,18 @@ enum varve_status varve_client_follow(struct varve_client *client,
         return request_fail(client, subscriber.stopped, "%s",
                             varve_status_text(subscriber.stopped));
     return status;
+}
+
+enum varve_status varve_client_follow(struct varve_client *client,
+                                      const struct varve_client_follow *follow,
+                                      varve_client_change_fn each, void *context)
+{
+    return subscribe(client, follow, /* is_physical */ false, each, context);
+}
+
+enum varve_status physical_feed_follow(struct varve_client *client,
+                                       const struct varve_client_follow *follow,
+                                       varve_client_change_fn each, void *context)
+{
+    return subscribe(client, follow, /* is_physical */ true, each, context);
 }

@@ -1,7 +1,7 @@
 /*
- * Opens and closes a client, and implements the calls for single keys and for administration. Keys
- * are sent in the query, which can contain any byte. In a path, libraries and proxies would
- * interpret dots and double slashes as directories.
+ * Implements the calls for single keys and for administration. Keys are sent in the query, which
+ * can contain any byte. In a path, libraries and proxies would interpret dots and double slashes as
+ * directories.
  */
 #include <assert.h>
 #include <stdio.h>
@@ -10,130 +10,11 @@
 
 #include <varve/client.h>
 
-#include "client/shard_groups.h"
-#include "os/process/fork_safety.h"
+#include "client/client_impl.h"
 #include "json/base64.h"
 #include "json/jansson_tree.h"
 
-#define URL_DEFAULT "http://127.0.0.1:7070"
-#define TIMEOUT_DEFAULT_MS 10000u
 #define HEADER_BYTES 64u
-
-void varve_client_options_init(struct varve_client_options *options)
-{
-    *options = (struct varve_client_options){
-        .url = URL_DEFAULT,
-        .timeout_ms = TIMEOUT_DEFAULT_MS,
-        .retry = true,
-    };
-}
-
-/* Initializes a zeroed client from the options. After a failure the caller closes the client. */
-static enum varve_status client_init(struct varve_client *client,
-                                     const struct varve_client_options *options,
-                                     struct varve_error *ret_error)
-{
-    client->nodes = &client->named;
-    client->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_DEFAULT_MS;
-    client->retry = options->retry;
-    client->insecure = options->insecure;
-    client->ca_file = options->ca_file != NULL ? strdup(options->ca_file) : NULL;
-    process_watch_forks();
-    client->curl = curl_easy_init();
-    client->generation = process_generation();
-    if (client->curl == NULL || (options->ca_file != NULL && client->ca_file == NULL))
-        return error_no_memory(ret_error);
-
-    /* The token comes first, because it decides which URLs are allowed. */
-    if (options->token != NULL) {
-        RETURN_UNLESS_OK(
-            client_set_token(client, varve_slice_str(options->token), NULL, ret_error));
-    } else if (options->token_file != NULL) {
-        RETURN_UNLESS_OK(
-            client_set_token_file(client, options->token_file, SECRET_FILE_PRIVATE, ret_error));
-        RETURN_UNLESS_OK(client_read_token(client, ret_error));
-    }
-    return nodes_add(&client->named, client, options->url != NULL ? options->url : URL_DEFAULT,
-                     ret_error);
-}
-
-enum varve_status varve_client_open(const struct varve_client_options *options,
-                                    struct varve_client **ret_client, struct varve_error *ret_error)
-{
-    struct varve_client_options defaults;
-    struct varve_client *client = calloc(1, sizeof *client);
-    varve_client_options_init(&defaults);
-    if (client == NULL || curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK) {
-        free(client);
-        return error_no_memory(ret_error);
-    }
-    enum varve_status status =
-        client_init(client, options != NULL ? options : &defaults, ret_error);
-    if (status == VARVE_OK)
-        *ret_client = client;
-    else
-        varve_client_close(client);
-    return status;
-}
-
-enum varve_status client_copy(struct varve_client *client, struct varve_client **ret_copy)
-{
-    const struct varve_client_options options = {.url = nodes_url(&client->named),
-                                                 .ca_file = client->ca_file,
-                                                 .timeout_ms = client->timeout_ms,
-                                                 .retry = client->retry,
-                                                 .insecure = client->insecure};
-
-    /* The options carry only one URL and no token, so the other URLs, the header with the token
-     * and the name of its file are copied afterwards. */
-    struct varve_client *copy = NULL;
-    if (varve_client_open(&options, &copy, NULL) != VARVE_OK ||
-        buf_assign(&copy->named.urls, buf_slice(&client->named.urls)) != VARVE_OK ||
-        (client->authorization.size > 0 &&
-         buf_append_format(&copy->authorization, "%s", (const char *)client->authorization.data) !=
-             VARVE_OK) ||
-        (client->token_file != NULL &&
-         client_set_token_file(copy, client->token_file, client->token_file_rule, NULL) !=
-             VARVE_OK)) {
-        varve_client_close(copy);
-        return request_no_memory(client);
-    }
-    copy->named.count = client->named.count;
-    copy->named.at = client->named.at;
-    copy->is_direct = client->is_direct;
-    copy->only_url = client->only_url;
-    copy->needs_forwarding = client->needs_forwarding;
-    copy->connect_to = client->connect_to;
-    *ret_copy = copy;
-    return VARVE_OK;
-}
-
-void varve_client_close(struct varve_client *client)
-{
-    if (client == NULL)
-        return;
-    groups_free(client->groups);
-    /* A forked child leaves an inherited handle alone: freeing it ends the parent's session. */
-    if (client->generation == process_generation())
-        curl_easy_cleanup(client->curl);
-    curl_global_cleanup();
-    buf_deinit(&client->authorization);
-    buf_deinit(&client->target);
-    buf_deinit(&client->body);
-    buf_deinit(&client->header_lines);
-    buf_deinit(&client->response);
-    buf_deinit(&client->bytes);
-    buf_deinit(&client->url);
-    buf_deinit(&client->named.urls);
-    free(client->ca_file);
-    free(client->token_file);
-    free(client);
-}
-
-const struct varve_client_failure *varve_client_failure(const struct varve_client *client)
-{
-    return &client->failure;
-}
 
 /* Starts the request URL for a key. VARVE_INVALID: the key is empty. */
 static enum varve_status target_begin_key(struct varve_client *client, struct varve_slice key)
@@ -147,20 +28,21 @@ static enum varve_status target_begin_key(struct varve_client *client, struct va
 enum varve_status varve_client_get(struct varve_client *client, struct varve_slice key,
                                    struct varve_slice *ret_value, uint64_t *ret_revision)
 {
-    struct request request = {.method = "GET", .headers = {"Accept: application/octet-stream"}};
+    struct http_request request = {.method = "GET",
+                                   .headers = {"Accept: application/octet-stream"}};
     RETURN_UNLESS_OK(target_begin_key(client, key));
     RETURN_UNLESS_OK(request_perform(client, &request));
-    *ret_value = buf_slice(&client->response);
+    *ret_value = request_response_body(client);
     if (ret_revision != NULL)
-        *ret_revision = request.revision;
+        *ret_revision = request_revision(client);
     return VARVE_OK;
 }
 
 /* Performs `request`, a put or delete of one key, with the expiry, sync mode and condition in
  * `how`. `how` and `ret_revision` may be NULL. */
 static enum varve_status write_key(struct varve_client *client, struct varve_slice key,
-                                   const struct varve_client_write *how, struct request *request,
-                                   uint64_t *ret_revision)
+                                   const struct varve_client_write *how,
+                                   struct http_request *request, uint64_t *ret_revision)
 {
     static const struct varve_client_write defaults;
     if (how == NULL)
@@ -175,15 +57,15 @@ static enum varve_status write_key(struct varve_client *client, struct varve_sli
 
     /* The condition becomes the last header line. A key's ETag is its revision. */
     char condition[HEADER_BYTES] = "If-None-Match: *";
-    assert(request->headers[REQUEST_HEADERS_MAX - 1] == NULL);
+    assert(request->headers[HTTP_HEADERS_MAX - 1] == NULL);
     if (how->if_revision != 0)
         snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", how->if_revision);
     if (how->if_absent || how->if_revision != 0)
-        request->headers[REQUEST_HEADERS_MAX - 1] = condition;
+        request->headers[HTTP_HEADERS_MAX - 1] = condition;
 
     RETURN_UNLESS_OK(request_perform(client, request));
     if (ret_revision != NULL)
-        *ret_revision = request->revision;
+        *ret_revision = request_revision(client);
     return VARVE_OK;
 }
 
@@ -191,21 +73,23 @@ enum varve_status varve_client_put(struct varve_client *client, struct varve_sli
                                    struct varve_slice value, const struct varve_client_write *how,
                                    uint64_t *ret_revision)
 {
-    struct request request = {
+    /* The value may be the result of a get. A response that leads to a retry overwrites that. */
+    if (buf_assign(&client->body, value) != VARVE_OK)
+        return request_no_memory(client);
+    struct http_request request = {
         .method = "PUT",
         .writes = true,
         .has_body = true,
+        .body = buf_slice(&client->body),
         .headers = {"Content-Type: application/octet-stream"},
     };
-    if (buf_assign(&client->body, value) != VARVE_OK)
-        return request_no_memory(client);
     return write_key(client, key, how, &request, ret_revision);
 }
 
 enum varve_status varve_client_delete(struct varve_client *client, struct varve_slice key,
                                       const struct varve_client_write *how, uint64_t *ret_revision)
 {
-    struct request request = {.method = "DELETE", .writes = true, .headers = {"Accept: */*"}};
+    struct http_request request = {.method = "DELETE", .writes = true};
     if (how != NULL && how->ttl_ms != 0)
         return request_fail(client, VARVE_INVALID, "a delete cannot have a time to live");
     return write_key(client, key, how, &request, ret_revision);
@@ -215,7 +99,7 @@ enum varve_status varve_client_read(struct varve_client *client, enum varve_clie
                                     struct varve_slice *ret_json)
 {
     static const char *const paths[] = {"/health", "/stats", "/version"};
-    struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    struct http_request request = {.method = "GET", .headers = {"Accept: application/json"}};
     RETURN_UNLESS_OK(target_begin(client, paths[which]));
 
     /* "Not ready" (VARVE_BUSY) is a result of a health check. It is returned, not retried. */
@@ -224,18 +108,19 @@ enum varve_status varve_client_read(struct varve_client *client, enum varve_clie
     const enum varve_status status = request_perform(client, &request);
     client->retry = retry;
     if (status == VARVE_OK || (status == VARVE_BUSY && which == VARVE_CLIENT_HEALTH))
-        *ret_json = buf_slice(&client->response);
+        *ret_json = request_response_body(client);
     return status;
 }
 
 /* Posts client->body to client->target, and waits as long as the server works on it. */
 static enum varve_status post_admin_job(struct varve_client *client)
 {
-    struct request request = {
+    struct http_request request = {
         .method = "POST",
         .writes = true,
         .may_take_long = true,
         .has_body = true,
+        .body = buf_slice(&client->body),
         .headers = {"Content-Type: application/json"},
     };
     return request_perform(client, &request);

@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "client/request.h"
+#include "client/client_impl.h"
 #include "os/clock.h"
 
 #define PROBE_KEYS 100u        /* in one request */

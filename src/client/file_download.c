@@ -100,19 +100,18 @@ enum varve_status download_list(const struct download *download, const char *met
 {
     struct varve_client *client = download->client;
     struct buf text = {0};
-    struct request request = {.method = method,
-                              .wait_ms = wait_ms,
-                              .stop_requested = download->stop_requested,
-                              .headers = {"Accept: application/json"},
-                              .part = on_list_part,
-                              .context = &text};
+    struct http_request request = {.method = method,
+                                   .wait_ms = wait_ms,
+                                   .stop_requested = download->stop_requested,
+                                   .headers = {"Accept: application/json"},
+                                   .part = on_list_part,
+                                   .context = &text};
 
-    RETURN_UNLESS_OK(target_begin(client, download->route));
-    enum varve_status status = request_perform(client, &request);
+    enum varve_status status = request_send(client, &request, "%s", download->route);
 
     /* The body of a 200 has gone to `text`, and that of any other 2xx to the client's buffer. */
     if (status == VARVE_OK) {
-        const struct buf *body = text.size > 0 ? &text : &client->response;
+        const struct buf *body = text.size > 0 ? &text : &request_response(client)->body;
         status = VARVE_TOO_LARGE;
         if (body->size <= DOWNLOAD_LIST_BYTES_MAX)
             status = download_list_decode(buf_slice(body), ret_list);
@@ -160,16 +159,14 @@ static enum varve_status receive_file(const struct download_list *list,
                                       const struct download_file *file, struct file_receiver *to)
 {
     struct varve_client *client = to->download->client;
-    struct request request = {.method = "GET",
-                              .stop_requested = to->download->stop_requested,
-                              .headers = {"Accept: application/octet-stream"},
-                              .part = on_file_part,
-                              .context = to};
+    struct http_request request = {.method = "GET",
+                                   .stop_requested = to->download->stop_requested,
+                                   .headers = {"Accept: application/octet-stream"},
+                                   .part = on_file_part,
+                                   .context = to};
 
-    RETURN_UNLESS_OK(target_begin(client, to->download->route));
-    if (buf_append_format(&client->target, "/%s/%s", list->id, file->name) != VARVE_OK)
-        return request_no_memory(client);
-    const enum varve_status status = request_perform(client, &request);
+    const enum varve_status status =
+        request_send(client, &request, "%s/%s/%s", to->download->route, list->id, file->name);
 
     const bool is_too_long = request.part_status == VARVE_TOO_LARGE;
     if (is_too_long || (status == VARVE_OK && (to->offset != file->bytes || to->crc != file->crc)))

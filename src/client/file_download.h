@@ -5,7 +5,7 @@
 #ifndef CLIENT_FILE_DOWNLOAD_H
 #define CLIENT_FILE_DOWNLOAD_H
 
-#include "client/request.h"
+#include "client/raw_request.h"
 
 #define DOWNLOAD_NAME_BYTES 65u /* with the NUL */
 #define DOWNLOAD_LIST_BYTES_MAX ((size_t)8 << 20)

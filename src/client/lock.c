@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "client/request.h"
+#include "client/client_impl.h"
 #include "os/clock.h"
 #include "os/env.h"
 
@@ -61,12 +61,12 @@ static enum varve_status write_as_holder(struct lock *lock, uint64_t ttl_ms, uin
 
     /* Shorten the timeout, so that another node can be tried before the lock expires. */
     struct varve_client *client = lock->client;
-    const uint32_t timeout_ms = client->timeout_ms;
+    const uint32_t timeout_ms = client_timeout_ms(client);
     const uint64_t sent_ms = boottime_ms();
-    client->timeout_ms = (uint32_t)min_u64(timeout_ms, lock->ttl_ms / 4);
+    client->http.options.timeout_ms = (uint32_t)min_u64(timeout_ms, lock->ttl_ms / 4);
     const enum varve_status status =
         varve_client_batch(client, ops, ARRAY_COUNT(ops), VARVE_CLIENT_SYNC_ON, ret_revision);
-    client->timeout_ms = timeout_ms;
+    client->http.options.timeout_ms = timeout_ms;
 
     if (status == VARVE_OK) /* to be safe, the time to live counts from the sending */
         lock->written_ms = sent_ms;
@@ -114,9 +114,9 @@ static enum varve_status try_acquire(struct lock *lock)
 static enum varve_status wait_until_gone(struct lock *lock, struct varve_slice key, uint64_t wait_s)
 {
     struct varve_client *client = lock->client;
-    struct request request = {
+    struct http_request request = {
         .method = "GET",
-        .wait_ms = (uint32_t)min_u64(client->timeout_ms + wait_s * 1000, UINT32_MAX),
+        .wait_ms = (uint32_t)min_u64(client_timeout_ms(client) + wait_s * 1000, UINT32_MAX),
         .stop_requested = lock->stop_requested,
         .headers = {"If-None-Match: *"},
     };

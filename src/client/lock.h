@@ -6,7 +6,11 @@
 #ifndef CLIENT_LOCK_H
 #define CLIENT_LOCK_H
 
-#include "client/request.h"
+#include <stdatomic.h>
+
+#include <varve/client.h>
+
+#include "base/buf.h"
 
 #define LOCK_OWNER_BYTES 80u
 #define LOCK_ID_BYTES 128u /* for HOST:PID:RANDOM and a NUL */

@@ -1,8 +1,9 @@
 # The client library, which uses varved only through its HTTP interface.
-client_sources = files('item_json.c', 'item_reader.c', 'size_gauge.c', 'request.c',
-  'shard_groups.c', 'file_download.c', 'range.c', 'batch.c', 'change_feed.c', 'client.c', 'lock.c',
+client_sources = files('items/item_json.c', 'items/item_reader.c', 'items/size_gauge.c',
+  'items/line_splitter.c', 'nodes.c', 'target.c', 'request.c', 'shard_groups.c', 'client_setup.c',
+  'file_download.c', 'range.c', 'batch.c', 'change_feed.c', 'client.c', 'lock.c',
   'expiration_tracker.c', 'server_clock.c')
-client_deps = [os_dep, json_dep, dependency('libcurl', version: '>= 7.81'), dependency('jansson')]
+client_deps = [transport_dep, json_dep, dependency('jansson')]
 client_lib = static_library('varve-client-parts', client_sources, include_directories: lib_inc,
   implicit_include_directories: false, dependencies: client_deps, pic: true,
   override_options: no_unity)

@@ -6,8 +6,9 @@
 
 #include "base/key_bounds.h"
 #include "base/minmax.h"
-#include "client/item_reader.h"
-#include "client/request.h"
+#include "client/client_impl.h"
+#include "client/items/item_reader.h"
+#include "client/items/line_splitter.h"
 
 #define PAGE_ITEMS_MAX 1000u
 
@@ -72,7 +73,7 @@ static enum varve_status read_stream(struct range_reader *scan,
 {
     struct varve_client *client = scan->client;
     struct request_lines lines = {.each = on_stream_line, .context = scan};
-    struct request request = {
+    struct http_request request = {
         .method = "GET",
         .may_take_long = true,
         .headers = {"Accept: application/x-ndjson"},
@@ -101,7 +102,7 @@ static enum varve_status deliver_page(struct range_reader *scan, struct buf *cur
     struct item_reader *reader = &scan->reader;
     struct scanner items;
     struct varve_slice next_cursor = {0};
-    if (!item_reader_load(reader, buf_slice(&client->response)) ||
+    if (!item_reader_load(reader, request_response_body(client)) ||
         !item_read_array(reader, ITEM_FIELD_ITEMS, &items) || !item_read_end(reader, &scan->end))
         return request_unexpected_response(client);
     if (item_read_text(reader, ITEM_FIELD_NEXT_CURSOR, &next_cursor) != VARVE_OK ||
@@ -126,7 +127,7 @@ static enum varve_status deliver_page(struct range_reader *scan, struct buf *cur
 static enum varve_status read_page(struct range_reader *scan, struct varve_client_range range,
                                    struct buf *cursor)
 {
-    struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    struct http_request request = {.method = "GET", .headers = {"Accept: application/json"}};
     const uint64_t left = range.limit != 0 ? range.limit - scan->count : PAGE_ITEMS_MAX;
     if (cursor->size > 0) /* it has the bounds, and with long keys there is no room for both */
         range.prefix = range.start = range.end = (struct varve_slice){0};
@@ -193,7 +194,7 @@ enum varve_status varve_client_range(struct varve_client *client,
 enum varve_status varve_client_count(struct varve_client *client,
                                      const struct varve_client_range *range, uint64_t *ret_count)
 {
-    struct request request = {
+    struct http_request request = {
         .method = "GET", .may_take_long = true, .headers = {"Accept: application/json"}};
     struct item_end end = {0};
     RETURN_UNLESS_OK(target_begin_range(client, "/kv/range", range));
@@ -201,7 +202,7 @@ enum varve_status varve_client_count(struct varve_client *client,
     RETURN_UNLESS_OK(request_perform(client, &request));
 
     struct item_reader reader = {0}; /* numbers take no memory, so there is nothing to free */
-    if (!item_reader_load(&reader, buf_slice(&client->response)) || !item_read_end(&reader, &end))
+    if (!item_reader_load(&reader, request_response_body(client)) || !item_read_end(&reader, &end))
         return request_unexpected_response(client);
     *ret_count = end.count;
     return VARVE_OK;

@@ -2,7 +2,7 @@
  * step of the local wall clock has no effect either. */
 #include "client/server_clock.h"
 
-#include "client/request.h"
+#include "client/raw_request.h"
 #include "os/clock.h"
 #include "os/env.h"
 
@@ -16,8 +16,7 @@ struct server_clock server_clock_starting_at(uint64_t time_ms)
 
 int64_t server_clock_last_date_s(const struct varve_client *client)
 {
-    const char *date = request_header(client, "Date");
-    return date != NULL ? curl_getdate(date, NULL) : -1;
+    return http_date_s(request_response(client));
 }
 
 struct server_clock server_clock_of_response(const struct varve_client *client, uint64_t sent_ms)
@@ -35,10 +34,9 @@ struct server_clock server_clock_of_response(const struct varve_client *client, 
 
 enum varve_status server_clock_read(struct varve_client *client, struct server_clock *ret_clock)
 {
-    struct request request = {.method = "GET", .headers = {"Cache-Control: no-cache"}};
-    RETURN_UNLESS_OK(target_begin(client, "/health/live"));
+    struct http_request request = {.method = "GET", .headers = {"Cache-Control: no-cache"}};
     const uint64_t sent_ms = env_wall_ms(env_posix());
-    const enum varve_status status = request_perform(client, &request);
+    const enum varve_status status = request_send(client, &request, "/health/live");
 
     /* Any response will do, even an error from a proxy that doesn't pass this route on. */
     if (server_clock_last_date_s(client) < 0)

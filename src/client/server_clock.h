@@ -25,7 +25,7 @@ int64_t server_clock_last_date_s(const struct varve_client *client);
  * local wall clock. Unless the date contradicts that clock, it is used, and `error_ms` is 0. */
 struct server_clock server_clock_of_response(const struct varve_client *client, uint64_t sent_ms);
 
-/* Asks the server for its time, which is accurate to a second. Fails like request_perform, or with
+/* Asks the server for its time, which is accurate to a second. Fails like request_send, or with
  * VARVE_CORRUPT if the response has no date. The failure is stored in the client. */
 MUST_CHECK enum varve_status server_clock_read(struct varve_client *client,
                                                struct server_clock *ret_clock);

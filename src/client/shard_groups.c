@@ -12,19 +12,28 @@
 #include <string.h>
 
 #include "base/minmax.h"
+#include "base/slice.h"
+#include "client/client_impl.h"
 #include "os/clock.h"
 
 #define HOPS_WITHOUT_PAUSE 4u
 #define PAUSE_US 50000u
 #define HEADER_BYTES 48u
 
-void groups_free(struct groups *groups)
+struct groups *client_groups(const struct varve_client *client)
 {
+    return client->groups;
+}
+
+void groups_forget(struct varve_client *client)
+{
+    struct groups *groups = client->groups;
     for (unsigned i = 0; groups != NULL && i < groups->count; i++) {
-        buf_deinit(&groups->at[i].nodes.urls);
+        nodes_deinit(&groups->at[i].nodes);
         free(groups->at[i].map);
     }
     free(groups);
+    client->groups = NULL;
 }
 
 struct group *groups_find(const struct varve_client *client, const char *name)
@@ -46,24 +55,25 @@ static uint8_t index_of(const struct varve_client *client, const struct group *g
 static enum varve_status make_nodes(struct varve_client *client, const struct slot_group *listed,
                                     struct nodes *nodes)
 {
-    const char *named = nodes_url(&client->named);
+    const struct url *named = nodes_current(&client->named);
     struct varve_error error = {0};
     assert(listed->node_count > 0);
     size_t first = monotonic_ms() % listed->node_count;
     for (size_t i = 0; i < listed->node_count; i++) {
         const char *url = listed->nodes[i].url;
-        if (url_is_downgrade(named, url))
+
+        /* Even without a token, the user has asked for the data to be encrypted. */
+        if (named->has_tls && !slice_begins(varve_slice_str(url), varve_slice_str("https://")))
             return request_fail(client, VARVE_INVALID,
                                 "group %s is at %s, and a client that began with https:// does not "
                                 "continue unencrypted",
                                 listed->name, url);
         if (nodes_add(nodes, client, url, &error) != VARVE_OK)
             return request_fail(client, VARVE_CORRUPT, "group %s: %s", listed->name, error.text);
-        if (strcmp(url, named) == 0)
+        if (strcmp(url, named->text) == 0)
             first = i;
     }
-    while (first-- > 0)
-        nodes_advance(nodes);
+    nodes->at = first;
     return VARVE_OK;
 }
 
@@ -81,19 +91,17 @@ enum varve_status groups_set(struct varve_client *client, const struct slot_grou
     if (group == NULL && client->groups->count == SLOT_GROUPS_MAX)
         return request_fail(client, VARVE_TOO_LARGE, "a store has at most %u groups",
                             SLOT_GROUPS_MAX);
+    const bool is_new = group == NULL;
+    if (is_new)
+        group = &client->groups->at[client->groups->count];
     enum varve_status status = make_nodes(client, listed, &nodes);
-    if (status != VARVE_OK) {
-        buf_deinit(&nodes.urls);
-        return status;
-    }
-    if (group == NULL)
-        group = &client->groups->at[client->groups->count++];
+    if (status == VARVE_OK && !nodes_assign(&group->nodes, &nodes))
+        status = request_no_memory(client);
+    nodes_deinit(&nodes);
+    RETURN_UNLESS_OK(status);
 
-    /* If the addresses are unchanged, stay with the node in use. */
-    if (varve_slice_compare(buf_slice(&nodes.urls), buf_slice(&group->nodes.urls)) == 0)
-        nodes.at = group->nodes.at;
-    buf_deinit(&group->nodes.urls);
-    group->nodes = nodes;
+    if (is_new)
+        client->groups->count++;
     group->listed = *listed;
     *ret_group = group;
     return VARVE_OK;
@@ -123,17 +131,15 @@ static enum varve_status merge_map(struct varve_client *client, const struct slo
     return VARVE_OK;
 }
 
-/* Requests the slot map from `nodes`, into client->response. Preserves client->target, because a
+/* Requests the slot map from `nodes`, into the response. Preserves client->target, because a
  * request may be waiting to be sent again. */
 static enum varve_status request_map(struct varve_client *client, struct nodes *nodes)
 {
-    struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    struct http_request request = {.method = "GET", .headers = {"Accept: application/json"}};
     const struct buf waiting = client->target;
     client->target = (struct buf){0};
     client->nodes = nodes;
-    enum varve_status status = target_begin(client, "/cluster/slots");
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
+    const enum varve_status status = request_send(client, &request, "/cluster/slots");
     client->nodes = &client->named;
     buf_deinit(&client->target);
     client->target = waiting;
@@ -157,7 +163,7 @@ enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
     if (map == NULL)
         return request_no_memory(client);
     if (name != NULL && tag != NULL && tag[0] == '"' &&
-        slot_map_parse(buf_slice(&client->response), map, NULL) == VARVE_OK)
+        slot_map_parse(request_response_body(client), map, NULL) == VARVE_OK)
         self = slot_map_find(map, varve_slice_str(name));
     if (self >= 0)
         status = merge_map(client, map, (unsigned)self);
@@ -193,20 +199,19 @@ enum varve_status group_read(struct varve_client *client, struct group *group)
 enum varve_status group_write(struct varve_client *client, struct group *group)
 {
     char condition[HEADER_BYTES] = "If-None-Match: *";
-    struct request request = {.method = "PUT",
-                              .writes = true,
-                              .has_body = true,
-                              .headers = {"Content-Type: application/json", condition}};
+    struct http_request request = {.method = "PUT",
+                                   .writes = true,
+                                   .has_body = true,
+                                   .headers = {"Content-Type: application/json", condition}};
     assert(group->map != NULL);
     if (group->map_revision != 0)
         snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", group->map_revision);
     buf_clear(&client->body);
     if (slot_map_write(group->map, &client->body) != VARVE_OK)
         return request_no_memory(client);
+    request.body = buf_slice(&client->body);
     client->nodes = &group->nodes;
-    enum varve_status status = target_begin(client, "/admin/cluster/slots");
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
+    const enum varve_status status = request_send(client, &request, "/admin/cluster/slots");
     client->nodes = &client->named;
     if (status == VARVE_CONFLICT)
         return request_fail(client, status, "the slot map of group %s has changed meanwhile",

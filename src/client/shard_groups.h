@@ -6,7 +6,8 @@
 #ifndef CLIENT_SHARD_GROUPS_H
 #define CLIENT_SHARD_GROUPS_H
 
-#include "client/request.h"
+#include "client/nodes.h"
+#include "client/raw_request.h"
 #include "json/slot_map.h"
 
 #define GROUP_UNKNOWN 0xffu
@@ -35,7 +36,11 @@ struct groups {
     uint8_t owners[SLOT_COUNT]; /* indexes into `at`, or GROUP_UNKNOWN */
     bool is_refreshed;          /* and no map has been read since */
 };
-void groups_free(struct groups *groups); /* accepts NULL */
+
+/* Returns what the client knows, or NULL until the store proves to be sharded. */
+struct groups *client_groups(const struct varve_client *client);
+/* Frees that, so that the client starts over. */
+void groups_forget(struct varve_client *client);
 
 /* Returns NULL if the client knows no such group. */
 struct group *groups_find(const struct varve_client *client, const char *name);

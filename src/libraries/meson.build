@@ -39,7 +39,7 @@ libraries = {'varve': {'shared': varve_lib, 'static': varve_archive, 'needs': va
 
 # libvarve-client: the interface of the service, without the engine.
 if not get_option('library_only')
-  varve_client_parts = [base_lib, os_lib, json_lib, client_lib]
+  varve_client_parts = [base_lib, os_lib, json_lib, transport_lib, client_lib]
   varve_client_needs = [dependency('libcurl'), dependency('jansson'), b64_dep, xxhash_dep,
     threads_dep, math_dep]
   varve_client_lib = shared_library('varve-client', link_whole: varve_client_parts,

@@ -31,16 +31,11 @@ void backup_job_set_group(struct backup_job *job, const char *group)
     mutex_unlock(&job->mu.lock);
 }
 
-/* Makes `to` a copy of `from`, unless it has the same URLs. So it stays with the node in use. */
+/* Like nodes_assign. If `from` is empty or there is no memory, the previous URLs still serve. */
 static void nodes_update(struct nodes *to, const struct nodes *from)
 {
-    struct buf urls = {0};
-    if (from->count == 0 ||
-        varve_slice_compare(buf_slice(&to->urls), buf_slice(&from->urls)) == 0 ||
-        buf_assign(&urls, buf_slice(&from->urls)) != VARVE_OK)
-        return;
-    buf_deinit(&to->urls);
-    *to = (struct nodes){.urls = urls, .count = from->count, .at = from->at};
+    if (from->count > 0)
+        (void)!nodes_assign(to, from);
 }
 
 void backup_job_set_nodes(struct backup_job *job, const struct nodes *nodes)
@@ -53,7 +48,7 @@ void backup_job_set_nodes(struct backup_job *job, const struct nodes *nodes)
 void backup_job_update_client(struct backup_job *job, struct varve_client *client)
 {
     mutex_lock(&job->mu.lock);
-    nodes_update(&client->named, &job->mu.nodes);
+    nodes_update(client_named_nodes(client), &job->mu.nodes);
     mutex_unlock(&job->mu.lock);
 }
 

@@ -7,7 +7,7 @@
 
 #include <stdatomic.h>
 
-#include "client/request.h"
+#include "client/nodes.h"
 #include "os/log.h"
 #include "os/mutex.h"
 #include "json/slot_map.h"

@@ -108,9 +108,9 @@ static enum varve_status follow_groups(struct store_sender *supervisor,
 {
     struct varve_client *client = supervisor->client;
     const enum varve_status refreshed = groups_refresh(client, /* asks_all */ false);
-    for (unsigned i = 0; client->groups != NULL && i < client->groups->count; i++)
-        RETURN_UNLESS_OK(
-            follow_group(supervisor, &client->groups->at[i], refreshed == VARVE_OK, ret_error));
+    for (unsigned i = 0; client_groups(client) != NULL && i < client_groups(client)->count; i++)
+        RETURN_UNLESS_OK(follow_group(supervisor, &client_groups(client)->at[i],
+                                      refreshed == VARVE_OK, ret_error));
 
     /* VARVE_BUSY is normal: within a handover, no group has the slots. */
     return refreshed == VARVE_BUSY ? VARVE_OK : server_fail(client, refreshed, ret_error);
@@ -147,8 +147,8 @@ static enum varve_status start_first_sender(struct store_sender *supervisor,
 
     /* If this fails for another reason than that there is no map, so does the sender. */
     (void)!groups_refresh(client, /* asks_all */ false);
-    for (unsigned i = 0; client->groups != NULL && i < client->groups->count; i++) {
-        const struct group *group = &client->groups->at[i];
+    for (unsigned i = 0; client_groups(client) != NULL && i < client_groups(client)->count; i++) {
+        const struct group *group = &client_groups(client)->at[i];
         if (group->is_read && !group->is_removed)
             return start_sender(supervisor, group->listed.name, &group->nodes, ret_error);
     }

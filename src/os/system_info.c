@@ -1,7 +1,6 @@
 /* Each call asks the system anew. Nothing is cached, so a file that appears later is found. */
 #include "os/system_info.h"
 
-#include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -11,46 +10,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <strings.h>
 #include <sys/auxv.h>
 #include <sys/sysinfo.h>
 #include <unistd.h>
 
 #include "base/minmax.h"
 #include "os/libc_compat.h"
-
-static bool ipv4_is_loopback(const uint8_t address[4])
-{
-    static const uint8_t wildcard[4];
-    return address[0] == IN_LOOPBACKNET || memcmp(address, wildcard, sizeof wildcard) == 0;
-}
-
-/* Addresses are parsed and compared by value, because each has many spellings. */
-bool host_is_loopback(const char *host)
-{
-    char text[INET6_ADDRSTRLEN];
-    struct in6_addr ipv6;
-    struct in_addr ipv4;
-    if (host[0] == '[') { /* an IPv6 address, which may have a zone after % */
-        snprintf(text, sizeof text, "%.*s", (int)strcspn(host + 1, "]%"), host + 1);
-        return inet_pton(AF_INET6, text, &ipv6) == 1 &&
-               (IN6_IS_ADDR_LOOPBACK(&ipv6) || IN6_IS_ADDR_UNSPECIFIED(&ipv6) ||
-                (IN6_IS_ADDR_V4MAPPED(&ipv6) && ipv4_is_loopback(&ipv6.s6_addr[12])));
-    }
-
-    size_t size = strcspn(host, ":/");
-    if (size > 0 && host[size - 1] == '.')
-        size--; /* ignore the trailing dot of a fully qualified name */
-    snprintf(text, sizeof text, "%.*s", (int)size, host);
-    /* inet_aton also accepts the short, octal and hexadecimal forms, as libcurl does. */
-    if (size < sizeof text && inet_aton(text, &ipv4) != 0)
-        return ipv4_is_loopback((const uint8_t *)&ipv4);
-
-    /* "localhost" and all names below it mean this machine (RFC 6761). */
-    const size_t suffix = strlen(".localhost");
-    return (size == strlen("localhost") && strncasecmp(host, "localhost", size) == 0) ||
-           (size > suffix && strncasecmp(host + size - suffix, ".localhost", suffix) == 0);
-}
 
 bool system_find_own_program(char ret_path[PATH_MAX])
 {

@@ -1,16 +1,12 @@
 /*
- * os/system_info.h: which names mean this machine, where it has varve's programs and its CAs, and
- * how much memory and processor time it gives this process. No name server is asked. Thread safe.
+ * os/system_info.h: where this machine has varve's programs and its CAs, and how much memory and
+ * processor time it gives this process. Thread safe.
  */
 #ifndef OS_SYSTEM_INFO_H
 #define OS_SYSTEM_INFO_H
 
 #include <limits.h>
 #include <stdint.h>
-
-/* True if `host`, as it is written in a URL, names this machine. That includes the wildcard
- * addresses 0.0.0.0 and [::]. `host` may be followed by a port and a path. */
-bool host_is_loopback(const char *host);
 
 /* Finds the absolute path by which this program can be started again. In the portable archive that
  * is its launcher. Returns false if the system does not tell, as without /proc. */

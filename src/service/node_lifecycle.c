@@ -13,6 +13,7 @@
 #include "service/state/node.h"
 #include "service/tokens/managed_tokens.h"
 #include "shards/shards.h"
+#include "transport/url.h"
 
 enum varve_status node_lifecycle_create(struct node_lifecycle *node, struct service *service,
                                         bool adapts_entries, struct varve_error *ret_error)
@@ -58,11 +59,14 @@ enum varve_status node_lifecycle_create(struct node_lifecycle *node, struct serv
 void node_lifecycle_advertise_resp(struct service *service, const char *address)
 {
     const char *port = strrchr(address, ':'); /* a Unix socket has none */
-    if (!service_is_node(service) || port == NULL)
+    struct url own;
+    if (!service_is_node(service) || port == NULL ||
+        url_parse(varve_slice_str(service->config->peer_url), &own, NULL) != VARVE_OK ||
+        own.port == 0)
         return;
-    const char *host = strstr(service->config->peer_url, "://") + 3;
-    const size_t size = host[0] == '[' ? strcspn(host, "]") + 1 : strcspn(host, ":/");
-    snprintf(service->resp_address, sizeof service->resp_address, "%.*s%s", (int)size, host, port);
+    const int size = (int)(strrchr(own.authority, ':') - own.authority);
+    snprintf(service->resp_address, sizeof service->resp_address, "%.*s%s", size, own.authority,
+             port);
 }
 
 enum varve_status node_lifecycle_start_member(struct node_lifecycle *node,

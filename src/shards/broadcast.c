@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "client/client_setup.h"
 #include "client/shard_groups.h"
 
 #define RESPONSE_MS 30000u /* beyond cluster_timeout: a group may also wait for its nodes */
@@ -17,13 +18,11 @@ enum varve_status broadcast_init(struct broadcast *broadcast, struct cluster *cl
         .timeout_ms = (uint32_t)node->timeout_ms,
         .insecure = node->insecure};
     *broadcast = (struct broadcast){0};
-    RETURN_UNLESS_OK(varve_client_open(&options, &broadcast->client, ret_error));
+    RETURN_UNLESS_OK(
+        client_open_direct(&options, cluster_stop_flag(cluster), &broadcast->client, ret_error));
 
     struct varve_client *client = broadcast->client;
-    client->is_direct = true;
-    client->stop_requested = cluster_stop_flag(cluster);
-    if (buf_append_format(&client->authorization, "Authorization: %.*s", (int)authorization.size,
-                          (const char *)authorization.data) != VARVE_OK)
+    if (client_set_authorization(client, authorization) != VARVE_OK)
         return error_no_memory(ret_error);
 
     /* All maps are read, because a group that was restored may not know the newer groups. A group
@@ -32,11 +31,11 @@ enum varve_status broadcast_init(struct broadcast *broadcast, struct cluster *cl
     const struct group *own = groups_find(client, node->name);
     if (own == NULL || !own->is_read || refreshed == VARVE_NO_MEMORY)
         return error_set(ret_error, VARVE_UNREACHABLE, "cannot list the groups: %s",
-                         client->failure.text);
+                         varve_client_failure(client)->text);
 
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        if (&client->groups->at[i] != own)
-            broadcast->groups[broadcast->count++] = client->groups->at[i].listed.name;
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        if (&client_groups(client)->at[i] != own)
+            broadcast->groups[broadcast->count++] = client_groups(client)->at[i].listed.name;
     }
     return VARVE_OK;
 }
@@ -52,22 +51,19 @@ enum varve_status broadcast_send(struct broadcast *broadcast, const char *group,
 {
     struct varve_client *client = broadcast->client;
     *ret_response = NULL;
-    if (target_begin(client, what->target) != VARVE_OK ||
-        buf_assign(&client->body, what->text) != VARVE_OK)
-        return error_no_memory(ret_error);
 
     /* The request names its group, in case another store has taken over the address. */
     char group_header[32 + SLOT_NAME_BYTES];
     snprintf(group_header, sizeof group_header, "X-Varve-Group: %s", group);
-    struct request request = {.method = what->method,
-                              .wait_ms = client->timeout_ms + RESPONSE_MS,
-                              .has_body = what->text.size > 0,
-                              .headers = {group_header, "Content-Type: text/plain"}};
-    client->nodes = &groups_find(client, group)->nodes;
-    enum varve_status status = request_perform(client, &request);
+    struct http_request request = {.method = what->method,
+                                   .wait_ms = client_timeout_ms(client) + RESPONSE_MS,
+                                   .has_body = what->text.size > 0,
+                                   .body = what->text,
+                                   .headers = {group_header, "Content-Type: text/plain"}};
+    client_use_nodes(client, &groups_find(client, group)->nodes);
+    enum varve_status status = request_send(client, &request, "%s", what->target);
     if (status == VARVE_OK) {
-        *ret_response =
-            json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+        *ret_response = request_parse_response(client, 0);
         if (*ret_response != NULL)
             return VARVE_OK;
         status = request_unexpected_response(client);
@@ -75,6 +71,7 @@ enum varve_status broadcast_send(struct broadcast *broadcast, const char *group,
 
     /* Reduce the failure to "not found", "refused" (any other 4xx) or "does not serve". */
     if (status != VARVE_NOT_FOUND)
-        status = client->failure.http_status / 100 == 4 ? VARVE_CONFLICT : VARVE_UNREACHABLE;
-    return error_set(ret_error, status, "%s", client->failure.text);
+        status = varve_client_failure(client)->http_status / 100 == 4 ? VARVE_CONFLICT
+                                                                      : VARVE_UNREACHABLE;
+    return error_set(ret_error, status, "%s", varve_client_failure(client)->text);
 }

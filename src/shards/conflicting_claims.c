@@ -89,10 +89,10 @@ static uint64_t read_all_maps(struct varve_client *client)
 
     /* Ignore the status, which is also a failure if a slot has no owner. */
     (void)!groups_refresh(client, /* asks_all */ true);
-    for (unsigned i = 0; client->groups != NULL && i < client->groups->count; i++) {
-        if (!client->groups->at[i].is_read)
+    for (unsigned i = 0; client_groups(client) != NULL && i < client_groups(client)->count; i++) {
+        if (!client_groups(client)->at[i].is_read)
             return 0;
-        sum += client->groups->at[i].map_revision;
+        sum += client_groups(client)->at[i].map_revision;
     }
     return sum;
 }
@@ -113,7 +113,7 @@ static void confirm_uncontested(const struct group_node *node, const struct plac
     struct slot_set contested = {0};
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
         if (slot_set_has(&placement->map.unconfirmed, slot) &&
-            groups_find_contender(client->groups, own, slot) != NULL)
+            groups_find_contender(client_groups(client), own, slot) != NULL)
             slot_set_add(&contested, slot, slot);
     }
     const unsigned count = slot_set_count(&placement->map.unconfirmed) - slot_set_count(&contested);
@@ -153,8 +153,8 @@ static void stop_serving_doubled(const struct group_node *node, const struct pla
         own->map_revision != placement_revision(placement))
         return;
 
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        struct group *other = &client->groups->at[i];
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        struct group *other = &client_groups(client)->at[i];
         struct slot_set doubled;
         if (other == own || !find_doubled(placement, other, &doubled))
             continue;

@@ -70,6 +70,7 @@ void copier_deinit(struct copier *copier)
     varve_batch_free(copier->write.batch);
     varve_batch_free(copier->filling);
     buf_deinit(&copier->last_key);
+    buf_deinit(&copier->page_bytes);
     cond_deinit(&copier->mu.done);
     mutex_deinit(&copier->mu.lock);
 }
@@ -140,40 +141,39 @@ static enum varve_status add_copy(struct copier *copier, const struct batch_op *
 
 /* Requests to the source */
 
-/* Collects a part of a page in the client's response. */
+/* Collects a part of a page in copier->page_bytes. */
 static enum varve_status receive_part(void *context, struct varve_slice part)
 {
     struct copier *copier = context;
-    struct buf *response = &copier->client->response;
-    if (response->size + part.size > REQUEST_BODY_BYTES_MAX)
+    if (copier->page_bytes.size + part.size > HTTP_BODY_BYTES_MAX)
         return status_raise(VARVE_TOO_LARGE);
-    RETURN_UNLESS_OK(buf_append_slice(response, part));
+    RETURN_UNLESS_OK(buf_append_slice(&copier->page_bytes, part));
     return copier->on_progress(copier);
 }
 
 /* Fetches a page of the move from `path` in the source group, with the query parameter `name`
- * unless `value` is empty. The page borrows from the client's response. */
+ * unless `value` is empty. The page borrows from copier->page_bytes. */
 static enum varve_status read_page(struct copier *copier, const char *path, const char *name,
                                    const char *value, struct move_page *ret_page)
 {
     assert(copier->source != NULL);
     struct varve_client *client = copier->client;
-    struct request request = {.method = "GET",
-                              .headers = {"Accept: application/octet-stream"},
-                              .part = receive_part,
-                              .context = copier};
-    RETURN_UNLESS_OK(target_begin(client, path));
-    RETURN_UNLESS_OK(target_add_bytes(client, "move", varve_slice_str(copier->move->id)));
-    if (value[0] != '\0' && buf_append_format(&client->target, "&%s=%s", name, value) != VARVE_OK)
-        return request_no_memory(client);
+    struct http_request request = {.method = "GET",
+                                   .headers = {"Accept: application/octet-stream"},
+                                   .part = receive_part,
+                                   .context = copier};
+    buf_clear(&copier->page_bytes);
 
     const uint64_t sent_ms = env_wall_ms(env_posix());
-    client->nodes = &copier->source->nodes; /* only for this request */
-    const enum varve_status status = request_perform(client, &request);
-    client->nodes = &client->named;
+    client_use_nodes(client, &copier->source->nodes); /* only for this request */
+    const enum varve_status status =
+        value[0] == '\0' ? request_send(client, &request, "%s?move=%s", path, copier->move->id)
+                         : request_send(client, &request, "%s?move=%s&%s=%s", path,
+                                        copier->move->id, name, value);
+    client_use_nodes(client, NULL);
     if (status != VARVE_OK)
         return status;
-    if (!move_page_read(buf_slice(&client->response), ret_page))
+    if (!move_page_read(buf_slice(&copier->page_bytes), ret_page))
         return fail_malformed(copier);
 
     /* The lower bound makes a key expire late rather than early. */

@@ -37,6 +37,7 @@ struct copier {
 
     /* private */
     struct buf last_key;    /* `resume.after64`, decoded */
+    struct buf page_bytes;  /* the last response of the source */
     int64_t source_lead_ms; /* how far the wall clock of the last page is ahead of the local one */
     struct varve_batch *filling;
     size_t filled_bytes;

@@ -4,14 +4,17 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
-#include "client/request.h"
+#include "client/client_setup.h"
 
 enum varve_status group_node_connect(const struct group_node *node, const char *url,
                                      uint64_t timeout_ms, struct varve_client **ret_client,
                                      struct varve_error *ret_error)
 {
     const struct cluster_options *own = node->options;
-    if (!own->insecure && url_is_downgrade(own->peer_url, url))
+    struct url own_url, peer_url;
+    RETURN_UNLESS_OK(url_parse(varve_slice_str(own->peer_url), &own_url, ret_error));
+    RETURN_UNLESS_OK(url_parse(varve_slice_str(url), &peer_url, ret_error));
+    if (!url_may_carry_secret(&peer_url, &own_url, own->insecure))
         return error_set_path(ret_error, VARVE_INVALID, url,
                               "the token would be sent unencrypted; use https://, or set insecure");
 
@@ -22,10 +25,7 @@ enum varve_status group_node_connect(const struct group_node *node, const char *
         .timeout_ms = (uint32_t)min_u64(timeout_ms, UINT32_MAX),
         .insecure = own->insecure,
     };
-    RETURN_UNLESS_OK(varve_client_open(&options, ret_client, ret_error));
-    (*ret_client)->is_direct = true;
-    (*ret_client)->stop_requested = node->stop_requested;
-    return VARVE_OK;
+    return client_open_direct(&options, node->stop_requested, ret_client, ret_error);
 }
 
 static bool copy_address(char to[SLOT_ADDRESS_BYTES], const char *address)

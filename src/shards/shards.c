@@ -18,7 +18,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "client/request.h"
+#include "client/raw_request.h"
 #include "os/clock.h"
 #include "os/mutex.h"
 #include "os/thread.h"
@@ -336,7 +336,7 @@ static enum varve_status http_get(struct monitor *monitor, unsigned node, const 
     snprintf(peer, sizeof peer, "X-Varve-Peer: %.32s/%.32s", own->name, own->node_name);
     const bool has_slots =
         monitor->placement->has_unconfirmed || slot_set_count(&monitor->placement->own) > 0;
-    struct request request = {
+    struct http_request request = {
         .method = "GET",
         .wait_ms = wait_ms,
         .headers = {"Accept: application/json", group, has_slots ? peer : NULL}};
@@ -344,14 +344,12 @@ static enum varve_status http_get(struct monitor *monitor, unsigned node, const 
         RETURN_UNLESS_OK(group_node_connect(&monitor->shards->node, monitor->group.nodes[node].url,
                                             ROUND_MS, client, &monitor->failure));
 
-    enum varve_status status = target_begin(*client, path);
-    if (status == VARVE_OK)
-        status = request_perform(*client, &request);
+    const enum varve_status status = request_send(*client, &request, "%s", path);
     if (status == VARVE_OK)
         return VARVE_OK;
 
     /* Close the client, so that the next request reads the token's file again. */
-    (void)error_set(&monitor->failure, status, "%s", (*client)->failure.text);
+    (void)error_set(&monitor->failure, status, "%s", varve_client_failure(*client)->text);
     varve_client_close(*client);
     *client = NULL;
     return status;
@@ -499,7 +497,7 @@ static bool read_their_map(struct monitor *monitor)
         enum varve_status status =
             http_get(monitor, monitor->map_node, "/cluster/slots", MAP_WAIT_MS);
         if (status == VARVE_OK)
-            status = slot_map_parse(buf_slice(&monitor->clients[monitor->map_node]->response),
+            status = slot_map_parse(request_response_body(monitor->clients[monitor->map_node]),
                                     &monitor->their_map, &monitor->failure);
         if (status == VARVE_OK) {
             monitor->has_warned = false;

@@ -223,13 +223,13 @@ static enum varve_status check_slots_are_claimed(struct mover *mover, const stru
     struct varve_client *client = mover->client;
     const struct slot_move *move = &mover->map.move;
     const char *name = mover->node.options->name;
-    if (are_slots_claimed(client->groups, move))
+    if (are_slots_claimed(client_groups(client), move))
         return VARVE_OK;
 
     /* The partner may have passed the slots on, so read the maps of all groups. A failure can be
      * ignored, because a group that does not respond claims nothing. */
     (void)!groups_refresh(client, /* asks_all */ true);
-    if (are_slots_claimed(client->groups, move))
+    if (are_slots_claimed(client_groups(client), move))
         return VARVE_OK;
     return request_fail(client, VARVE_BUSY,
                         "group %s does not have the slots, so group %s keeps their keys; to serve "
@@ -492,7 +492,7 @@ static void attempt_move(struct mover *mover)
     if (status == VARVE_OK)
         mover->failures = 0;
     else
-        record_failure(mover, status, mover->client->failure.text);
+        record_failure(mover, status, varve_client_failure(mover->client)->text);
     varve_client_close(mover->client);
 }
 

@@ -49,7 +49,6 @@ class Proxy(SharedServerCase):
         """Whether they reach the server depends on IPv6, and on the version of libcurl."""
         for host in (
             "app.LocalHost",
-            "127.0.0.1.",
             "2130706433",
             "0x7f.0.0.1",
             "0177.0.0.1",

@@ -1,6 +1,6 @@
 /* Fuzz target: the client's reader of items, changes, and lists must agree with jansson about any
  * text, and import must read a line of an export as a batch would. */
-#include "client/item_reader.h"
+#include "client/items/item_reader.h"
 #include "fuzz.h"
 #include "must.h"
 #include "programs/cli/import/export_line.h"

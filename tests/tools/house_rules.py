@@ -7,6 +7,7 @@ LAYERS = [
     "base",
     "json",
     "os",
+    "transport",
     "client",
     "format",
     "engine",
@@ -20,9 +21,12 @@ LAYERS = [
 # Layers that only the listed layers or folders may use. All other layers are open to all above.
 USERS = {
     "json": {"client", "offsite", "secret", "cluster", "shards", "service", "programs"},
-    "client": {"offsite", "cluster", "shards", "service/proxy", "programs"},
+    "transport": {"client", "offsite", "cluster", "shards", "service", "programs"},
+    "client": {"offsite", "cluster", "shards", "programs"},
     "offsite": {"programs"},
 }
+# Headers that only their own layer may include. Tests may not either.
+PRIVATE_HEADERS = {"client/client_impl.h"}
 
 # The folders of a layer, lowest first: a folder may use itself and the folders before it. The files
 # directly in the layer stand above all of its folders.
@@ -112,14 +116,14 @@ SYSTEM_HEADERS = [
     (r"b64/.*", {"json"}),
     (r"jansson\.h", {"json", "client", "cluster", "shards", "service", "programs"}),
     (r"expat\.h", {"offsite"}),
-    (r"curl/.*", {"client", "service/proxy"}),
+    (r"curl/.*", {"transport", "service/proxy"}),
     (r"histedit\.h", {"programs"}),
     (r"xxhash\.h", {"base"}),
     (r"sys/auxv\.h", {"base", "os"}),
     (
         r"sys/.*|linux/.*|netinet/.*|arpa/.*|net.*\.h|dirent\.h|fcntl\.h|unistd\.h|poll\.h|signal\.h|"
         r"sched\.h|time\.h|syslog\.h",
-        {"os", "offsite", "secret", "cluster", "service", "programs"},
+        {"os", "transport", "offsite", "secret", "cluster", "service", "programs"},
     ),
 ]
 # What a public header may include.
@@ -157,6 +161,7 @@ LIBRARY_LAYERS = {
     "base",
     "json",
     "os",
+    "transport",
     "client",
     "format",
     "engine",

@@ -140,6 +140,8 @@ def check_layers(sources):
                     and rules.LAYERS.index(layer) > source.rank
                 ):
                     yield source.path, line, f'"{name}" is of a higher layer', False
+                elif name in rules.PRIVATE_HEADERS and source.layer != layer:
+                    yield source.path, line, f'"{name}" is private to its layer', False
                 elif (
                     layer in rules.USERS
                     and source.layer

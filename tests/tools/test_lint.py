@@ -129,18 +129,23 @@ class Layers(LintCase):
 
         self.assert_lint_fails_only("layers")
 
-    def test_of_the_service_only_the_proxy_may_include_the_client_and_curl(self):
+    def test_of_the_service_only_the_proxy_may_include_curl(self):
         self.write("src/service/meson.build", "files('http/row.c', 'proxy/row.c')\n")
+        including = f"{EMPTY_C}#include <curl/curl.h>\n"
+        self.write("src/service/http/row.c", EMPTY_C)
+        self.write("src/service/proxy/row.c", including)
+        self.assert_lint_passes()
 
-        for header in ('"client/request.h"', "<curl/curl.h>"):
-            with self.subTest(header):
-                including = f"{EMPTY_C}#include {header}\n"
-                self.write("src/service/http/row.c", EMPTY_C)
-                self.write("src/service/proxy/row.c", including)
-                self.assert_lint_passes()
+        self.write("src/service/http/row.c", including)
+        self.assert_lint_fails_only("layers")
 
-                self.write("src/service/http/row.c", including)
-                self.assert_lint_fails_only("layers")
+    def test_struct_of_the_client_is_private(self):
+        self.write("src/shards/meson.build", "files('row.c')\n")
+        self.write("src/shards/row.c", f'{EMPTY_C}#include "client/raw_request.h"\n')
+        self.assert_lint_passes()
+
+        self.write("src/shards/row.c", f'{EMPTY_C}#include "client/client_impl.h"\n')
+        self.assert_lint_fails_only("layers")
 
     def test_an_include_must_name_its_layer(self):
         self.edit("src/format/row.c", "base/buf.h", "buf.h")

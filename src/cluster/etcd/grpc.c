@@ -51,31 +51,14 @@ enum varve_status grpc_message_append(struct buf *out, const ProtobufCMessage *m
     return VARVE_OK;
 }
 
-bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address)
+bool grpc_address_parse(struct varve_slice text, struct url *ret_address)
 {
-    char text[sizeof ret_address->authority];
-    if (url.size == 0 || url.size >= sizeof text || memchr(url.data, '\0', url.size) != NULL)
-        return false;
-    *slice_copy((uint8_t *)text, url) = '\0';
-    if (text[url.size - 1] == '/')
-        text[url.size - 1] = '\0';
-
-    *ret_address = (struct grpc_address){.has_tls = strncmp(text, "https://", 8) == 0};
-    if (!ret_address->has_tls && strncmp(text, "http://", 7) != 0)
-        return false;
-
-    /* After the scheme comes HOST:PORT or [IPv6]:PORT, and nothing else. %n gives its length. */
-    const char *authority = strchr(text, '/') + 2;
-    int end = 0;
-    unsigned port = 0;
-    bool is_ipv6 = authority[0] == '[';
-    if (sscanf(authority,
-               is_ipv6 ? "[%255[0-9a-fA-F:.]]:%5[0-9]%n" : "%255[-0-9a-zA-Z._]:%5[0-9]%n",
-               ret_address->host, ret_address->port, &end) != 2 ||
-        authority[end] != '\0' || sscanf(ret_address->port, "%u", &port) != 1)
-        return false;
-    memcpy(ret_address->authority, authority, (size_t)end);
-    return port >= 1 && port <= UINT16_MAX;
+    /* The address ends up in certificates and in etcd's arguments, so its characters are few. */
+    static const char allowed[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+                                  "-._:[]";
+    return url_parse(text, ret_address, NULL) == VARVE_OK && ret_address->port != 0 &&
+           url_path(ret_address)[0] == '\0' &&
+           ret_address->authority[strspn(ret_address->authority, allowed)] == '\0';
 }
 
 /* The callbacks of libnghttp2. A call that has been ended is no longer its stream's user data. */
@@ -395,8 +378,7 @@ static enum varve_status socket_connect(struct grpc_channel *channel, const stru
     return status;
 }
 
-enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_address *address,
-                              int fd)
+enum varve_status grpc_attach(struct grpc_channel *channel, const struct url *address, int fd)
 {
     static const nghttp2_settings_entry settings[] = {
         {NGHTTP2_SETTINGS_ENABLE_PUSH, 0},
@@ -433,11 +415,13 @@ enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_ad
     return grpc_no_memory(channel);
 }
 
-const char *grpc_resolve(const struct grpc_address *address, struct grpc_sockets *ret_sockets)
+const char *grpc_resolve(const struct url *address, struct grpc_sockets *ret_sockets)
 {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
     struct addrinfo *found = NULL;
-    const int code = getaddrinfo(address->host, address->port, &hints, &found);
+    char port[sizeof "65535"];
+    snprintf(port, sizeof port, "%u", address->port);
+    const int code = getaddrinfo(address->host, port, &hints, &found);
     if (code != 0)
         return gai_strerror(code);
 
@@ -452,7 +436,7 @@ const char *grpc_resolve(const struct grpc_address *address, struct grpc_sockets
     return NULL;
 }
 
-enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_address *address,
+enum varve_status grpc_connect(struct grpc_channel *channel, const struct url *address,
                                const struct grpc_sockets *sockets,
                                const struct grpc_tls_files *files, uint64_t wait_ms)
 {

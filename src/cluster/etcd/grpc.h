@@ -16,20 +16,15 @@
 #include <sys/socket.h>
 
 #include "base/buf.h"
+#include "transport/url.h"
 
 #define GRPC_CALLS_MAX 72u
 #define GRPC_UNARY_BYTES_MAX (512u << 10) /* of a response */
 #define GRPC_STREAM_BYTES_MAX (3u << 20)  /* of each message of a stream */
 #define GRPC_OUT_OF_RANGE 11
 
-struct grpc_address {
-    char authority[272]; /* host:port */
-    char host[256], port[6];
-    bool has_tls;
-};
-
 /* Parses http://HOST:PORT or https://HOST:PORT. */
-bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address);
+bool grpc_address_parse(struct varve_slice text, struct url *ret_address);
 
 #define GRPC_SOCKETS_MAX 8u
 
@@ -44,7 +39,7 @@ struct grpc_sockets {
 
 /* Takes as long as the system's resolver needs. Returns NULL, or a static text that says why it has
  * failed; `ret_sockets` is then unchanged. Thread safe. */
-const char *grpc_resolve(const struct grpc_address *address, struct grpc_sockets *ret_sockets);
+const char *grpc_resolve(const struct url *address, struct grpc_sockets *ret_sockets);
 
 /* Paths of PEM files; "": the system's CAs, and no client certificate. They are read for
  * each connection, so they can be renewed at any time. */
@@ -73,7 +68,7 @@ struct grpc_channel {
     int fd;
     gnutls_session_t tls;
     gnutls_certificate_credentials_t credentials;
-    const struct grpc_address *address;
+    const struct url *address;
     struct buf out; /* frames that wait for the socket */
     size_t out_sent;
     struct grpc_call calls[GRPC_CALLS_MAX];
@@ -85,13 +80,12 @@ struct grpc_channel {
 
 /* Closes the present connection, if any, and opens a new one. Borrows `address`. Each of `sockets`
  * gets `wait_ms`, and so does TLS. */
-MUST_CHECK enum varve_status grpc_connect(struct grpc_channel *channel,
-                                          const struct grpc_address *address,
+MUST_CHECK enum varve_status grpc_connect(struct grpc_channel *channel, const struct url *address,
                                           const struct grpc_sockets *sockets,
                                           const struct grpc_tls_files *files, uint64_t wait_ms);
 /* Speaks plain HTTP/2 on a connected, non-blocking socket, which the channel then owns. */
-MUST_CHECK enum varve_status grpc_attach(struct grpc_channel *channel,
-                                         const struct grpc_address *address, int fd);
+MUST_CHECK enum varve_status grpc_attach(struct grpc_channel *channel, const struct url *address,
+                                         int fd);
 /* Ends all calls, and closes the connection if there is one. The channel can connect again. */
 void grpc_close(struct grpc_channel *channel);
 

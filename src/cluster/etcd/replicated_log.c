@@ -59,7 +59,7 @@ bool replicated_log_name_is_valid(struct varve_slice name)
 
 bool replicated_log_url_is_valid(const char *url)
 {
-    struct grpc_address address;
+    struct url address;
     return strlen(url) < CLUSTER_URL_BYTES && grpc_address_parse(varve_slice_str(url), &address);
 }
 

@@ -230,7 +230,7 @@ static bool may_skip_leader(const struct link *link)
 {
     struct cluster *cluster = link->cluster;
     struct members_view view;
-    struct grpc_address leader;
+    struct url leader;
     members_read(cluster->options.members, &view);
     if (!grpc_address_parse(varve_slice_str(view.leader_url), &leader)) /* none was seen yet */
         return false;

@@ -23,7 +23,7 @@ struct link {
     struct cluster *cluster;
     uint64_t member_index;
     char url[CLUSTER_URL_BYTES]; /* of the last connection, as in struct node_member */
-    struct grpc_address address; /* the same */
+    struct url address;          /* the same */
     bool is_reachable;           /* the member has accepted the last connection */
     unsigned failures;           /* since link_succeeded */
     unsigned objectors; /* a bit for each member that has stopped the link's work since then */

@@ -71,7 +71,7 @@ struct cluster {
         uint64_t warned_ms;
         struct node_member {
             char url[CLUSTER_URL_BYTES]; /* only of a child's cluster */
-            struct grpc_address address;
+            struct url address;
             struct grpc_sockets sockets; /* the last ones that its name stood for */
         } members[CLUSTER_MEMBERS_MAX];
 

@@ -8,8 +8,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "client/request.h"
 #include "os/clock.h"
+#include "transport/http.h"
 
 #define LEARNER_TIMEOUTS 12u /* times cluster_timeout, so a minute by default */
 #define FOREIGN_TIMEOUTS 2u
@@ -150,25 +150,24 @@ static void read_sync_times(struct members *members)
         return;
     members->syncs_due_ms = monotonic_ms() + SYNCS_EVERY_MS;
 
-    const struct varve_client_options options = {
-        .url = members->nearest[0], .ca_file = members->tls_files.ca, .timeout_ms = ROUND_CALL_MS};
-    struct varve_client *client = NULL;
-    if (varve_client_open(&options, &client, NULL) != VARVE_OK)
-        return;
-    client->cert_file = members->tls_files.cert;
-    client->key_file = members->tls_files.key;
-    client->is_direct = true; /* ignore http_proxy */
-    client->stop_requested = &members->stop_requested;
-
-    struct request request = {.method = "GET", .headers = {"Accept: text/plain"}};
-    if (target_begin(client, "/metrics") == VARVE_OK &&
-        request_perform(client, &request) == VARVE_OK &&
-        buf_append_byte(&client->response, '\0') == VARVE_OK) {
-        const char *text = (const char *)client->response.data;
+    const struct http_options options = {.timeout_ms = ROUND_CALL_MS,
+                                         .stop_requested = &members->stop_requested,
+                                         .ca_file = members->tls_files.ca,
+                                         .cert_file = members->tls_files.cert,
+                                         .key_file = members->tls_files.key,
+                                         .is_direct = true};
+    struct http_request request = {.method = "GET", .headers = {"Accept: text/plain"}};
+    struct url url;
+    struct http http;
+    if (http_init(&http, options) &&
+        url_parse(varve_slice_str(members->nearest[0]), &url, NULL) == VARVE_OK &&
+        http_send(&http, &url, "/metrics", &request) == VARVE_OK && http.response.status == 200 &&
+        buf_append_byte(&http.response.body, '\0') == VARVE_OK) {
+        const char *text = (const char *)http.response.body.data;
         members->view.syncs = (uint64_t)find_metric(text, SYNCS_METRIC "_count ");
         members->view.sync_us = (uint64_t)(1e6 * find_metric(text, SYNCS_METRIC "_sum "));
     }
-    varve_client_close(client);
+    http_deinit(&http);
 }
 
 void maintain_etcd(struct members *members, struct contact *source)

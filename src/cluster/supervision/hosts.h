@@ -47,11 +47,12 @@ bool hosts_parse(struct hosts *hosts, const char *text);
 struct host_answer {
     json_t *view;                   /* the whole response; the caller releases it */
     uint64_t cluster_id, member_id; /* etcd's; 0: it is in no cluster */
+    bool is_distrusted;             /* the request failed because its certificate was rejected */
 };
 
 /* Requests GET /cluster from the varved at `host`, with the credentials in `options`, and waits at
  * most a few seconds. `stop_requested` may be NULL. Fails like a request of the client library; the
- * answer is then zeroed. */
+ * answer is then zeroed, except for `is_distrusted`. */
 MUST_CHECK enum varve_status host_ask(const struct cluster_options *options,
                                       const struct host *host, const atomic_bool *stop_requested,
                                       struct host_answer *ret_answer,

@@ -18,7 +18,7 @@
 /* A connection to one URL of etcd, which is kept while each round uses it. */
 struct contact {
     char url[CLUSTER_URL_BYTES]; /* "": this one is free */
-    struct grpc_address address;
+    struct url address;
     struct grpc_sockets sockets; /* the last ones that the name stood for */
     struct grpc_channel channel;
     bool is_used;                /* in this round */

@@ -15,6 +15,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
+#include "client/client_setup.h"
 #include "client/file_download.h"
 #include "cluster/transfer/peer_checkpoints.h"
 #include "engine/recovery/replay.h"
@@ -100,10 +101,10 @@ static enum varve_status open_client(struct transfer_job *job)
                                       .dir = transfer->data_dir,
                                       .stop_requested = transfer->stop_requested,
                                       .bytes = transfer->bytes};
-    const enum varve_status status = varve_client_open(&options, &job->download.client, &error);
+    const enum varve_status status =
+        client_open_direct(&options, transfer->stop_requested, &job->download.client, &error);
     if (status != VARVE_OK)
         return peer_failed(job, status, error.text);
-    job->download.client->is_direct = true; /* ignore http_proxy */
     return VARVE_OK;
 }
 

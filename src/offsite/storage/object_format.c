@@ -17,7 +17,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/text/hex.h"
-#include "client/request.h"
+#include "client/items/line_splitter.h"
 #include "engine/core/revision_bump.h"
 #include "json/jansson_tree.h"
 #include "json/scanner.h"
@@ -183,8 +183,7 @@ enum varve_status object_pack(const char *name, struct varve_slice content, stru
 
 /* Decompresses one frame into `out`, part after part, and passes all but `first_line` to `each`. */
 static enum varve_status frame_read(ZSTD_DCtx *zstd, ZSTD_inBuffer in, ZSTD_outBuffer out,
-                                    struct varve_slice first_line, request_part_fn each,
-                                    void *context)
+                                    struct varve_slice first_line, http_part_fn each, void *context)
 {
     for (size_t left = 1; left != 0; out.pos = 0) {
         left = ZSTD_decompressStream(zstd, &out, &in);
@@ -203,7 +202,7 @@ static enum varve_status frame_read(ZSTD_DCtx *zstd, ZSTD_inBuffer in, ZSTD_outB
 
 /* Passes the content of the object `name` to `each` in parts, and returns the first status that is
  * not VARVE_OK. The checksum comes last, so `each` may get altered bytes. */
-static enum varve_status unpack(const char *name, struct varve_slice packed, request_part_fn each,
+static enum varve_status unpack(const char *name, struct varve_slice packed, http_part_fn each,
                                 void *context)
 {
     /* zstd reports an invalid frame, and one without a size, as sizes near the maximum. */

@@ -10,7 +10,7 @@
 #include <varve/client.h>
 
 #include "base/buf.h"
-#include "client/item_reader.h"
+#include "client/items/item_reader.h"
 #include "format/backup_list.h"
 #include "json/slot_map.h"
 

@@ -1,10 +1,11 @@
 /*
- * Requests go through client/request.h, which has the timeouts. A URL is signed as it is written,
+ * Requests go through transport/http.h, which has the timeouts. A URL is signed as it is written,
  * so paths have only characters that need no encoding, and a query is sorted and encoded here.
  */
 #include "offsite/storage/s3.h"
 
 #include <gnutls/crypto.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,7 +14,6 @@
 #include "base/slice.h"
 #include "base/text/decimal.h"
 #include "base/text/percent_encoding.h"
-#include "client/request.h"
 #include "offsite/storage/aws_credentials.h"
 #include "offsite/storage/signature.h"
 #include "offsite/storage/xml.h"
@@ -21,6 +21,7 @@
 #include "os/env.h"
 #include "os/mutex.h"
 #include "os/utc.h"
+#include "transport/http.h"
 #include "json/base64.h"
 
 #define LABEL_CHARACTERS "abcdefghijklmnopqrstuvwxyz0123456789-" /* of a part of a host name */
@@ -33,6 +34,7 @@
 #define PAGES_MAX 100000u /* of up to 1,000 objects; ends a listing that runs in circles */
 #define MD5_BYTES 16u
 #define CODE_BYTES 65u
+#define REASON_BYTES 512u
 #define ERROR_BYTES_MAX 65536u /* a longer body is not an error document */
 
 /* The credentials that a handle shares with its copies, so that one renewal serves them all. */
@@ -46,7 +48,9 @@ struct shared_keys {
 };
 
 struct s3 {
-    struct varve_client *client;
+    struct http http;
+    struct url endpoint;
+    struct buf target;            /* the path and query of the current request */
     char place[PLACE_BYTES];      /* BUCKET or BUCKET/PREFIX */
     char root[PLACE_BYTES + 2];   /* the path of the bucket; empty if the host names it */
     char prefix[PLACE_BYTES + 2]; /* empty, or with a slash at its end */
@@ -57,12 +61,33 @@ struct s3 {
     int http_status;
     char code[CODE_BYTES];
 
+    /* The last failure. */
+    enum varve_status status;
+    char reason[REASON_BYTES];
+
     struct shared_keys *shared;
     bool is_copy; /* it only borrows `shared` */
     /* As in `shared`, when this handle last looked. It signs with these, without the lock. */
     struct aws_credentials credentials;
     uint64_t renewals;
 };
+
+/* Records a failure for s3_reason, and returns `status`. */
+PRINTF_LIKE(3, 4)
+static enum varve_status s3_fail(struct s3 *s3, enum varve_status status, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    vsnprintf(s3->reason, sizeof s3->reason, format, args);
+    va_end(args);
+    s3->status = status;
+    return status_raise(status);
+}
+
+static enum varve_status s3_no_memory(struct s3 *s3)
+{
+    return s3_fail(s3, VARVE_NO_MEMORY, "out of memory");
+}
 
 static bool consists_of(const char *text, const char *characters, size_t max_bytes)
 {
@@ -97,31 +122,28 @@ bool s3_amazon_endpoint(const char *place, const char *region, char ret_url[S3_E
     return is_in_host;
 }
 
-/* Opens the HTTP client for `place`, which is BUCKET or BUCKET/PREFIX, and sets s3->root and
- * s3->prefix. The endpoint comes from the environment, or else from the profile, or is Amazon's. */
-static enum varve_status client_open(struct s3 *s3, const char *place, const char *region,
-                                     struct varve_error *ret_error)
+/* Sets s3->endpoint, s3->root, and s3->prefix for `place`, which is BUCKET or BUCKET/PREFIX.
+ * The endpoint comes from the environment, or else from the profile, or is Amazon's. */
+static enum varve_status locate(struct s3 *s3, const char *place, const char *region,
+                                struct varve_error *ret_error)
 {
     const int bucket_size = (int)strcspn(place, "/");
-    struct varve_client_options options = {
-        .url = aws_variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
-        .ca_file = aws_variable("AWS_CA_BUNDLE", NULL),
-        .timeout_ms = TIMEOUT_MS};
-    if (options.url == NULL && s3->credentials.endpoint[0] != '\0')
-        options.url = s3->credentials.endpoint;
+    const char *url = aws_variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL");
+    if (url == NULL && s3->credentials.endpoint[0] != '\0')
+        url = s3->credentials.endpoint;
     if (place[bucket_size] != '\0')
         snprintf(s3->prefix, sizeof s3->prefix, "%s/", place + bucket_size + 1);
 
     /* Other servers than Amazon's expect the bucket in the path. */
     char amazon[S3_ENDPOINT_BYTES];
     bool is_bucket_in_host = false;
-    if (options.url == NULL) {
+    if (url == NULL) {
         is_bucket_in_host = s3_amazon_endpoint(place, region, amazon);
-        options.url = amazon;
+        url = amazon;
     }
     if (!is_bucket_in_host)
         snprintf(s3->root, sizeof s3->root, "/%.*s", bucket_size, place);
-    return varve_client_open(&options, &s3->client, ret_error);
+    return url_parse(varve_slice_str(url), &s3->endpoint, ret_error);
 }
 
 /* Reads the credentials, and plans to do so again after half of the time that they have left. */
@@ -154,11 +176,15 @@ static enum varve_status credentials_update(struct s3 *s3, bool were_refused,
     return status;
 }
 
-static void client_configure(struct s3 *s3, const struct retry_policy *policy)
+/* Gives the handle its own transport. Returns false if there is no memory. */
+static bool transport_init(struct s3 *s3, const struct retry_policy *policy)
 {
-    s3->client->is_for_s3 = true;
-    s3->client->stop_requested = policy->stop_requested;
     s3->policy = *policy;
+    s3->target = (struct buf){0};
+    return http_init(&s3->http,
+                     (struct http_options){.timeout_ms = TIMEOUT_MS,
+                                           .stop_requested = policy->stop_requested,
+                                           .ca_file = aws_variable("AWS_CA_BUNDLE", NULL)});
 }
 
 enum varve_status s3_open(const char *place, const struct retry_policy *policy, struct s3 **ret_s3,
@@ -188,7 +214,9 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
         status = error_set(ret_error, VARVE_INVALID,
                            "AWS_REGION or the profile's region is not a valid region name");
     if (status == VARVE_OK)
-        status = client_open(s3, place, region, ret_error);
+        status = locate(s3, place, region, ret_error);
+    if (status == VARVE_OK && !transport_init(s3, policy))
+        status = error_no_memory(ret_error);
     if (status != VARVE_OK) {
         s3_close(s3);
         return status;
@@ -196,7 +224,6 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
 
     snprintf(s3->place, sizeof s3->place, "%s", place);
     snprintf(s3->region, sizeof s3->region, "%.63s", region);
-    client_configure(s3, policy);
     *ret_s3 = s3;
     return VARVE_OK;
 }
@@ -209,11 +236,10 @@ enum varve_status s3_copy(const struct s3 *s3, const struct retry_policy *policy
         return status_raise(VARVE_NO_MEMORY);
     *copy = *s3;
     copy->is_copy = true;
-    if (client_copy(s3->client, &copy->client) != VARVE_OK) {
+    if (!transport_init(copy, policy)) {
         free(copy);
         return status_raise(VARVE_NO_MEMORY);
     }
-    client_configure(copy, policy);
     *ret_copy = copy;
     return VARVE_OK;
 }
@@ -222,7 +248,8 @@ void s3_close(struct s3 *s3)
 {
     if (s3 == NULL)
         return;
-    varve_client_close(s3->client);
+    http_deinit(&s3->http);
+    buf_deinit(&s3->target);
     if (!s3->is_copy) {
         mutex_deinit(&s3->shared->lock);
         free(s3->shared);
@@ -232,7 +259,7 @@ void s3_close(struct s3 *s3)
 
 const char *s3_reason(const struct s3 *s3)
 {
-    return s3->client->failure.text;
+    return s3->reason;
 }
 
 /* Copies the code of an error response into `context`, which has CODE_BYTES. */
@@ -278,22 +305,21 @@ static enum varve_status status_of_response(int http_status, const char *code)
     return is_outage ? VARVE_IO : VARVE_INVALID;
 }
 
-/* Turns S3's error response into the client's failure, with a hint at the likely cause, and returns
+/* Turns S3's error response into the handle's failure, with a hint at the likely cause, and returns
  * its status. Of the body it uses only the error code, because the rest may repeat the request,
  * with the id of the key. */
 static enum varve_status fail_with_response(struct s3 *s3)
 {
-    struct varve_client *client = s3->client;
-    const int http_status = client->failure.http_status;
+    const int http_status = s3->http_status;
 
     /* A response that is not XML, such as the page of a proxy, has only its HTTP status. */
     char *code = s3->code;
-    if (xml_read(buf_slice(&client->response), on_error_element, code) == VARVE_NO_MEMORY)
-        return request_no_memory(client);
+    if (xml_read(buf_slice(&s3->http.response.body), on_error_element, code) == VARVE_NO_MEMORY)
+        return s3_no_memory(s3);
 
     if (strcmp(code, "InvalidObjectState") == 0)
-        return request_fail(
-            client, VARVE_CORRUPT,
+        return s3_fail(
+            s3, VARVE_CORRUPT,
             "the object is archived; retrieve it first, for example with aws s3api restore-object");
 
     const char *hint = "";
@@ -303,8 +329,8 @@ static enum varve_status fail_with_response(struct s3 *s3)
         hint = "; check the credentials, their permissions, and this machine's clock";
     else if (http_status == 301 || strcmp(code, "AuthorizationHeaderMalformed") == 0)
         hint = "; check AWS_REGION";
-    return request_fail(client, status_of_response(http_status, code), "%s responded with %d %s%s",
-                        nodes_url(client->nodes), http_status, code, hint);
+    return s3_fail(s3, status_of_response(http_status, code), "%s responded with %d %s%s",
+                   s3->endpoint.text, http_status, code, hint);
 }
 
 struct body_receiver {
@@ -322,28 +348,28 @@ static enum varve_status receive(void *context, struct varve_slice part)
 
 bool s3_has_outage(const struct s3 *s3)
 {
-    return s3->client->failure.status == VARVE_UNREACHABLE ||
+    return s3->status == VARVE_UNREACHABLE ||
            status_of_response(s3->http_status, s3->code) == VARVE_IO ||
            (strcmp(s3->code, "ExpiredToken") == 0 && s3->credentials.is_renewable);
 }
 
 /* Returns whether a response that claims success is not S3's, like the maintenance page of a proxy.
  * S3 confirms a PUT or a DELETE without a body, and neither our objects nor listings are HTML. */
-static bool is_false_success(const struct varve_client *client, const struct request *request)
+static bool is_false_success(const struct http_response *response,
+                             const struct http_request *request)
 {
     if (request->part == NULL)
-        return client->response.size > 0;
-    const char *type = request_header(client, "Content-Type");
+        return response->body.size > 0;
+    const char *type = http_header(response, "Content-Type");
     return type != NULL && slice_begins(varve_slice_str(type), varve_slice_str("text/html"));
 }
 
 /* Checks a response that claims success. Returns VARVE_UNREACHABLE, which counts as an outage, if
  * it has an error in its body or is not from S3. */
-static enum varve_status success_check(struct s3 *s3, const struct request *request)
+static enum varve_status success_check(struct s3 *s3, const struct http_request *request)
 {
-    struct varve_client *client = s3->client;
     const struct body_receiver *to = request->context;
-    const struct varve_slice body = buf_slice(to != NULL ? to->out : &client->response);
+    const struct varve_slice body = buf_slice(to != NULL ? to->out : &s3->http.response.body);
 
     /* S3 may fail after it has sent the status. The whole body must be an error document, so that
      * no user's data at the start of an object can pass for one. */
@@ -351,39 +377,43 @@ static enum varve_status success_check(struct s3 *s3, const struct request *requ
     if (body.size <= ERROR_BYTES_MAX) {
         const enum varve_status status = xml_read(body, on_error_element, code);
         if (status == VARVE_NO_MEMORY)
-            return request_no_memory(client);
+            return s3_no_memory(s3);
         if (status == VARVE_OK && code[0] != '\0')
-            return request_fail(client, VARVE_UNREACHABLE, "%s responded with 200 %s",
-                                nodes_url(client->nodes), code);
+            return s3_fail(s3, VARVE_UNREACHABLE, "%s responded with 200 %s", s3->endpoint.text,
+                           code);
     }
 
-    if (is_false_success(client, request))
-        return request_fail(client, VARVE_UNREACHABLE, "%s did not send a valid S3 response",
-                            nodes_url(client->nodes));
+    if (is_false_success(&s3->http.response, request))
+        return s3_fail(s3, VARVE_UNREACHABLE, "%s did not send a valid S3 response",
+                       s3->endpoint.text);
     return VARVE_OK;
 }
 
 /* Sends the request once, signed with the present credentials. Records the HTTP status and the
  * error code of a failure in `s3`. */
-static enum varve_status send_signed(struct s3 *s3, struct request request)
+static enum varve_status send_signed(struct s3 *s3, struct http_request request)
 {
     s3->code[0] = '\0';
     s3->http_status = 0;
+    s3->status = VARVE_OK;
+    const char *target = (const char *)s3->target.data;
     struct signature signature;
     enum varve_status status =
-        signature_add(&request, s3->client, &s3->credentials, s3->region, &signature);
+        signature_add(&request, &s3->endpoint, target, &s3->credentials, s3->region, &signature);
     if (status != VARVE_OK)
-        return request_fail(s3->client, status, "cannot sign the request: %s",
-                            varve_status_text(status));
+        return s3_fail(s3, status, "cannot sign the request: %s", varve_status_text(status));
 
     /* Drop what an earlier attempt has received. */
     struct body_receiver *to = request.context;
     if (to != NULL)
         buf_clear(to->out);
-    status = request_perform(s3->client, &request);
-    s3->http_status = status != VARVE_OK ? s3->client->failure.http_status : 0;
-    if (s3->http_status != 0) /* the server has responded with an error */
+    status = http_send(&s3->http, &s3->endpoint, target, &request);
+    if (status != VARVE_OK) {
+        (void)s3_fail(s3, status, "%s", s3->http.response.failure);
+    } else if (s3->http.response.status / 100 != 2) {
+        s3->http_status = s3->http.response.status;
         return fail_with_response(s3);
+    }
 
     /* A proxy's page may also exceed the size of the object that was expected. */
     if (status == VARVE_OK || status == VARVE_TOO_LARGE)
@@ -393,7 +423,7 @@ static enum varve_status send_signed(struct s3 *s3, struct request request)
 
 /* Sends the request. Renews the credentials before that if they are about to expire. If the server
  * refuses them, renews them and sends the request once more. */
-static enum varve_status send_and_renew(struct s3 *s3, const struct request *request)
+static enum varve_status send_and_renew(struct s3 *s3, const struct http_request *request)
 {
     /* If this fails, the old keys may still work. Once they do not, the failure shows below. */
     (void)credentials_update(s3, /* were_refused */ false, NULL);
@@ -407,29 +437,28 @@ static enum varve_status send_and_renew(struct s3 *s3, const struct request *req
 
     struct varve_error error = {0};
     if (credentials_update(s3, /* were_refused */ true, &error) != VARVE_OK)
-        return request_fail(s3->client, VARVE_UNREACHABLE,
-                            "the credentials cannot be renewed: %s%s%s", error.path,
-                            error.path[0] != '\0' ? ": " : "", error.text);
+        return s3_fail(s3, VARVE_UNREACHABLE, "the credentials cannot be renewed: %s%s%s",
+                       error.path, error.path[0] != '\0' ? ": " : "", error.text);
     return send_signed(s3, *request);
 }
 
-/* Sends the request to client->target, and repeats it after transient failures. That is harmless,
+/* Sends the request to s3->target, and repeats it after transient failures. That is harmless,
  * because an object never gets other content. `name` is that of the object, for the log; it is
  * empty for a listing. */
-static enum varve_status send_with_retries(struct s3 *s3, const char *name, struct request *request)
+static enum varve_status send_with_retries(struct s3 *s3, const char *name,
+                                           struct http_request *request)
 {
-    struct varve_client *client = s3->client;
     struct varve_error error = {0};
     char digest[DIGEST_DIGITS + 1], header[sizeof "x-amz-content-sha256: " + DIGEST_DIGITS];
-    enum varve_status status = object_digest(
-        request->has_body ? buf_slice(&client->body) : varve_slice_str(""), digest, &error);
+    enum varve_status status =
+        object_digest(request->has_body ? request->body : varve_slice_str(""), digest, &error);
     if (status != VARVE_OK)
-        return request_fail(client, status, "%s", error.text);
+        return s3_fail(s3, status, "%s", error.text);
     snprintf(header, sizeof header, "x-amz-content-sha256: %s", digest);
     request->headers[SIGNED_DIGEST] = header;
 
     struct retry retry = {0};
-    char reason[PLACE_BYTES + OBJECT_NAME_BYTES + sizeof client->failure.text + sizeof "s3:///: "];
+    char reason[PLACE_BYTES + OBJECT_NAME_BYTES + REASON_BYTES + sizeof "s3:///: "];
     do {
         status = send_and_renew(s3, request);
         snprintf(reason, sizeof reason, "s3://%s/%s: %s", s3->place, name, s3_reason(s3));
@@ -438,11 +467,12 @@ static enum varve_status send_with_retries(struct s3 *s3, const char *name, stru
     return status;
 }
 
-static enum varve_status send_for_object(struct s3 *s3, const char *name, struct request *request)
+static enum varve_status send_for_object(struct s3 *s3, const char *name,
+                                         struct http_request *request)
 {
-    buf_clear(&s3->client->target);
-    if (buf_append_format(&s3->client->target, "%s/%s%s", s3->root, s3->prefix, name) != VARVE_OK)
-        return request_no_memory(s3->client);
+    buf_clear(&s3->target);
+    if (buf_append_format(&s3->target, "%s/%s%s", s3->root, s3->prefix, name) != VARVE_OK)
+        return s3_no_memory(s3);
     return send_with_retries(s3, name, request);
 }
 
@@ -462,20 +492,18 @@ enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice byt
 {
     struct buf md5 = {0};
     enum varve_status status = md5_header_write(bytes, &md5);
-    if (status == VARVE_OK)
-        status = buf_assign(&s3->client->body, bytes);
 
     /* md5.data is NULL if MD5 is not allowed. */
-    struct request request = {
+    struct http_request request = {
         .method = "PUT",
         .has_body = true,
+        .body = bytes,
         .headers = {[SIGNED_CONTENT_MD5] = (const char *)md5.data,
                     [SIGNED_CONTENT_TYPE] = "content-type: application/octet-stream"}};
     if (status == VARVE_OK)
         status = send_for_object(s3, name, &request);
     else
-        status = request_no_memory(s3->client);
-    buf_deinit(&s3->client->body);
+        status = s3_no_memory(s3);
     buf_deinit(&md5);
     return status;
 }
@@ -484,16 +512,16 @@ enum varve_status s3_get(struct s3 *s3, const char *name, size_t max_bytes, stru
 {
     /* Leave room for an error document, which may be larger than the object. */
     struct body_receiver to = {.out = out, .max_bytes = max_u64(max_bytes, ERROR_BYTES_MAX)};
-    struct request request = {.method = "GET", .part = receive, .context = &to};
+    struct http_request request = {.method = "GET", .part = receive, .context = &to};
     RETURN_UNLESS_OK(send_for_object(s3, name, &request));
     if (out->size > max_bytes)
-        return request_fail(s3->client, VARVE_TOO_LARGE, "the object is larger than expected");
+        return s3_fail(s3, VARVE_TOO_LARGE, "the object is larger than expected");
     return VARVE_OK;
 }
 
 enum varve_status s3_remove(struct s3 *s3, const char *name)
 {
-    return send_for_object(s3, name, &(struct request){.method = "DELETE"});
+    return send_for_object(s3, name, &(struct http_request){.method = "DELETE"});
 }
 
 /* A page of a listing while it is read. */
@@ -653,7 +681,7 @@ static enum varve_status page_get(struct s3 *s3, const struct object_listing *li
                                   struct buf *out)
 {
     const struct varve_slice token = buf_slice(&listing->token);
-    struct buf *target = &s3->client->target;
+    struct buf *target = &s3->target;
     struct body_receiver to = {.out = out, .max_bytes = PAGE_BYTES_MAX};
     buf_clear(target);
     enum varve_status status =
@@ -671,9 +699,10 @@ static enum varve_status page_get(struct s3 *s3, const struct object_listing *li
             status = query_append(target, "", varve_slice_str(listing->after));
     }
     if (status != VARVE_OK)
-        return request_no_memory(s3->client);
-    return send_with_retries(s3, /* name */ "",
-                             &(struct request){.method = "GET", .part = receive, .context = &to});
+        return s3_no_memory(s3);
+    return send_with_retries(
+        s3, /* name */ "",
+        &(struct http_request){.method = "GET", .part = receive, .context = &to});
 }
 
 static enum varve_status ignore_entry(void *context, const struct s3_entry *entry)
@@ -719,9 +748,9 @@ enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip, void
             status =
                 s3_page_decode(buf_slice(&page), s3->prefix, on_entry, &listing, &listing.token);
         if (status == VARVE_CORRUPT)
-            status = request_fail(s3->client, VARVE_IO, "the response is not a complete listing");
+            status = s3_fail(s3, VARVE_IO, "the response is not a complete listing");
         else if (status != VARVE_OK)
-            (void)request_fail(s3->client, status, "%s", varve_status_text(status));
+            (void)s3_fail(s3, status, "%s", varve_status_text(status));
     }
     buf_deinit(&page);
     buf_deinit(&listing.token);

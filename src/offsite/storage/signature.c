@@ -19,30 +19,26 @@
 #define NAMES_BYTES 128u /* for the names of all signed fields */
 #define SCOPE_BYTES 128u
 
-static_assert(SIGNED_HEADER_COUNT < REQUEST_HEADERS_MAX, "Authorization needs a line too");
+static_assert(SIGNED_HEADER_COUNT < HTTP_HEADERS_MAX, "Authorization needs a line too");
 
 static const char *value_of(const char *line)
 {
     return strchr(line, ' ') + 1;
 }
 
-/* Writes the Host line for `endpoint`, and returns the endpoint's path, which may be empty. A
- * default port is omitted, because proxies drop it before the server checks the signature. */
-static const char *host_write(const char *endpoint, struct signature *signature)
+/* Writes the Host line for `endpoint`. A default port is omitted, because proxies drop it before
+ * the server checks the signature. */
+static void host_write(const struct url *endpoint, struct signature *signature)
 {
-    const char *host = strstr(endpoint, "//") + 2, *path = host + strcspn(host, "/");
-    const char *default_port = strncmp(endpoint, "https:", 6) == 0 ? ":443" : ":80";
-    const char *colon = memrchr(host, ':', (size_t)(path - host)), *end = path;
-    if (colon != NULL && slice_is(varve_slice_of(colon, (size_t)(path - colon)), default_port))
-        end = colon;
-    snprintf(signature->host, sizeof signature->host, "host: %.*s", (int)(end - host), host);
-    return path;
+    snprintf(signature->host, sizeof signature->host, "host: %s", endpoint->authority);
+    if (endpoint->port == (endpoint->has_tls ? 443 : 80))
+        *strrchr(signature->host, ':') = '\0';
 }
 
 /* Appends the canonical request to `out`, and writes the names of the fields that it covers. */
-static enum varve_status canonical_write(const struct request *request, const char *endpoint_path,
-                                         const char *target, char ret_names[NAMES_BYTES],
-                                         struct buf *out)
+static enum varve_status canonical_write(const struct http_request *request,
+                                         const char *endpoint_path, const char *target,
+                                         char ret_names[NAMES_BYTES], struct buf *out)
 {
     const int path_size = (int)strcspn(target, "?");
     const char *query = target[path_size] == '?' ? target + path_size + 1 : "";
@@ -93,12 +89,12 @@ static enum varve_status signature_compute(struct buf *scratch, const char *secr
     return VARVE_OK;
 }
 
-enum varve_status signature_add(struct request *request, const struct varve_client *client,
-                                const struct aws_credentials *credentials, const char *region,
-                                struct signature *ret_signature)
+enum varve_status signature_add(struct http_request *request, const struct url *endpoint,
+                                const char *target, const struct aws_credentials *credentials,
+                                const char *region, struct signature *ret_signature)
 {
     const time_t now = (time_t)(env_wall_ms(env_posix()) / 1000);
-    const char *endpoint_path = host_write(nodes_url(client->nodes), ret_signature);
+    host_write(endpoint, ret_signature);
     strftime(ret_signature->date, sizeof ret_signature->date, "x-amz-date: %Y%m%dT%H%M%SZ",
              gmtime_r(&now, &(struct tm){0}));
     snprintf(ret_signature->token, sizeof ret_signature->token, "x-amz-security-token: %s",
@@ -111,8 +107,7 @@ enum varve_status signature_add(struct request *request, const struct varve_clie
     char scope[SCOPE_BYTES], names[NAMES_BYTES], digits[DIGEST_DIGITS + 1];
     snprintf(scope, sizeof scope, "%.8s/%s/s3/aws4_request", date, region);
     struct buf text = {0};
-    enum varve_status status =
-        canonical_write(request, endpoint_path, (const char *)client->target.data, names, &text);
+    enum varve_status status = canonical_write(request, url_path(endpoint), target, names, &text);
     if (status == VARVE_OK)
         status = signature_compute(&text, credentials->secret, date, scope, digits);
     buf_deinit(&text);

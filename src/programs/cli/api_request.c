@@ -1,15 +1,8 @@
-/* Requests and JSON responses, for the commands that administer a server. */
+/* JSON responses, for the commands that administer a server. */
 #include "programs/cli/api_request.h"
 
 #include <stdio.h>
 #include <string.h>
-
-enum varve_status api_request(struct varve_client *client, const char *target,
-                              struct request *request)
-{
-    RETURN_UNLESS_OK(target_begin(client, target));
-    return request_perform(client, request);
-}
 
 json_t *api_parse(struct varve_slice text)
 {

@@ -1,18 +1,13 @@
 /*
- * programs/cli/api_request.h: sends requests to routes that the client library has no function for,
- * and reads JSON responses. Not thread safe.
+ * programs/cli/api_request.h: reads the JSON responses of routes that the client library has no
+ * function for. Not thread safe.
  */
 #ifndef PROGRAMS_CLI_API_REQUEST_H
 #define PROGRAMS_CLI_API_REQUEST_H
 
 #include <jansson.h>
 
-#include "client/request.h"
-
-/* Sends the request to `target`, which is a path with an optional query. The response, or the
- * failure, is stored in the client. */
-MUST_CHECK enum varve_status api_request(struct varve_client *client, const char *target,
-                                         struct request *request);
+#include "client/raw_request.h"
 
 /* Parses a response. Returns NULL if it is not JSON. The caller releases the result. */
 json_t *api_parse(struct varve_slice text);

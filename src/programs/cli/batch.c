@@ -8,8 +8,8 @@
 
 #include "base/slice.h"
 #include "base/text/decimal.h"
-#include "client/item_json.h"
-#include "client/size_gauge.h"
+#include "client/items/item_json.h"
+#include "client/items/size_gauge.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/cli/store_limits.h"

@@ -8,7 +8,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "client/request.h"
+#include "client/raw_request.h"
 #include "client/server_clock.h"
 #include "programs/cli/output.h"
 #include "programs/common/local_server.h"
@@ -634,7 +634,7 @@ static enum varve_status send_batch(const struct cli_bulk *bulk, struct varve_cl
         return STORE_CALL(cli->store, batch, ops, *count, cli_sync(cli), ret_revision);
 
     RETURN_UNLESS_OK(varve_client_batch_some(client, ops, *count, cli_sync(cli), count));
-    *ret_revision = request_header_number(client, "X-Varve-Revision");
+    *ret_revision = request_revision(client);
     return VARVE_OK;
 }
 

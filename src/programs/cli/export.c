@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/text/shell_quote.h"
-#include "client/item_json.h"
+#include "client/items/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/export_values.h"
 #include "programs/cli/output.h"

@@ -10,7 +10,7 @@
 #include "base/buf.h"
 #include "base/text/log_escape.h"
 #include "base/text/shell_quote.h"
-#include "client/item_json.h"
+#include "client/items/item_json.h"
 #include "client/server_clock.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"

@@ -4,7 +4,7 @@
 
 #include "base/buf.h"
 #include "base/minmax.h"
-#include "client/item_json.h"
+#include "client/items/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_line.h"

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 
+#include "client/client_setup.h"
 #include "client/server_clock.h"
 #include "os/utc.h"
 #include "programs/cli/api_request.h"
@@ -19,19 +20,20 @@
 #define CHANGE_MS 120000u /* a change may wait for a node that is down, in each group */
 
 /* Sends a request to one of the token routes, and leaves the response in the client. A POST sends
- * client->body: JSON to TOKENS_PATH, and a token file to LIST_PATH. */
+ * `body`: JSON to TOKENS_PATH, and a token file to LIST_PATH. */
 static enum varve_status token_request(struct varve_client *client, const char *method,
-                                       const char *target)
+                                       const char *target, struct varve_slice body)
 {
     const bool is_change = strcmp(method, "GET") != 0;
     const bool is_json = strcmp(target, TOKENS_PATH) == 0;
-    struct request request = {
+    struct http_request request = {
         .method = method,
         .writes = is_change,
-        .wait_ms = is_change ? client->timeout_ms + CHANGE_MS : 0,
+        .wait_ms = is_change ? client_timeout_ms(client) + CHANGE_MS : 0,
         .has_body = strcmp(method, "POST") == 0,
+        .body = body,
         .headers = {is_json ? "Content-Type: application/json" : "Content-Type: text/plain"}};
-    return api_request(client, target, &request);
+    return request_send(client, &request, "%s", target);
 }
 
 /* The subcommands. Each sends its request, and leaves the response in the client. */
@@ -52,10 +54,13 @@ static enum varve_status send_create(struct cli *cli, struct varve_client *clien
     if (GIVEN(cli, ttl))
         tree_set(&body, "ttl_ms", tree_uint(NUMBER_OF(cli, ttl)));
 
-    buf_clear(&client->body);
-    if (tree_write(body, &client->body) != VARVE_OK)
-        return request_no_memory(client);
-    return token_request(client, "POST", TOKENS_PATH);
+    struct buf text = {0};
+    const enum varve_status status =
+        tree_write(body, &text) == VARVE_OK
+            ? token_request(client, "POST", TOKENS_PATH, buf_slice(&text))
+            : request_no_memory(client);
+    buf_deinit(&text);
+    return status;
 }
 
 static enum varve_status send_revoke(struct varve_client *client, const char *text)
@@ -65,7 +70,7 @@ static enum varve_status send_revoke(struct varve_client *client, const char *te
     if (problem != NULL)
         return request_fail(client, VARVE_INVALID, "%s; varve token ls shows the names", problem);
     snprintf(path, sizeof path, TOKENS_PATH "/%s", name);
-    return token_request(client, "DELETE", path);
+    return token_request(client, "DELETE", path, (struct varve_slice){0});
 }
 
 /* Sends the token file `path` to the server, which adds its tokens. NULL or "-" stands for standard
@@ -74,22 +79,18 @@ static enum varve_status send_import(struct cli *cli, struct varve_client *clien
 {
     /* Read one byte more than the server accepts, so that it refuses a list that is too long,
      * instead of importing its beginning. */
-    const size_t bytes_max = LIMIT_TOKEN_FILE_BYTES + 1;
-    buf_clear(&client->body);
-    if (buf_reserve(&client->body, bytes_max) != VARVE_OK)
-        return request_no_memory(client);
-
+    static char list[LIMIT_TOKEN_FILE_BYTES + 1];
     const bool is_stdin = path == NULL || strcmp(path, "-") == 0;
     FILE *file = is_stdin ? stdin : fopen(path, "re");
-    if (file != NULL)
-        client->body.size = fread(client->body.data, 1, bytes_max, file);
+    const size_t size = file != NULL ? fread(list, 1, sizeof list, file) : 0;
     const int error = file == NULL || ferror(file) ? errno : 0;
     if (file != NULL && !is_stdin)
         (void)fclose(file); /* it was only read */
     if (error != 0)
         return request_fail(client, VARVE_IO, "cannot read the list: %s", strerror(error));
     return token_request(client, "POST",
-                         GIVEN(cli, dry_run) ? LIST_PATH "?dry_run=true" : LIST_PATH);
+                         GIVEN(cli, dry_run) ? LIST_PATH "?dry_run=true" : LIST_PATH,
+                         varve_slice_of(list, size));
 }
 
 /* Printing */
@@ -195,14 +196,16 @@ static enum varve_status send_subcommand(struct cli *cli, struct varve_client *c
         return send_revoke(client, operand);
     case EXPORT:
         return token_request(client, "GET",
-                             GIVEN(cli, stale) ? LIST_PATH "?consistency=stale" : LIST_PATH);
+                             GIVEN(cli, stale) ? LIST_PATH "?consistency=stale" : LIST_PATH,
+                             (struct varve_slice){0});
     case IMPORT:
         return send_import(cli, client, operand);
     case LS:
         break;
     }
     return token_request(client, "GET",
-                         GIVEN(cli, stale) ? TOKENS_PATH "?consistency=stale" : TOKENS_PATH);
+                         GIVEN(cli, stale) ? TOKENS_PATH "?consistency=stale" : TOKENS_PATH,
+                         (struct varve_slice){0});
 }
 
 /* Runs `varve token`: sends the subcommand's request, and prints the response. */
@@ -218,9 +221,9 @@ static enum cli_exit run_token(struct cli *cli, int count, char **operands)
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     if (cli->subcommand == EXPORT) /* its response is a token file, not JSON */
-        return output_exit_status(output_value(buf_slice(&client->response), /* raw */ false));
+        return output_exit_status(output_value(request_response_body(client), /* raw */ false));
 
-    json_t *response = api_parse(buf_slice(&client->response));
+    json_t *response = request_parse_response(client, 0);
     status = VARVE_CORRUPT;
     if (response != NULL)
         status = print_response(cli, response);
@@ -241,21 +244,22 @@ const struct cli_command command_token = {
 
 /* Groups */
 
-/* Reads the managed tokens of a group. Leaves their text in client->response, and the client
- * pointed at that group's nodes. */
+/* Reads the managed tokens of a group. Replaces `text` by their text, and leaves the
+ * client pointed at that group's nodes. */
 static enum varve_status read_group_tokens(struct varve_client *client, struct group *group,
-                                           struct token_list **ret_list)
+                                           struct buf *text, struct token_list **ret_list)
 {
-    client->nodes = &group->nodes;
-    enum varve_status status = token_request(client, "GET", LIST_PATH);
+    client_use_nodes(client, &group->nodes);
+    enum varve_status status = token_request(client, "GET", LIST_PATH, (struct varve_slice){0});
 
     /* A group without authentication has no managed tokens. It reports that as a 409. */
-    if (status == VARVE_EXISTS)
-        buf_clear(&client->response);
-    else if (status != VARVE_OK)
+    if (status != VARVE_OK && status != VARVE_EXISTS)
         return status;
+    buf_clear(text);
+    if (status == VARVE_OK && buf_append_slice(text, request_response_body(client)) != VARVE_OK)
+        return request_no_memory(client);
 
-    status = token_list_parse(buf_slice(&client->response), ret_list, NULL);
+    status = token_list_parse(buf_slice(text), ret_list, NULL);
     if (status != VARVE_OK)
         return request_fail(client, status, "cannot read the tokens of group %s",
                             group->listed.name);
@@ -280,13 +284,14 @@ enum varve_status token_ask_if_ever_managed(struct varve_client *client, struct 
                                             bool *ret_has_had_tokens)
 {
     struct token_list *list = NULL;
-    const enum varve_status status = read_group_tokens(client, group, &list);
-    client->nodes = &client->named;
+    struct buf text = {0};
+    const enum varve_status status = read_group_tokens(client, group, &text, &list);
+    client_use_nodes(client, NULL);
     token_list_free(list);
 
     /* The first line has the list's version, which each change raises. */
-    *ret_has_had_tokens =
-        status == VARVE_OK && managed_list_version(buf_slice(&client->response)) > 0;
+    *ret_has_had_tokens = status == VARVE_OK && managed_list_version(buf_slice(&text)) > 0;
+    buf_deinit(&text);
     return status;
 }
 
@@ -294,11 +299,12 @@ enum varve_status token_share(struct varve_client *client, struct group *from, s
 {
     struct token_list *wanted = NULL, *present = NULL;
     struct server_clock clock = {0};
-    enum varve_status status = read_group_tokens(client, to, &present);
+    struct buf text = {0};
+    enum varve_status status = read_group_tokens(client, to, &text, &present);
     if (status == VARVE_OK)
         status = server_clock_read(client, &clock);
     if (status == VARVE_OK)
-        status = read_group_tokens(client, from, &wanted);
+        status = read_group_tokens(client, from, &text, &wanted);
 
     /* Refuse a token that only `to` has: it may have been revoked while `to` was outside the store.
      */
@@ -309,15 +315,13 @@ enum varve_status token_share(struct varve_client *client, struct group *from, s
                               "group %s and run this command again",
                               to->listed.name, stray->name, from->listed.name, to->listed.name);
 
-    /* If `to` lacks some, import the list of `from` there. Its text is still the last response. */
+    /* If `to` lacks some, import the list of `from` there. */
     if (status == VARVE_OK && find_missing(wanted, present, &clock) != NULL) {
-        client->nodes = &to->nodes;
-        if (buf_assign(&client->body, buf_slice(&client->response)) == VARVE_OK)
-            status = token_request(client, "POST", LIST_PATH "?local=true");
-        else
-            status = request_no_memory(client);
+        client_use_nodes(client, &to->nodes);
+        status = token_request(client, "POST", LIST_PATH "?local=true", buf_slice(&text));
     }
-    client->nodes = &client->named;
+    client_use_nodes(client, NULL);
+    buf_deinit(&text);
     token_list_free(wanted);
     token_list_free(present);
     return status;

@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "client/expiration_tracker.h"
-#include "client/item_json.h"
+#include "client/items/item_json.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "json/item_attributes.h"

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "client/request.h"
+#include "client/client_setup.h"
 #include "cluster/supervision/hosts.h"
 #include "os/secret_file.h"
 #include "programs/common/systemd_unit_query.h"
@@ -26,8 +26,7 @@ struct local {
     char ca_path[CONFIG_TEXT_BYTES + 16]; /* what varve-tool has published; may be empty */
     struct credentials *credentials;
     char url[2 * TLS_HOST_BYTES], token[SECRET_TEXT_BYTES];
-    char rule[3 * TLS_HOST_BYTES]; /* the text of `connect_to` */
-    struct curl_slist connect_to;
+    char rule[3 * TLS_HOST_BYTES]; /* for CURLOPT_CONNECT_TO */
 };
 
 /* The settings. These functions return VARVE_END if their source has none. */
@@ -152,7 +151,6 @@ static void choose_url(struct local *local)
              host, config->listen_port);
     snprintf(local->rule, sizeof local->rule, "%s:%u:%s:", host, config->listen_port,
              listener.name);
-    local->connect_to.data = local->rule;
 }
 
 /* Reads the server's secret, and derives the administrator's token and the CA from it. The file may
@@ -229,15 +227,13 @@ enum varve_status local_server_open(struct varve_client_options options, struct 
     RETURN_UNLESS_OK(store_open(&options, no_engine, ret_store, ret_error));
 
     struct varve_client *client = (*ret_store)->client;
-    assert(client != NULL);   /* the URL has a scheme, so it is no directory */
-    client->is_direct = true; /* ignore http_proxy */
-    client->connect_to = &local.connect_to;
+    assert(client != NULL); /* the URL has a scheme, so it is no directory */
+    client_http_options(client)->is_direct = true;
+    client_http_options(client)->connect_to = local.rule;
 
     /* The token from the secret must not leave this machine. So the client contacts no other node,
      * and lets this one forward its requests. */
-    if (options.token != NULL) {
-        client->only_url = local.url;
-        client->needs_forwarding = true;
-    }
+    if (options.token != NULL)
+        client_confine_token(client, local.url);
     return VARVE_OK;
 }

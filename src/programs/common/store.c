@@ -16,7 +16,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "client/request.h"
+#include "client/client_setup.h"
 #include "format/filename.h"
 #include "programs/common/print_line.h"
 
@@ -309,12 +309,12 @@ enum varve_status store_open(const struct varve_client_options *options,
 void store_set_keeps_base64(struct store *store, bool is_wanted)
 {
     if (store != NULL && store->client != NULL)
-        store->client->keeps_base64 = is_wanted;
+        client_set_keeps_base64(store->client, is_wanted);
 }
 
 bool store_keeps_base64(const struct store *store)
 {
-    return store != NULL && store->client != NULL && store->client->keeps_base64;
+    return store != NULL && store->client != NULL && client_keeps_base64(store->client);
 }
 
 enum varve_status store_share(struct store *store, struct store **ret_store)

@@ -40,8 +40,8 @@ MUST_CHECK enum varve_status store_read_variable(const char *name, const char **
                                                  struct varve_error *ret_error);
 
 /* Asks the store to exchange the values of ranges and batches as base64 text, or as bytes again.
- * Only a server does that; see `keeps_base64` in client/request.h. A directory always uses bytes,
- * and so does a NULL store, which a dry run may have. */
+ * Only a server does that; see client_set_keeps_base64. A directory always uses bytes, and so does
+ * a NULL store, which a dry run may have. */
 void store_set_keeps_base64(struct store *store, bool is_wanted);
 bool store_keeps_base64(const struct store *store);
 

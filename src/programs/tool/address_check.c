@@ -15,7 +15,7 @@
 enum varve_status address_check_name(const struct host *own, struct varve_error *ret_error)
 {
     char url[CLUSTER_URL_BYTES];
-    struct grpc_address address;
+    struct url address;
     struct grpc_sockets sockets = {0};
     if (strcmp(own->name, "0.0.0.0") == 0 || strcmp(own->name, "[::]") == 0 ||
         !grpc_address_parse(varve_slice_str(host_url(own, HOST_VARVED, url)), &address))

@@ -75,7 +75,7 @@ static enum varve_status ask_host(struct cluster_recovery *recovery, const struc
 {
     struct varve_error error = {0};
     const enum varve_status status = host_ask(recovery->options, host, NULL, ret_answer, &error);
-    if (status == VARVE_UNREACHABLE && !host_error_is_distrust(error.text))
+    if (status == VARVE_UNREACHABLE && !ret_answer->is_distrusted)
         return VARVE_OK; /* nothing responds there, not even with a wrong certificate */
 
     /* The host is running. If it has moved, its certificate is still for its earlier address. */

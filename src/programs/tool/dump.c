@@ -10,7 +10,7 @@
 
 #include "base/buf.h"
 #include "base/minmax.h"
-#include "client/item_json.h"
+#include "client/items/item_json.h"
 #include "engine/table/table_open.h"
 #include "format/batch_codec.h"
 #include "format/filename.h"

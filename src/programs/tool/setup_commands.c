@@ -359,9 +359,9 @@ int setup_run_init(const char *host, const struct flag_value *values)
     "be in this machine's peer_ca_file"
 
 /* Returns what the operator should check if the host that is to be joined cannot be asked. */
-static const char *advice_for(const struct setup_job *job, const struct varve_error *error)
+static const char *advice_for(const struct setup_job *job, const struct host_answer *answer)
 {
-    if (!host_error_is_distrust(error->text))
+    if (!answer->is_distrusted)
         return "check the name, and that init or join has run there";
 
     /* A certificate was refused. The operator may not know that the machine's secret was used. */
@@ -380,7 +380,7 @@ static enum varve_status discover_cluster(struct setup_job *job, const char *tex
     if (!host_parse(varve_slice_str(text), ret_host))
         return REFUSE(job, "\"%s\" is not HOST or HOST:PORT", text);
     if (host_ask(&job->options, ret_host, NULL, ret_answer, &error) != VARVE_OK)
-        return REFUSE(job, "%s: %s: %s", text, advice_for(job, &error), error.text);
+        return REFUSE(job, "%s: %s: %s", text, advice_for(job, ret_answer), error.text);
     if (ret_answer->cluster_id == 0)
         return REFUSE(job, "%s is not in a cluster yet; run `varve-tool cluster init` there", text);
     if (ret_answer->member_id == job->membership.own_id)

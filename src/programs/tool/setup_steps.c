@@ -8,7 +8,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "client/request.h"
+#include "client/client_setup.h"
+#include "client/raw_request.h"
 #include "cluster/etcd/replicated_log.h"
 #include "cluster/supervision/disk_space.h"
 #include "cluster/supervision/etcd_program.h"
@@ -262,15 +263,14 @@ long setup_send_request(struct setup_job *job, const struct host *host, const ch
                                                  .ca_file = job->options.peer_ca_file,
                                                  .token = token};
     struct varve_client *client = NULL;
-    if (varve_client_open(&options, &client, &job->error) != VARVE_OK)
+    if (client_open_direct(&options, NULL, &client, &job->error) != VARVE_OK)
         return 0;
 
-    struct request request = {.method = method, .headers = {"Accept: application/json"}};
+    struct http_request request = {.method = method, .headers = {"Accept: application/json"}};
     long http_status = 200;
-    client->is_direct = true; /* ignore http_proxy */
-    if (target_begin(client, path) != VARVE_OK || request_perform(client, &request) != VARVE_OK) {
-        http_status = client->failure.http_status;
-        (void)REFUSE(job, "%s", client->failure.text);
+    if (request_send(client, &request, "%s", path) != VARVE_OK) {
+        http_status = varve_client_failure(client)->http_status;
+        (void)REFUSE(job, "%s", varve_client_failure(client)->text);
     }
     json_decref(job->response);
     job->response = request_parse_response(client, JSON_DECODE_INT_AS_REAL);

@@ -16,8 +16,8 @@
 #include <unistd.h>
 
 #include "base/slice.h"
-#include "client/request.h"
 #include "os/clock.h"
+#include "transport/http.h"
 
 #define EVENTS_MAX 64
 #define UNSENT_BYTES_MAX (64 << 10) /* in the kernel; a larger body counts as large */
@@ -27,6 +27,7 @@ static_assert(sizeof(((struct peer_call *)0)->failure) >= CURL_ERROR_SIZE,
 
 struct peer_calls {
     struct peer_calls_options options;
+    struct url own_url;
     CURLM *multi;
     int epoll_fd;
     uint64_t timer_ms; /* when libcurl wants to run without an event; UINT64_MAX: never */
@@ -69,12 +70,15 @@ static int on_timer(CURLM *multi, long timeout_ms, void *context)
 enum varve_status peer_calls_new(const struct peer_calls_options *options,
                                  struct peer_calls **ret_calls)
 {
+    struct url own_url;
+    RETURN_UNLESS_OK(url_parse(varve_slice_str(options->own_url), &own_url, NULL));
     struct peer_calls *calls = calloc(1, sizeof *calls);
     if (calls == NULL || curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK) {
         free(calls);
         return status_raise(VARVE_NO_MEMORY);
     }
     calls->options = *options;
+    calls->own_url = own_url;
     calls->timer_ms = UINT64_MAX;
     calls->multi = curl_multi_init();
     calls->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
@@ -341,19 +345,14 @@ static bool set_fields(struct peer_call *call, struct varve_slice fields)
 
 /* Sets the URL, the method and the request target, and returns false if there is no memory. The
  * target is set separately, because libcurl's URL parser would change some keys. */
-static bool set_target(CURL *curl, const struct peer_request *request)
+static bool set_target(CURL *curl, const struct url *url, const struct peer_request *request)
 {
-    /* If the node's URL has a path, that goes before the target, without its trailing slashes. */
-    const char *path = strchr(strstr(request->url, "//") + 2, '/');
-    size_t path_size = path != NULL ? strlen(path) : 0;
-    while (path_size > 0 && path[path_size - 1] == '/')
-        path_size--;
-
+    /* If the node's URL has a path, that goes before the target. */
     struct buf target = {0};
-    const bool is_set = buf_append(&target, path, path_size) == VARVE_OK &&
+    const bool is_set = buf_append_slice(&target, varve_slice_str(url_path(url))) == VARVE_OK &&
                         buf_append_slice(&target, request->target) == VARVE_OK &&
                         buf_append_byte(&target, '\0') == VARVE_OK &&
-                        curl_easy_setopt(curl, CURLOPT_URL, request->url) == CURLE_OK &&
+                        curl_easy_setopt(curl, CURLOPT_URL, url->text) == CURLE_OK &&
                         curl_easy_setopt(curl, CURLOPT_REQUEST_TARGET, target.data) == CURLE_OK &&
                         curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request->method) == CURLE_OK;
     buf_deinit(&target);
@@ -361,7 +360,8 @@ static bool set_target(CURL *curl, const struct peer_request *request)
 }
 
 /* Configures the call's libcurl handle for `request`. Returns false if there is no memory. */
-static bool set_options(struct peer_call *call, const struct peer_request *request)
+static bool set_options(struct peer_call *call, const struct url *url,
+                        const struct peer_request *request)
 {
     const struct peer_calls_options *options = &call->calls->options;
     CURL *curl = call->curl;
@@ -375,10 +375,7 @@ static bool set_options(struct peer_call *call, const struct peer_request *reque
     curl_easy_setopt(curl, CURLOPT_WRITEDATA, call);
 
     curl_easy_setopt(curl, CURLOPT_SOCKOPTFUNCTION, on_new_socket);
-    curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
-    curl_easy_setopt(curl, CURLOPT_TCP_KEEPALIVE, 1L);
     curl_easy_setopt(curl, CURLOPT_MAXAGE_CONN, (long)(options->idle_ms / 1000));
-    curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
 #if LIBCURL_VERSION_NUM >= 0x075700
     curl_easy_setopt(curl, CURLOPT_QUICK_EXIT, 1L); /* giving up does not wait for a name server */
 #endif
@@ -397,8 +394,8 @@ static bool set_options(struct peer_call *call, const struct peer_request *reque
 
     /* These options copy strings, and so can fail. "" ignores any proxy in the environment. */
     return curl_easy_setopt(curl, CURLOPT_PROXY, "") == CURLE_OK &&
-           tls_set_trust(curl, options->ca_file[0] != '\0' ? options->ca_file : NULL) &&
-           set_target(curl, request) && set_fields(call, request->fields);
+           http_prepare_handle(curl, options->ca_file[0] != '\0' ? options->ca_file : NULL) &&
+           set_target(curl, url, request) && set_fields(call, request->fields);
 }
 
 void peer_call_start(struct peer_calls *calls, const struct peer_request *request,
@@ -409,10 +406,14 @@ void peer_call_start(struct peer_calls *calls, const struct peer_request *reques
     call->has_large_body = request->body.size > UNSENT_BYTES_MAX;
     call->heard_ms = monotonic_ms();
 
+    struct url url;
+    if (url_parse(varve_slice_str(request->url), &url, NULL) != VARVE_OK) {
+        peer_call_give_up(call, "cannot parse the node's URL");
+        return;
+    }
+
     /* The request may carry the client's token. */
-    const struct peer_calls_options *options = &calls->options;
-    if (!url_may_carry_secret(request->url, options->insecure) ||
-        (!options->insecure && url_is_downgrade(options->own_url, request->url))) {
+    if (!url_may_carry_secret(&url, &calls->own_url, calls->options.insecure)) {
         peer_call_give_up(call,
                           "the request would be sent unencrypted; use https://, or set insecure");
         return;
@@ -421,7 +422,7 @@ void peer_call_start(struct peer_calls *calls, const struct peer_request *reques
     call->curl = curl_easy_init();
     if (call->curl != NULL)
         calls->count++; /* peer_call_give_up takes this back */
-    if (call->curl == NULL || !set_options(call, request) ||
+    if (call->curl == NULL || !set_options(call, &url, request) ||
         curl_multi_add_handle(calls->multi, call->curl) != CURLM_OK)
         peer_call_give_up(call, "out of memory");
 }

@@ -52,7 +52,7 @@ static struct member_status await_status(void)
 
 static struct member_status connect_to(const char *url)
 {
-    static struct grpc_address address;
+    static struct url address;
     struct grpc_sockets sockets;
     must(grpc_address_parse(varve_slice_str(url), &address));
     must(grpc_resolve(&address, &sockets) == NULL);

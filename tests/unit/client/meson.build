@@ -1,9 +1,6 @@
 test('unit-client-batch',
   executable('test_client_batch', 'test_batch.c', dependencies: [client_dep, testlib_dep]),
   suite: 'unit', env: test_env)
-test('unit-client-fork',
-  executable('test_client_fork', 'test_fork.c', dependencies: [client_dep, testlib_dep]),
-  suite: 'unit', env: test_env)
 test('unit-client-change_feed',
   executable('test_client_change_feed', 'test_change_feed.c',
     dependencies: [client_dep, testlib_dep]),

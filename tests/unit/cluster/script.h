@@ -70,7 +70,7 @@ static inline void script_end(struct buf *out, const char *code, const char *rea
  * the server's socket. */
 static inline int script_attach(struct grpc_channel *channel, struct varve_slice script)
 {
-    static const struct grpc_address address = {.authority = "etcd:2379"};
+    static const struct url address = {.authority = "etcd:2379"};
     int fds[2];
     must(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, fds) == 0);
     must(write(fds[1], script.data, script.size) >= 0);

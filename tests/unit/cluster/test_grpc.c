@@ -234,7 +234,7 @@ static int listen_at(struct sockaddr_in *host, int backlog)
 TEST(a_slow_name_server_and_a_silent_address_leave_time_for_the_next_address)
 {
     /* The first address does not respond, because another connection fills its backlog. */
-    static const struct grpc_address address = {.authority = "etcd:2379"};
+    static const struct url address = {.authority = "etcd:2379"};
     const int silent = listen_at(&hosts[0], /* backlog */ 0);
     const int filler = socket(AF_INET, SOCK_STREAM, 0);
     must(connect(filler, (struct sockaddr *)&hosts[0], sizeof hosts[0]) == 0);
@@ -257,7 +257,7 @@ TEST(an_address_must_have_exactly_an_http_scheme_a_host_and_a_valid_port)
         "",           "etcd:2379",      "http://etcd",  "http://:2379",
         "http://e:0", "http://e:65536", "http://e:1/x", "http://u:p@e:1",
         "ftp://e:1",  "http://[::1:1"};
-    struct grpc_address address;
+    struct url address;
 
     for (size_t i = 0; i < COUNT_OF(refused); i++)
         ck_assert_msg(!grpc_address_parse(varve_slice_str(refused[i]), &address), "%s", refused[i]);
@@ -265,13 +265,13 @@ TEST(an_address_must_have_exactly_an_http_scheme_a_host_and_a_valid_port)
 
 TEST(an_https_address_with_an_ipv6_host_is_split_into_its_parts)
 {
-    struct grpc_address address;
+    struct url address;
 
     ck_assert(grpc_address_parse(varve_slice_str("https://[::1]:2379/"), &address));
 
     ck_assert(address.has_tls);
     ck_assert_str_eq(address.host, "::1");
-    ck_assert_str_eq(address.port, "2379");
+    ck_assert_uint_eq(address.port, 2379);
     ck_assert_str_eq(address.authority, "[::1]:2379");
 }
 

@@ -36,14 +36,13 @@ static void format_time(time_t seconds, bool is_name, char ret_text[TIME_BYTES])
 static enum varve_status request_backups(struct varve_client *client, const char *method,
                                          const char *name)
 {
-    struct request request = {.method = method,
-                              .writes = strcmp(method, "GET") != 0,
-                              .may_take_long = true,
-                              .headers = {"Accept: application/json"}};
-    RETURN_UNLESS_OK(target_begin(client, ROUTE));
-    if (name != NULL && buf_append_format(&client->target, "/%s", name) != VARVE_OK)
-        return request_no_memory(client);
-    return request_perform(client, &request);
+    struct http_request request = {.method = method,
+                                   .writes = strcmp(method, "GET") != 0,
+                                   .may_take_long = true,
+                                   .headers = {"Accept: application/json"}};
+    if (name == NULL)
+        return request_send(client, &request, ROUTE);
+    return request_send(client, &request, ROUTE "/%s", name);
 }
 
 /* Reads the description of the backup `name`, or with NULL the list of all backups. The caller
@@ -52,7 +51,7 @@ static enum varve_status read_backups(struct varve_client *client, const char *n
                                       json_t **ret_json)
 {
     RETURN_UNLESS_OK(request_backups(client, "GET", name));
-    *ret_json = api_parse(buf_slice(&client->response));
+    *ret_json = request_parse_response(client, 0);
     if (json_is_array(json_object_get(*ret_json, name != NULL ? "files" : "backups")))
         return VARVE_OK;
     return request_unexpected_response(client);
@@ -187,7 +186,7 @@ static void print_server_notes(const struct varve_client *client)
     if (group != NULL)
         print_line(stderr, "warning: this backup holds only group %s of a sharded store", group);
 
-    json_t *response = api_parse(buf_slice(&client->response));
+    json_t *response = request_parse_response(client, 0);
     const char *note = json_string_value(json_object_get(response, "note"));
     if (note != NULL)
         cli_note("%s", note);
@@ -279,7 +278,7 @@ static enum varve_status list_backups(const struct cli *cli, struct varve_client
     json_t *json = NULL;
     enum varve_status status = read_backups(client, NULL, &json);
     if (status == VARVE_OK && GIVEN(cli, json))
-        status = output_json_line(buf_slice(&client->response));
+        status = output_json_line(request_response_body(client));
     else if (status == VARVE_OK)
         status = print_list(json_object_get(json, "backups"));
     json_decref(json);

@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include "base/text/log_escape.h"
-#include "client/item_json.h"
+#include "client/items/item_json.h"
 #include "client/shard_groups.h"
 #include "engine/db.h"
 #include "offsite/recovery_target.h"
@@ -511,7 +511,7 @@ static enum varve_status choose_folder(struct lister *lister)
     struct varve_client *client = lister->cli->store->client;
     if (client != NULL && groups_refresh(client, /* asks_all */ false) == VARVE_OK) {
         const struct group *owner =
-            &client->groups->at[client->groups->owners[slot_of_key(lister->key)]];
+            &client_groups(client)->at[client_groups(client)->owners[slot_of_key(lister->key)]];
         for (size_t i = 0; i < source->folder_count; i++) {
             lister->history = &source->folders[i].timeline;
             if (strcmp(lister->history->group, owner->listed.name) == 0)
@@ -519,7 +519,8 @@ static enum varve_status choose_folder(struct lister *lister)
         }
         cli_note("the key belongs to group %s, which has no backup here", owner->listed.name);
     } else if (client != NULL) {
-        cli_note("cannot find out which group owns the key: %s", client->failure.text);
+        cli_note("cannot find out which group owns the key: %s",
+                 varve_client_failure(client)->text);
     }
     cli_note("the bucket has several groups; choose one with --group");
     return VARVE_END;

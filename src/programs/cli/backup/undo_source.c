@@ -153,7 +153,7 @@ static enum cli_exit check_folder_reaches(const struct undo_source *source,
 static enum cli_exit check_folder_is_of_store(const struct undo_source *source,
                                               const struct restored_folder *folder)
 {
-    const struct groups *groups = source->cli->store->client->groups;
+    const struct groups *groups = client_groups(source->cli->store->client);
     if (folder->reason != FOLDER_FOUND || GIVEN(source->cli, history))
         return CLI_OK;
     for (unsigned i = 0; groups != NULL && i < groups->count; i++) {

@@ -1,6 +1,7 @@
 /* varve cluster: its subcommands, and `status`, which shows nodes, groups and slots. */
 #include <string.h>
 
+#include "client/client_setup.h"
 #include "programs/cli/cluster/groups.h"
 #include "programs/cli/cluster/move.h"
 #include "programs/cli/cluster/nodes.h"
@@ -110,7 +111,7 @@ static enum cli_exit show_group(struct cli *cli, const struct group *group, json
     enum cli_exit result = view_exit_status(view);
     if (result == CLI_OK && group->map->move.problem[0] != '\0') /* a move is stuck */
         result = CLI_CONDITION;
-    if (report_disputed_slots(cli->store->client->groups, group))
+    if (report_disputed_slots(client_groups(cli->store->client), group))
         result = CLI_REFUSED;
 
     enum varve_status status;
@@ -131,7 +132,7 @@ static enum cli_exit read_and_show_group(struct cli *cli, struct group *group, j
     if (view_read(client, &group->nodes, &view) == VARVE_OK) {
         result = show_group(cli, group, view);
     } else {
-        cli_note("group %s: %s", group->listed.name, client->failure.text);
+        cli_note("group %s: %s", group->listed.name, varve_client_failure(client)->text);
         json_decref(view);
         view = json_null();
     }
@@ -194,16 +195,16 @@ static bool has_ownerless_slots(const struct groups *groups)
 }
 
 /* Reads the view of a node in --url. If the store is sharded, also reads the maps of its groups
- * into client->groups. The caller releases `*ret_view`, also after a failure. */
+ * into client_groups(client). The caller releases `*ret_view`, also after a failure. */
 static enum varve_status read_status(struct varve_client *client, json_t **ret_view)
 {
-    RETURN_UNLESS_OK(view_read(client, &client->named, ret_view));
+    RETURN_UNLESS_OK(view_read(client, client_named_nodes(client), ret_view));
     if (!view_is_ready(*ret_view))
         return VARVE_OK;
 
     /* 404 means that the store is not sharded. If groups are known, each shows its own failure. */
     const enum varve_status status = groups_refresh(client, /* asks_all */ true);
-    if (client->groups != NULL || client->failure.http_status == 404)
+    if (client_groups(client) != NULL || varve_client_failure(client)->http_status == 404)
         return VARVE_OK;
     return status;
 }
@@ -212,16 +213,16 @@ static enum varve_status read_status(struct varve_client *client, json_t **ret_v
 static enum cli_exit show_status(struct cli *cli, struct varve_client *client, json_t *view)
 {
     enum cli_exit result;
-    if (client->groups == NULL) {
+    if (client_groups(client) == NULL) {
         result = view_exit_status(view);
         if (!GIVEN(cli, json))
             view_print(view, "cluster");
     } else {
         /* If slots have no owner, the failure of the refresh names them. Save it, because
          * show_groups sends more requests. */
-        const struct varve_client_failure refresh = client->failure;
-        result = show_groups(cli, client->groups, view);
-        if (has_ownerless_slots(client->groups))
+        const struct varve_client_failure refresh = *varve_client_failure(client);
+        result = show_groups(cli, client_groups(client), view);
+        if (has_ownerless_slots(client_groups(client)))
             result = cli_fail(CLI_REFUSED, "%s", refresh.text);
     }
 
@@ -234,13 +235,12 @@ static enum cli_exit show_status(struct cli *cli, struct varve_client *client, j
  * down comes at once. */
 static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
 {
-    const bool retry = client->retry;
-    client->retry = false;
+    const bool retry = client_set_retry(client, false);
     json_t *view = NULL;
     enum cli_exit result = cli_report(cli, read_status(client, &view));
     if (result == CLI_OK)
         result = show_status(cli, client, view);
-    client->retry = retry;
+    client_set_retry(client, retry);
     json_decref(view);
     return result;
 }
@@ -251,9 +251,9 @@ static enum varve_status shard_and_spread(struct cli *cli, struct varve_client *
                                           char **urls)
 {
     struct varve_error error = {0};
-    struct nodes first = {0}, named = client->named;
+    struct nodes first = {0}, named = *client_named_nodes(client);
     enum varve_status status = nodes_add(&first, client, urls[0], &error);
-    client->named = first;
+    *client_named_nodes(client) = first;
 
     bool has_keys = false;
     if (status == VARVE_OK)
@@ -265,8 +265,8 @@ static enum varve_status shard_and_spread(struct cli *cli, struct varve_client *
     if (status == VARVE_OK)
         status = cli_cluster_print_groups(client);
 
-    client->named = named;
-    buf_deinit(&first.urls);
+    *client_named_nodes(client) = named;
+    nodes_deinit(&first);
     return status;
 }
 
@@ -336,8 +336,7 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
         return cli_fail(CLI_USAGE, "this command needs the URL of a node, not a directory");
 
     /* Forget the groups that an earlier command of the shell has seen: some may be gone. */
-    groups_free(client->groups);
-    client->groups = NULL;
+    groups_forget(client);
 
     switch ((enum cluster_subcommand)cli->subcommand) {
     case STATUS:

@@ -19,8 +19,8 @@ enum varve_status cli_cluster_read_maps(struct varve_client *client, const char 
     RETURN_UNLESS_OK(groups_refresh(client, /* asks_all */ true));
 
     /* The refresh ignores a silent group that owns no slots. Ask it again, to get its failure. */
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        struct group *group = &client->groups->at[i];
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        struct group *group = &client_groups(client)->at[i];
         if (!group->is_read && !group->is_removed && strcmp(group->listed.name, may_be_down) != 0)
             RETURN_UNLESS_OK(group_read(client, group));
     }
@@ -30,8 +30,8 @@ enum varve_status cli_cluster_read_maps(struct varve_client *client, const char 
 enum varve_status cli_cluster_print_groups(struct varve_client *client)
 {
     RETURN_UNLESS_OK(cli_cluster_read_maps(client, ""));
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        const struct group *group = &client->groups->at[i];
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        const struct group *group = &client_groups(client)->at[i];
         const unsigned slots = slot_set_count(&group->slots);
         if (!group->is_removed)
             printf("group %s has %u slot%s\n", group->listed.name, slots, plural_s(slots));
@@ -83,7 +83,7 @@ static enum varve_status read_listing(struct varve_client *client, const char *u
                               "%s: a group has at most %u nodes, with URLs of at most %u bytes",
                               urls, SLOT_NODES_MAX, SLOT_ADDRESS_BYTES - 1);
     json_decref(view);
-    buf_deinit(&nodes.urls);
+    nodes_deinit(&nodes);
     return status;
 }
 
@@ -99,10 +99,10 @@ static enum varve_status find_key(struct varve_client *client, struct nodes *nod
 {
     const struct varve_client_range first = {.limit = 1, .keys_only = true, .paged = true};
     *ret_has_keys = false;
-    client->nodes = nodes;
+    client_use_nodes(client, nodes);
     const enum varve_status status =
         varve_client_range(client, &first, set_has_keys, ret_has_keys, NULL);
-    client->nodes = &client->named;
+    client_use_nodes(client, NULL);
     return status;
 }
 
@@ -110,7 +110,7 @@ static enum varve_status find_key(struct varve_client *client, struct nodes *nod
 static enum varve_status read_map_if_any(struct varve_client *client, struct group *group)
 {
     const enum varve_status status = group_read(client, group);
-    if (status == VARVE_OK || client->failure.http_status != 404)
+    if (status == VARVE_OK || varve_client_failure(client)->http_status != 404)
         return status;
     group->is_read = false;
     group->map_revision = 0; /* so that group_write creates the map */
@@ -231,14 +231,15 @@ static enum varve_status add_claims(struct varve_client *client, const struct gr
  * read. */
 static enum varve_status publish_merged_map(struct varve_client *client)
 {
-    struct group *const first = client->groups->at, *const end = first + client->groups->count;
+    struct group *const first = client_groups(client)->at, *const end =
+                                                               first + client_groups(client)->count;
     struct slot_map *map = calloc(1, sizeof *map);
     if (map == NULL)
         return request_no_memory(client);
     memset(map->owners, GROUP_UNKNOWN, SLOT_COUNT);
 
     enum varve_status status = VARVE_OK;
-    take_slots_from_claims(client->groups);
+    take_slots_from_claims(client_groups(client));
     for (struct group *group = first; status == VARVE_OK && group < end; group++)
         if (!group->is_removed)
             status = add_claims(client, group, map);
@@ -266,8 +267,8 @@ static enum varve_status choose_token_source(struct varve_client *client, struct
 {
     *ret_source = NULL;
     *ret_has_had_tokens = false;
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        struct group *group = &client->groups->at[i];
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        struct group *group = &client_groups(client)->at[i];
         bool has_had_tokens = false;
         if (slot_set_count(&group->slots) == 0)
             continue;
@@ -286,8 +287,8 @@ static enum varve_status choose_token_source(struct varve_client *client, struct
  * still has. */
 static enum varve_status share_tokens(struct varve_client *client, struct group *source)
 {
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        struct group *group = &client->groups->at[i];
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        struct group *group = &client_groups(client)->at[i];
         bool keeps_own = false;
         if (!group->is_pinned || group == source)
             continue;
@@ -317,13 +318,13 @@ static enum varve_status try_to_add(struct varve_client *client, bool *ret_has_t
      * which can be removed only after the others have found each other. Slots without an owner
      * cannot be resolved earlier either, so they do not keep a restored group out. */
     const enum varve_status refreshed = groups_refresh(client, /* asks_all */ true);
-    if (refreshed != VARVE_OK && !adds_restored_group(client->groups))
+    if (refreshed != VARVE_OK && !adds_restored_group(client_groups(client)))
         return refreshed;
 
     /* A group's map may have come from --url. So read it again at the new addresses, where an
      * unsharded cluster may only have the same name. */
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        struct group *group = &client->groups->at[i];
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        struct group *group = &client_groups(client)->at[i];
         if (group->is_pinned && group->is_read)
             RETURN_UNLESS_OK(group_read(client, group));
         else if (group->is_pinned)
@@ -332,7 +333,7 @@ static enum varve_status try_to_add(struct varve_client *client, bool *ret_has_t
 
     /* Copy the tokens before and after the maps: a change in between misses the new groups. */
     struct group *source = NULL;
-    take_slots_from_claims(client->groups);
+    take_slots_from_claims(client_groups(client));
     RETURN_UNLESS_OK(choose_token_source(client, &source, ret_has_tokens));
     if (source == NULL) /* the maps have changed since the refresh */
         return request_fail(client, VARVE_CONFLICT, "slots moved in the meantime; try again");
@@ -366,8 +367,8 @@ enum varve_status cli_cluster_add(struct varve_client *client, int count, char *
     RETURN_UNLESS_OK(pin_groups(client, count, urls));
     RETURN_UNLESS_OK(add_pinned_groups(client, &has_tokens));
 
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        const struct group *group = &client->groups->at[i];
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        const struct group *group = &client_groups(client)->at[i];
         const unsigned slots = slot_set_count(&group->slots);
         if (group->is_pinned)
             printf("group %s has %u slot%s\n", group->listed.name, slots, plural_s(slots));
@@ -377,7 +378,7 @@ enum varve_status cli_cluster_add(struct varve_client *client, int count, char *
         cli_note("no group has managed tokens, and backups do not include them. If the store had "
                  "any, restore them with varve token import");
 
-    const struct group *silent = find_silent_group(client->groups);
+    const struct group *silent = find_silent_group(client_groups(client));
     if (silent != NULL)
         return request_fail(
             client, VARVE_UNREACHABLE,
@@ -416,7 +417,8 @@ enum varve_status cli_cluster_remove(struct varve_client *client, const char *na
  * way back from that, so this first checks that the others can join. */
 static enum varve_status write_first_map(struct varve_client *client)
 {
-    struct group *const first = client->groups->at, *const end = first + client->groups->count;
+    struct group *const first = client_groups(client)->at, *const end =
+                                                               first + client_groups(client)->count;
     for (struct group *group = first + 1; group < end; group++) {
         RETURN_UNLESS_OK(check_can_join(client, group));
         if (group->is_read)
@@ -440,14 +442,14 @@ enum varve_status cli_cluster_shard(struct varve_client *client, int count, char
                                     bool *ret_has_keys)
 {
     RETURN_UNLESS_OK(pin_groups(client, count, urls));
-    struct group *first = client->groups->at;
+    struct group *first = client_groups(client)->at;
     RETURN_UNLESS_OK(read_map_if_any(client, first));
     if (!first->is_read) /* otherwise an earlier run has got that far */
         RETURN_UNLESS_OK(write_first_map(client));
 
     bool has_tokens = false;
     RETURN_UNLESS_OK(add_pinned_groups(client, &has_tokens));
-    return find_key(client, &client->named, ret_has_keys);
+    return find_key(client, client_named_nodes(client), ret_has_keys);
 }
 
 /* varve cluster confirm */
@@ -471,7 +473,7 @@ static enum varve_status refresh_and_find(struct varve_client *client, const cha
                                           struct group **ret_group)
 {
     const enum varve_status status = groups_refresh(client, /* asks_all */ true);
-    if (client->groups == NULL)
+    if (client_groups(client) == NULL)
         return status;
     *ret_group = groups_find(client, name);
     if (*ret_group == NULL)
@@ -494,7 +496,7 @@ enum varve_status cli_cluster_confirm(struct varve_client *client, const char *n
 
     /* --drop says that another group has some of these slots. That may be the one that does not
      * respond, so no slot counts as uncontested then. */
-    const struct group *silent = drop ? find_silent_group(client->groups) : NULL;
+    const struct group *silent = drop ? find_silent_group(client_groups(client)) : NULL;
 
     struct slot_set left = {0}; /* the slots that stay unconfirmed */
     unsigned confirmed = 0, dropped = 0;
@@ -503,7 +505,7 @@ enum varve_status cli_cluster_confirm(struct varve_client *client, const char *n
             continue;
 
         /* Look for another group that claims the slot, or is moving it. */
-        const struct group *other = groups_find_contender(client->groups, group, slot);
+        const struct group *other = groups_find_contender(client_groups(client), group, slot);
         const bool is_claimed = other != NULL && group_claims_slot(other, slot);
         const bool is_free = other == NULL || (!is_claimed && has_given_slot(other, slot, name));
         if (is_free && silent == NULL)
@@ -539,7 +541,7 @@ enum varve_status cli_cluster_confirm(struct varve_client *client, const char *n
 static enum varve_status check_unowned(struct varve_client *client, const struct group *group,
                                        unsigned slot)
 {
-    const struct group *other = groups_find_contender(client->groups, group, slot);
+    const struct group *other = groups_find_contender(client_groups(client), group, slot);
     if (other == NULL)
         return VARVE_OK;
     if (group_claims_slot(other, slot))

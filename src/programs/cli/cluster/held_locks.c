@@ -7,6 +7,7 @@
 #include "base/hash_slot.h"
 #include "base/slice.h"
 #include "base/text/log_escape.h"
+#include "client/raw_request.h"
 
 #define LOCK_SUFFIX ".lock"
 
@@ -48,14 +49,14 @@ enum varve_status held_locks_check(struct varve_client *client, struct nodes *no
 {
     const struct varve_client_range all = {.keys_only = true};
     struct buf candidates = {0};
-    client->nodes = nodes;
+    client_use_nodes(client, nodes);
     enum varve_status status =
         varve_client_range(client, &all, collect_candidate, &candidates, NULL);
 
     struct varve_slice rest = buf_slice(&candidates), key = {0};
     while (status == VARVE_OK && slice_take_prefixed(&rest, &key))
         status = check_candidate(client, key);
-    client->nodes = &client->named;
+    client_use_nodes(client, NULL);
     buf_deinit(&candidates);
     return status;
 }

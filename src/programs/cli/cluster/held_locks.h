@@ -5,7 +5,7 @@
 #ifndef PROGRAMS_CLI_CLUSTER_HELD_LOCKS_H
 #define PROGRAMS_CLI_CLUSTER_HELD_LOCKS_H
 
-#include "client/request.h"
+#include "client/nodes.h"
 
 /* Reads the names of all keys of the unsharded store at `nodes`. Returns VARVE_CONFLICT if one of
  * them is such a lock. Failures are stored in the client. */

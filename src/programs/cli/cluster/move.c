@@ -10,6 +10,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "client/client_setup.h"
 #include "os/clock.h"
 #include "os/env.h"
 #include "programs/cli/cluster/groups.h"
@@ -258,7 +259,7 @@ static enum varve_status wait_for_move(struct move_command *mover)
             status = request_fail(client, VARVE_CANCELLED, "interrupted");
             break;
         }
-        if (monotonic_ms() > last_ok_ms + client->timeout_ms)
+        if (monotonic_ms() > last_ok_ms + client_timeout_ms(client))
             break;
     }
     progress_end(&progress);
@@ -272,7 +273,8 @@ static enum varve_status run_move(const struct cli *cli, struct move_command *mo
     struct varve_client *client = mover->client;
     const uint64_t begun_ms = monotonic_ms();
     enum varve_status status = retry_on_conflict(mover, start_move);
-    struct varve_client_failure cause = client->failure; /* request_fail overwrites the original */
+    struct varve_client_failure cause =
+        *varve_client_failure(client); /* request_fail overwrites the original */
     if (status == VARVE_OUTCOME_UNKNOWN || status == VARVE_UNREACHABLE)
         return request_fail(client, status, "%s; the move may have begun: run the command again",
                             cause.text);
@@ -280,7 +282,7 @@ static enum varve_status run_move(const struct cli *cli, struct move_command *mo
         return status;
 
     status = wait_for_move(mover);
-    cause = client->failure;
+    cause = *varve_client_failure(client);
     if (status != VARVE_OK)
         return request_fail(client, status,
                             "%s; the move is not finished: run the command again to wait for it%s",
@@ -303,7 +305,7 @@ static enum varve_status run_abort(const struct cli *cli, struct move_command *m
     }
     if (status != VARVE_OK)
         cli_note("group %s will delete its copies when it can: %s", mover->to->listed.name,
-                 mover->client->failure.text);
+                 varve_client_failure(mover->client)->text);
     else if (!owns_all_slots(mover, mover->from)) /* the move had finished before the abort */
         return request_fail(mover->client, VARVE_INVALID, "too late: the slots have moved");
     return print_move(cli, mover, "aborted moving", 0);
@@ -336,7 +338,7 @@ static enum varve_status run_or_print(const struct cli *cli, struct move_command
  * source. Otherwise it is the owner of the first slot, except that there is nothing to abort. */
 static struct group *find_source(const struct move_command *mover, bool aborts)
 {
-    struct groups *groups = mover->client->groups;
+    struct groups *groups = client_groups(mover->client);
     struct group *owner = NULL, *source = NULL;
     for (struct group *group = groups->at; group < groups->at + groups->count; group++) {
         if (group_claims_slot(group, mover->first))
@@ -359,7 +361,7 @@ enum varve_status cli_cluster_move(struct cli *cli, unsigned first, unsigned las
     /* Continue after a failed refresh, as long as some map was read: an unfinished move may have
      * left slots without an owner, and groups outside this move may be down. */
     const enum varve_status refreshed = groups_refresh(client, /* asks_all */ true);
-    if (client->groups == NULL)
+    if (client_groups(client) == NULL)
         return refreshed;
     mover.to = groups_find(client, TEXT_OF(cli, to));
     if (mover.to == NULL)
@@ -388,11 +390,11 @@ static enum varve_status finish_running_moves(const struct cli *cli, struct varv
 {
     /* A refresh can fail during a move, so continue as long as it has read some map. */
     const enum varve_status refreshed = groups_refresh(client, /* asks_all */ true);
-    if (client->groups == NULL)
+    if (client_groups(client) == NULL)
         return refreshed;
 
-    for (unsigned i = 0; i < client->groups->count; i++) {
-        const struct group *group = &client->groups->at[i];
+    for (unsigned i = 0; i < client_groups(client)->count; i++) {
+        const struct group *group = &client_groups(client)->at[i];
         if (!group->is_read || !has_move(group))
             continue;
         const struct slot_move *move = &group->map->move;
@@ -414,7 +416,7 @@ static enum varve_status finish_running_moves(const struct cli *cli, struct varv
 static enum varve_status find_surplus(struct varve_client *client, const char *emptied,
                                       int ret_surplus[SLOT_GROUPS_MAX])
 {
-    const struct groups *groups = client->groups;
+    const struct groups *groups = client_groups(client);
     bool is_settled[SLOT_GROUPS_MAX] = {0}; /* the group's share has been subtracted */
     unsigned unsettled = groups->count;
     for (unsigned i = 0; i < groups->count; i++) {
@@ -477,7 +479,7 @@ enum varve_status cli_cluster_rebalance(struct cli *cli)
     RETURN_UNLESS_OK(find_surplus(client, TEXT_OF(cli, empty), surplus));
 
     /* Plan on a copy of the owners, so that a dry run sees the effect of its earlier moves. */
-    struct groups *groups = client->groups;
+    struct groups *groups = client_groups(client);
     uint8_t owners[SLOT_COUNT];
     memcpy(owners, groups->owners, SLOT_COUNT);
 

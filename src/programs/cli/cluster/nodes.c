@@ -23,18 +23,18 @@ enum varve_status view_read(struct varve_client *client, struct nodes *nodes, js
 {
     enum varve_status status = VARVE_OK;
     *ret_view = NULL;
-    client->nodes = nodes;
+    client_use_nodes(client, nodes);
     for (size_t i = 0; i < nodes->count && !view_is_ready(*ret_view); i++) {
-        struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+        struct http_request request = {.method = "GET", .headers = {"Accept: application/json"}};
         if (i > 0)
             nodes_advance(nodes);
-        status = api_request(client, "/cluster", &request);
+        status = request_send(client, &request, "/cluster");
         if (status != VARVE_OK)
             break;
         json_decref(*ret_view);
-        *ret_view = api_parse(buf_slice(&client->response));
+        *ret_view = request_parse_response(client, 0);
     }
-    client->nodes = &client->named;
+    client_use_nodes(client, NULL);
 
     /* The view of an earlier node is good enough, even if the last request has failed. */
     if (json_is_array(json_object_get(*ret_view, "nodes")))
@@ -234,16 +234,16 @@ void view_print(json_t *view, const char *kind)
 
 /* Returns a request that changes the cluster. Each such change is idempotent, so the request is not
  * marked as a write, and the client may send it again. */
-static struct request change_request(const char *method)
+static struct http_request change_request(const char *method)
 {
-    return (struct request){.method = method, .headers = {"Accept: application/json"}};
+    return (struct http_request){.method = method, .headers = {"Accept: application/json"}};
 }
 
 enum varve_status cli_cluster_init(struct varve_client *client)
 {
-    struct request request = change_request("POST");
-    RETURN_UNLESS_OK(api_request(client, "/admin/cluster/init", &request));
-    json_t *response = api_parse(buf_slice(&client->response));
+    struct http_request request = change_request("POST");
+    RETURN_UNLESS_OK(request_send(client, &request, "/admin/cluster/init"));
+    json_t *response = request_parse_response(client, 0);
     if (json_is_true(json_object_get(response, "created")))
         puts("created the cluster; its other hosts will now join it");
     else
@@ -254,9 +254,9 @@ enum varve_status cli_cluster_init(struct varve_client *client)
 
 enum varve_status cli_cluster_raise_format(struct varve_client *client)
 {
-    struct request request = change_request("POST");
-    RETURN_UNLESS_OK(api_request(client, "/admin/cluster/format", &request));
-    json_t *response = api_parse(buf_slice(&client->response));
+    struct http_request request = change_request("POST");
+    RETURN_UNLESS_OK(request_send(client, &request, "/admin/cluster/format"));
+    json_t *response = request_parse_response(client, 0);
     printf("the cluster writes format %" PRIu64 "\n", member_uint(response, "format"));
     json_decref(response);
     return VARVE_OK;
@@ -271,11 +271,12 @@ enum varve_status cli_cluster_remove_node(struct varve_client *client, const cha
         return request_fail(client, VARVE_INVALID, "a node's name may only contain a-z, 0-9 and -");
 
     /* A node refuses to remove itself, with 409. Then ask the next node in --url. */
-    struct request request = change_request("DELETE");
-    enum varve_status status = api_request(client, path, &request);
-    if (status != VARVE_OK && client->failure.http_status == 409 && client->named.count > 1) {
-        nodes_advance(&client->named);
-        status = api_request(client, path, &request);
+    struct http_request request = change_request("DELETE");
+    enum varve_status status = request_send(client, &request, "%s", path);
+    if (status != VARVE_OK && varve_client_failure(client)->http_status == 409 &&
+        client_named_nodes(client)->count > 1) {
+        nodes_advance(client_named_nodes(client));
+        status = request_send(client, &request, "%s", path);
     }
 
     /* A removal can take effect without being confirmed, especially that of etcd's leader. */

@@ -5,6 +5,7 @@
 #ifndef PROGRAMS_CLI_CLUSTER_NODES_H
 #define PROGRAMS_CLI_CLUSTER_NODES_H
 
+#include "client/nodes.h"
 #include "programs/cli/api_request.h"
 #include "programs/cli/output.h"
 

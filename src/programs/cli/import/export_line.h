@@ -5,7 +5,7 @@
 #ifndef PROGRAMS_CLI_IMPORT_EXPORT_LINE_H
 #define PROGRAMS_CLI_IMPORT_EXPORT_LINE_H
 
-#include "client/item_reader.h"
+#include "client/items/item_reader.h"
 
 /* Reads an ordinary item as a put, which borrows from `reader` and `line`. The put is the same as
  * batch_parse would return, except that its value is base64 text if the reader keeps that. Returns

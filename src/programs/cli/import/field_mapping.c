@@ -7,7 +7,7 @@
 #include "base/text/decimal.h"
 #include "base/text/log_escape.h"
 #include "base/text/utf8.h"
-#include "client/size_gauge.h"
+#include "client/items/size_gauge.h"
 #include "json/scanner.h"
 
 #define LIST_BYTES 600u /* of the names in a message */

@@ -9,7 +9,7 @@
 
 #include "base/minmax.h"
 #include "base/text/shell_quote.h"
-#include "client/size_gauge.h"
+#include "client/items/size_gauge.h"
 #include "format/backup_list.h"
 #include "format/filename.h"
 #include "offsite/storage/object_format.h"
@@ -465,9 +465,9 @@ static enum cli_exit run_pass(struct import *import)
 /* Appends the prefix of the client's token to `out`. Returns false if the server does not tell. */
 static bool ask_for_token_prefix(struct varve_client *client, struct buf *out)
 {
-    if (api_request(client, "/token", &(struct request){.method = "GET"}) != VARVE_OK)
+    if (request_send(client, &(struct http_request){.method = "GET"}, "/token") != VARVE_OK)
         return false;
-    json_t *token = api_parse(buf_slice(&client->response));
+    json_t *token = request_parse_response(client, 0);
     const bool is_known =
         token != NULL &&
         base64url_decode(varve_slice_str(member_text(token, "prefix64")), out) == VARVE_OK;

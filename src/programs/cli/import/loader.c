@@ -180,8 +180,8 @@ enum cli_exit loader_finish(struct loader *loader, bool is_complete)
     struct varve_client *client = loader->options.cli->store->client;
     struct group *group = NULL;
     if (client != NULL && loader->sender.bulk.commits > 1 &&
-        (client->groups != NULL ||
-         (result == CLI_OK && groups_read(client, &client->named, &group) == VARVE_OK)))
+        (client_groups(client) != NULL ||
+         (result == CLI_OK && groups_read(client, client_named_nodes(client), &group) == VARVE_OK)))
         loader->sender.bulk.first_revision = 0;
     return result;
 }

@@ -4,7 +4,7 @@
 #ifndef PROGRAMS_CLI_IMPORT_PASS_H
 #define PROGRAMS_CLI_IMPORT_PASS_H
 
-#include "client/item_reader.h"
+#include "client/items/item_reader.h"
 #include "format/filename.h"
 #include "programs/cli/import/loader.h"
 #include "programs/cli/import/rejects.h"

@@ -1,9 +1,9 @@
 /*
- * client/item_json.h: writes items as lines of JSON, the format of ranges and exports.
- * client/item_reader.h reads them. Not thread safe.
+ * client/items/item_json.h: writes items as lines of JSON, the format of ranges and exports.
+ * client/items/item_reader.h reads them. Not thread safe.
  */
-#ifndef CLIENT_ITEM_JSON_H
-#define CLIENT_ITEM_JSON_H
+#ifndef CLIENT_ITEMS_ITEM_JSON_H
+#define CLIENT_ITEMS_ITEM_JSON_H
 
 #include <varve/client.h>
 

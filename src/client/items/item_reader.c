@@ -1,5 +1,5 @@
 /* tests/fuzz/fuzz_items.c checks this reader against jansson. */
-#include "client/item_reader.h"
+#include "client/items/item_reader.h"
 
 #include <jansson.h>
 

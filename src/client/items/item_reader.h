@@ -1,16 +1,16 @@
 /*
- * client/item_reader.h: reads the JSON of items and changes, and of the pages, summaries, and batch
- * results around them. It checks the syntax without building a tree, and ignores unknown fields.
- * Not thread safe.
+ * client/items/item_reader.h: reads the JSON of items and changes, and of the pages, summaries, and
+ * batch results around them. It checks the syntax without building a tree, and ignores unknown
+ * fields. Not thread safe.
  */
-#ifndef CLIENT_ITEM_READER_H
-#define CLIENT_ITEM_READER_H
+#ifndef CLIENT_ITEMS_ITEM_READER_H
+#define CLIENT_ITEMS_ITEM_READER_H
 
 #include <varve/client.h>
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "client/item_json.h"
+#include "client/items/item_json.h"
 #include "json/scanner.h"
 
 /* The kind of the line "handover": a group of a sharded store has given or taken slots. Only a

@@ -2,34 +2,36 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "client/request.h"
 #include "suite.h"
+#include "transport/http.h"
 
 /* Tries a request, which nobody receives, and returns the handle that it used. */
-static CURL *handle_of_request(struct varve_client *client)
+static void *handle_of_request(struct http *http)
 {
-    const enum varve_status status = varve_client_delete(client, varve_slice_str("k"), NULL, NULL);
-    return status == VARVE_UNREACHABLE ? client->curl : NULL;
+    struct url url;
+    struct http_request request = {.method = "GET"};
+    if (url_parse(varve_slice_str("http://127.0.0.1:1"), &url, NULL) != VARVE_OK) /* no server */
+        return NULL;
+    return http_send(http, &url, "/", &request) == VARVE_UNREACHABLE ? http->curl : NULL;
 }
 
 /* With the parent's libcurl handle, both processes would write to the same connections. */
 TEST(forked_child_gets_one_new_curl_handle_and_the_parent_keeps_its_own)
 {
-    const struct varve_client_options options = {.url = "http://127.0.0.1:1"}; /* no server */
-    struct varve_client *client = NULL;
-    ck_ok(varve_client_open(&options, &client, NULL));
-    CURL *inherited = handle_of_request(client);
+    struct http http;
+    ck_assert(http_init(&http, (struct http_options){.timeout_ms = 10000}));
+    void *inherited = handle_of_request(&http);
     ck_assert_ptr_nonnull(inherited);
 
     const pid_t child = fork();
     if (child == 0) {
-        CURL *first = handle_of_request(client), *second = handle_of_request(client);
+        void *first = handle_of_request(&http), *second = handle_of_request(&http);
         _exit(first != NULL && first != inherited && second == first ? EXIT_SUCCESS : EXIT_FAILURE);
     }
 
     int child_status = -1;
     ck_assert_int_eq(waitpid(child, &child_status, 0), child);
     ck_assert_int_eq(child_status, EXIT_SUCCESS);
-    ck_assert_ptr_eq(handle_of_request(client), inherited);
-    varve_client_close(client);
+    ck_assert_ptr_eq(handle_of_request(&http), inherited);
+    http_deinit(&http);
 }

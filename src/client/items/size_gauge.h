@@ -1,11 +1,11 @@
 /*
- * client/size_gauge.h: tells from the text of JSON operations or items how many bytes of keys and
- * values it holds at least, without parsing or keeping it. A byte takes between one and six
+ * client/items/size_gauge.h: tells from the text of JSON operations or items how many bytes of keys
+ * and values it holds at least, without parsing or keeping it. A byte takes between one and six
  * characters, so a limit on the text alone would either reject valid values, or admit six times too
  * much. Not thread safe.
  */
-#ifndef CLIENT_SIZE_GAUGE_H
-#define CLIENT_SIZE_GAUGE_H
+#ifndef CLIENT_ITEMS_SIZE_GAUGE_H
+#define CLIENT_ITEMS_SIZE_GAUGE_H
 
 #include <stdint.h>
 

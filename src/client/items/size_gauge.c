@@ -1,5 +1,5 @@
 /* Plain characters count as base64, which holds the fewest bytes. */
-#include "client/size_gauge.h"
+#include "client/items/size_gauge.h"
 
 #include <string.h>
 

@@ -1,5 +1,5 @@
 /* The server writes the same lines, so an export equals the stream of a range. */
-#include "client/item_json.h"
+#include "client/items/item_json.h"
 
 #include <stdio.h>
 
