@@ -78,10 +78,16 @@ static bool print_diverged_timelines(const struct bucket_restore *job)
     return has_timelines;
 }
 
-/* Lists the periods that the bucket can restore, after the user has been told to choose. Returns
- * VARVE_END, which callers treat as wrong usage, unless the listing fails. */
-static enum varve_status list_choices(const struct bucket_restore *job,
-                                      struct varve_error *ret_error)
+enum varve_status bucket_restore_fail_usage(struct bucket_restore *job,
+                                            struct varve_error *ret_error)
+{
+    job->is_usage_error = true;
+    return error_set(ret_error, VARVE_INVALID, "an option is wrong or missing");
+}
+
+/* Lists the periods that the bucket can restore, after the user has been told to choose. Fails with
+ * a usage error, unless the listing itself fails. */
+static enum varve_status list_choices(struct bucket_restore *job, struct varve_error *ret_error)
 {
     char line[RECOVERY_WINDOW_TEXT_BYTES];
     struct recovery_windows windows = {0};
@@ -91,12 +97,12 @@ static enum varve_status list_choices(const struct bucket_restore *job,
     for (size_t i = 0; i < windows.count; i++)
         print_line(stderr, "%s", recovery_window_format(&windows.at[i], line));
     free(windows.at);
-    return status == VARVE_OK ? VARVE_END : status;
+    return status == VARVE_OK ? bucket_restore_fail_usage(job, ret_error) : status;
 }
 
 /* Asks the user to choose among `matches` histories of one store, or of `group` if that is not
  * NULL. */
-static enum varve_status ask_for_history(const struct bucket_restore *job, size_t matches,
+static enum varve_status ask_for_history(struct bucket_restore *job, size_t matches,
                                          const char *group, struct varve_error *ret_error)
 {
     if (print_diverged_timelines(job))
@@ -146,7 +152,7 @@ static bool is_of_other_group(const struct bucket_restore *job, const struct his
     return strcmp(history->group, job->group) != 0;
 }
 
-enum varve_status bucket_restore_check_choice(const struct bucket_restore *job,
+enum varve_status bucket_restore_check_choice(struct bucket_restore *job,
                                               const struct restored_folder *folder,
                                               struct varve_error *ret_error)
 {
@@ -166,7 +172,7 @@ enum varve_status bucket_restore_check_choice(const struct bucket_restore *job,
         "a server and its clone have both written to %s; choose one of these timelines with "
         "--history",
         job->address);
-    return VARVE_END;
+    return bucket_restore_fail_usage(job, ret_error);
 }
 
 static struct restored_folder *add_folder(struct bucket_restore *job, const struct history *history,
@@ -249,7 +255,7 @@ static void add_remaining_histories(struct bucket_restore *job)
     }
 }
 
-/* Fills job->folders. VARVE_END: the user has been told to choose. */
+/* Fills job->folders, or asks the user to choose and fails. */
 static enum varve_status choose_folders(struct bucket_restore *job, struct varve_error *ret_error)
 {
     job->folders = calloc(job->catalog.history_count, sizeof *job->folders);
@@ -284,7 +290,7 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
             "%s takes a revision, a time ago such as 90m, or a time with its zone, such "
             "as 2026-03-01T14:05:30Z or 2026-03-01T15:05+01:00",
             job->until_option);
-        return VARVE_END;
+        return bucket_restore_fail_usage(job, ret_error);
     }
 
     const struct bucket_options place = {
@@ -306,7 +312,7 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
     if (job->folder_count > 1 && job->request.until_revision != RESTORE_NO_LIMIT) {
         SAY(job, "each group has revisions of its own, so give %s a time, or add --group",
             job->until_option);
-        return VARVE_END;
+        return bucket_restore_fail_usage(job, ret_error);
     }
 
     /* A local time with a Z would give the newest state, with the very mistake to be undone.
@@ -317,7 +323,7 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
         return VARVE_OK;
     SAY(job, "%s %s is in the future; it is now %s. Check the date and the time zone",
         job->until_option, job->until, utc_format(now_ms, now));
-    return VARVE_END;
+    return bucket_restore_fail_usage(job, ret_error);
 }
 
 void bucket_restore_close(struct bucket_restore *job)
@@ -332,13 +338,12 @@ void bucket_restore_close(struct bucket_restore *job)
 /* Restoring */
 
 /* Checks that a restored folder without a label is what the user has asked for: the whole store, or
- * the group in --group. Only its map can tell. VARVE_END: it is not, and the user has been told. */
-static enum varve_status check_unlabeled(const struct bucket_restore *job,
-                                         const struct restored_folder *folder)
+ * the group in --group. Only its map can tell. If it is not, prints why and returns false. */
+static bool check_unlabeled(const struct bucket_restore *job, const struct restored_folder *folder)
 {
     /* An undo knows from the running store whose history this is, and checks that itself. */
     if (folder->timeline.group != NULL || job->server_count > 0)
-        return VARVE_OK;
+        return true;
 
     const char *group = job->group;
     if (group == NULL && !group_is_whole_store(folder)) {
@@ -346,22 +351,22 @@ static enum varve_status check_unlabeled(const struct bucket_restore *job,
             "%s has only one group of a sharded store, without its label. If version 0.5.0 has not "
             "written it, objects have been deleted. To take only that group, add --group NAME",
             job->address);
-        return VARVE_END;
+        return false;
     }
     if (group == NULL || (job->may_be_unsharded && !folder->result.has_own_map))
-        return VARVE_OK;
+        return true;
     if (!folder->result.has_own_map) {
         SAY(job, "the backup in %s names no group; leave out --group", job->address);
-        return VARVE_END;
+        return false;
     }
 
     /* A map lists its own group, and has handovers only with others. */
     if (slot_map_find(&folder->map, varve_slice_str(group)) < 0 ||
         slot_map_has_handover_with(&folder->map, group, NULL)) {
         SAY(job, "%s has no backup of the group %s", job->address, group);
-        return VARVE_END;
+        return false;
     }
-    return VARVE_OK;
+    return true;
 }
 
 enum varve_status bucket_restore_folder(struct bucket_restore *job, struct restore_request request,
@@ -398,10 +403,10 @@ static enum varve_status restore_only_folder(struct bucket_restore *job,
 {
     const bool keeps_dir = access(path, F_OK) == 0;
     RETURN_UNLESS_OK(bucket_restore_folder(job, request, job->folders, path, ret_error));
-    if (check_unlabeled(job, job->folders) == VARVE_OK)
+    if (check_unlabeled(job, job->folders))
         return VARVE_OK;
     RETURN_UNLESS_OK(store_dir_destroy(path, env_posix(), keeps_dir, ret_error));
-    return VARVE_END;
+    return bucket_restore_fail_usage(job, ret_error);
 }
 
 /* Leaves a folder's keys out of the store, and says why. Its damage then does not count either. */
@@ -487,7 +492,7 @@ static enum varve_status read_last_map(struct bucket_restore *job, struct restor
 
 /* Checks that the folder with this index is of the same store as those before it. If it is not, it
  * is left out, provided that they were chosen for a stronger reason. Otherwise nothing says which
- * store is meant, so this asks the user, and returns VARVE_END. */
+ * store is meant, so this asks the user, and fails. */
 static enum varve_status check_store(struct bucket_restore *job, size_t index, bool is_restored,
                                      struct varve_error *ret_error)
 {

@@ -35,29 +35,39 @@ struct bucket_restore {
     size_t folder_count;
     bool joins_groups; /* they are labeled, and have to yield the whole store */
 
+    /* True if a call has failed because an option is wrong or missing. The reason has been printed,
+     * so the caller only needs to choose the exit status. */
+    bool is_usage_error;
+
     /* What the request borrows from. */
     struct bucket bucket;
     struct catalog catalog;
     struct scratch_env backup_time_env;
 };
 
-/* Prepares a restore: lists the bucket, and chooses which folders to restore, and up to
- * where. VARVE_END: an option is wrong or missing, and the user has been told. Fails like
- * bucket_open and catalog_read. Call bucket_restore_close after any status. */
+/* Prepares a restore: lists the bucket, and chooses which folders to restore, and up to where.
+ * Fails like bucket_restore_fail_usage, bucket_open, and catalog_read. Call bucket_restore_close
+ * after any status. */
 MUST_CHECK enum varve_status bucket_restore_open(struct bucket_restore *job,
                                                  struct varve_error *ret_error);
 void bucket_restore_close(struct bucket_restore *job);
 
+/* Sets job->is_usage_error and returns VARVE_INVALID. Call it after printing which option is wrong
+ * or missing. */
+MUST_CHECK enum varve_status bucket_restore_fail_usage(struct bucket_restore *job,
+                                                       struct varve_error *ret_error);
+
 /* Checks that one of the job's folders can be restored without a guess: no other is of its group,
- * and no clone has written to it. VARVE_END: the user has been told to choose. Also fails like
- * timeline_check. bucket_restore_open has checked the first folder. */
-MUST_CHECK enum varve_status bucket_restore_check_choice(const struct bucket_restore *job,
+ * and no clone has written to it. Otherwise it asks the user to choose, and fails like
+ * bucket_restore_fail_usage. Also fails like timeline_check. bucket_restore_open has checked the
+ * first folder. */
+MUST_CHECK enum varve_status bucket_restore_check_choice(struct bucket_restore *job,
                                                          const struct restored_folder *folder,
                                                          struct varve_error *ret_error);
 
 /* The next three restore what bucket_restore_open has chosen, set the folders' results, and print
  * progress and warnings. They fail like restore_from_bucket, and the last two like
- * groups_check_coverage. VARVE_END: as in bucket_restore_open. */
+ * groups_check_coverage and bucket_restore_fail_usage. */
 
 /* Restores one folder to the new store `store_path`, with `request` in place of the job's. */
 MUST_CHECK enum varve_status bucket_restore_folder(struct bucket_restore *job,

@@ -289,7 +289,7 @@ static int restore_bucket(struct restoration *job)
         collect_results(job, &restore);
     bucket_restore_close(&restore);
 
-    if (status == VARVE_END) /* an option is wrong or missing, and the user has been told */
+    if (restore.is_usage_error)
         return TOOL_USAGE;
     if (job->is_unusable)
         return report_failure("the restored store cannot be used", status, &error);

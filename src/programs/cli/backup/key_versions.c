@@ -57,6 +57,7 @@ struct lister {
     const struct history *history;       /* the chosen folder */
     struct restored_folder *base_folder; /* for restoring one base at a time */
     struct varve_error error;
+    bool has_failed_change; /* true if handle_change has failed; `error` says why */
     bool has_damage;
     struct prefetch *prefetch; /* of the changes */
     struct buf download;       /* the changes that are being read */
@@ -351,8 +352,7 @@ static enum varve_status apply_handover(struct lister *lister,
     return VARVE_OK;
 }
 
-/* Takes the next change from the bucket, and applies it if it affects the key. VARVE_END: that has
- * failed, and lister->error says why. */
+/* Takes the next change from the bucket, and applies it if it affects the key. */
 static enum varve_status handle_change(void *context, const struct varve_client_change *change)
 {
     struct lister *lister = context;
@@ -365,11 +365,10 @@ static enum varve_status handle_change(void *context, const struct varve_client_
         status = apply_handover(lister, change);
     else if (change_affects_key(change, lister->key))
         status = apply_change(lister, change);
-    if (status != VARVE_OK)
-        return VARVE_END;
-    if (!change->more)
+    lister->has_failed_change = status != VARVE_OK;
+    if (status == VARVE_OK && !change->more)
         lister->revision = change->item.revision;
-    return VARVE_OK;
+    return status;
 }
 
 /* Prints the key's last known value, and then a row for the changes that are missing between the
@@ -425,10 +424,14 @@ static enum varve_status read_changes(struct lister *lister, const struct object
 {
     enum varve_status status = prefetch_get(lister->prefetch, changes->name, OBJECT_BYTES_MAX,
                                             &lister->download, &lister->error);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK) {
+        struct varve_error error = {0}; /* it blames the object, even if handle_change has failed */
         status =
             catalog_decode_changes(&lister->source.catalog, changes, buf_slice(&lister->download),
-                                   handle_change, lister, &lister->error);
+                                   handle_change, lister, &error);
+        if (status != VARVE_OK && !lister->has_failed_change)
+            lister->error = error;
+    }
     progress_set(&lister->progress, lister->progress.done + changes->bytes);
     return status;
 }
@@ -449,7 +452,7 @@ static enum varve_status list_changes(struct lister *lister)
             const enum varve_status status = read_changes(lister, changes);
             if (status == VARVE_OK)
                 continue;
-            if (status != VARVE_CORRUPT)
+            if (status != VARVE_CORRUPT || lister->has_failed_change)
                 return status;
             /* Changes that cannot be read are a gap, like those that are missing. */
             progress_erase(&lister->progress);
@@ -493,17 +496,17 @@ static enum varve_status choose_start(struct lister *lister)
 }
 
 /* Chooses the folder to list. Of several groups, that is the one that has the key at present, which
- * only the server knows. VARVE_END: the user has been told to choose. */
+ * only the server knows. Fails with a usage error if the user has to choose. */
 static enum varve_status choose_folder(struct lister *lister)
 {
-    const struct bucket_restore *source = &lister->source;
+    struct bucket_restore *source = &lister->source;
     lister->history = &source->folders[0].timeline;
     lister->base_folder = calloc(1, sizeof *lister->base_folder);
     if (lister->base_folder == NULL)
         return error_no_memory(&lister->error);
     if (source->group != NULL && lister->history->group == NULL) {
         cli_note("no backup in %s is labeled with group %s", source->address, source->group);
-        return VARVE_END;
+        return bucket_restore_fail_usage(source, &lister->error);
     }
     if (source->folder_count == 1)
         return VARVE_OK;
@@ -523,7 +526,7 @@ static enum varve_status choose_folder(struct lister *lister)
                  varve_client_failure(client)->text);
     }
     cli_note("the bucket has several groups; choose one with --group");
-    return VARVE_END;
+    return bucket_restore_fail_usage(source, &lister->error);
 }
 
 /* Opens the bucket, prints the versions of the key, and says where the bucket ends. Returns the
@@ -533,7 +536,7 @@ static enum cli_exit list_versions(struct lister *lister)
     enum varve_status status = bucket_restore_open(&lister->source, &lister->error);
     if (status == VARVE_OK)
         status = choose_folder(lister);
-    if (status == VARVE_END) /* an option is wrong, and that has been printed */
+    if (lister->source.is_usage_error)
         return CLI_USAGE;
     if (status == VARVE_OK)
         status = choose_start(lister);

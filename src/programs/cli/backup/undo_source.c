@@ -78,12 +78,12 @@ struct unsent_search {
 
 /* Takes an event of the server's change feed, which begins where the bucket ends. Sets
  * search->is_unchanged if the event proves that no commit was made up to search->until_ms. Returns
- * VARVE_END to end the search. */
+ * VARVE_END once the answer is known. */
 static enum varve_status check_first_commit(void *context, const struct varve_client_change *change)
 {
     struct unsent_search *search = context;
     if (change->kind == VARVE_CLIENT_CHANGE_RETRY || cli_interrupted)
-        return VARVE_END; /* nothing is confirmed */
+        return VARVE_CANCELLED; /* nothing is confirmed */
 
     /* Only commits have a time. The first decides, because a restore also stops at the first commit
      * that is later than its limit. */
@@ -175,7 +175,7 @@ static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket
     struct varve_error error = {0};
     const struct restore_request *request = &restore->request;
     const enum varve_status status = bucket_restore_run(restore, path, &error);
-    if (status == VARVE_END) /* the user has been told to choose */
+    if (restore->is_usage_error)
         return CLI_USAGE;
     if (status == VARVE_NOT_FOUND && restore->catalog.history_count > restore->folder_count)
         cli_note("for a time before a restore or a rollback, specify the earlier history with "
@@ -230,7 +230,7 @@ static enum cli_exit restore_bucket(struct undo_source *source, const char *path
     enum cli_exit result = CLI_USAGE;
     if (status == VARVE_OK)
         result = restore_to_moment(source, &restore, path);
-    else if (status != VARVE_END) /* VARVE_END: an option is wrong, and that has been printed */
+    else if (!restore.is_usage_error)
         result = cli_fail_error(&error);
     bucket_restore_close(&restore);
     return result;
