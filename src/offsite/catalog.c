@@ -341,7 +341,7 @@ enum varve_status catalog_check_base(const struct catalog *catalog, const struct
     for (size_t i = 0; i < base->list.count; i++) {
         char name[OBJECT_NAME_BYTES];
         const struct object *file = catalog_find(catalog, base_file_name(base, i, name));
-        if (file == NULL || file->bytes != base->list.files[i].bytes)
+        if (file == NULL || file->is_damaged || file->bytes != base->list.files[i].bytes)
             return bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
                                "is %s, but the base backup at revision %" PRIu64 " needs it",
                                file == NULL ? "missing" : "damaged", base->list.revision);

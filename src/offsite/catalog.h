@@ -99,7 +99,7 @@ MUST_CHECK enum varve_status catalog_get_base(const struct catalog *catalog,
                                               const struct object *object, struct base *base,
                                               struct varve_error *ret_error);
 /* Checks by the listing alone that the bucket has all files of the base. VARVE_CORRUPT: one is
- * missing, has another size, or is archived. */
+ * missing, has another size, is marked as damaged, or is archived. */
 MUST_CHECK enum varve_status catalog_check_base(const struct catalog *catalog,
                                                 const struct base *base,
                                                 struct varve_error *ret_error);

@@ -28,7 +28,6 @@
 #include "os/utc.h"
 
 #define ROOM_ADVICE "Use another disk; for a temporary store, set TMPDIR"
-#define SIZE_OF_DAMAGED UINT64_MAX /* marks a file in the catalog: no base expects this size */
 
 struct restore {
     const struct restore_request *request;
@@ -230,7 +229,7 @@ static void progress_restart(struct restore *restore, const char *phase, uint64_
 static enum varve_status file_get(struct restore *restore, size_t index,
                                   struct varve_error *ret_error)
 {
-    const struct catalog *catalog = restore->request->catalog;
+    struct catalog *catalog = restore->request->catalog;
     char name[OBJECT_NAME_BYTES], digest[DIGEST_DIGITS + 1];
     enum varve_status status =
         prefetch_get(restore->prefetch, base_file_name(&restore->base, index, name),
@@ -245,12 +244,12 @@ static enum varve_status file_get(struct restore *restore, size_t index,
         status = bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
                              "is damaged: its SHA-256 differs from its name");
 
-    /* Give the file an impossible size in the catalog, so that older bases that share it fail their
-     * check without a download. A salvage, which accepts damaged files, makes no such check. */
+    /* Mark the file in the catalog, so that older bases that share it fail their check without a
+     * download. A salvage, which accepts damaged files, makes no such check. */
     if (status == VARVE_CORRUPT && !restore->salvage) {
         struct object *listed = catalog_find(catalog, name);
         assert(listed != NULL); /* catalog_check_base has passed */
-        listed->bytes = SIZE_OF_DAMAGED;
+        listed->is_damaged = true;
     }
     return status;
 }

@@ -53,7 +53,7 @@ struct object {
 
     uint64_t bytes, modified_ms; /* as the bucket lists it, but without what encryption adds */
     bool is_archived;
-    bool is_damaged; /* true if catalog_get_changes has found it to be unusable */
+    bool is_damaged; /* true if catalog_get_changes or a restore has found it to be unusable */
 };
 
 /* Sets the name of an object of a history from the other members. */
