@@ -248,6 +248,15 @@ class BadInput(ImportCase):
         for text in b"id\n", b"[]":
             self.assertEqual(self.imported(text, "--key", "id"), {})
 
+    def test_empty_input_is_reported_as_empty(self):
+        for options in [], ["--key", "id"], ["--csv"]:
+            with self.subTest(options=options):
+                message = self.varve_stderr(
+                    "import", *options, given=b"", code=VarveExit.OTHER_FAILURE
+                )
+
+                self.assertIn("the input is empty", message)
+
     def test_wrong_options_are_refused(self):
         for options in (
             ["--key", "{id"],

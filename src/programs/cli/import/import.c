@@ -287,18 +287,17 @@ static enum varve_status import_stream(struct import_pass *pass)
     const struct cli *cli = import->cli;
     RETURN_UNLESS_OK(input_begin(&pass->input));
     pass->seems_binary = text_has_nul(pass->input.unread);
-    if (GIVEN(cli, csv) && !GIVEN(cli, key)) {
-        const enum varve_status status = table_begin_pairs(&pass->records.table);
-        return status == VARVE_OK ? import_all(pass, import_pair) : status;
-    }
-
-    const enum varve_status status = records_begin(&pass->records);
+    const bool has_pairs = GIVEN(cli, csv) && !GIVEN(cli, key);
+    const enum varve_status status =
+        has_pairs ? table_begin_pairs(&pass->records.table) : records_begin(&pass->records);
     if (status == VARVE_END) { /* usually, the command that feeds the pipe has failed */
         pass->is_cut_off = true;
         return input_fail(&pass->input, "the input is empty");
     }
     RETURN_UNLESS_OK(status);
 
+    if (has_pairs)
+        return import_all(pass, import_pair);
     if (GIVEN(cli, key)) {
         RETURN_UNLESS_OK(
             records_check_header(&pass->records, &import->key_template, &import->value_field));

@@ -29,8 +29,8 @@ struct loader_options {
 struct loader *loader_create(const struct loader_options *options);
 
 /* Checks and copies a put, which comes from the current record of `input`. Its value is base64
- * text if the store keeps that. Fails as input.h describes, or with VARVE_CANCELLED after Ctrl-C or
- * a failed batch, which has been reported.
+ * text if the store keeps that. Fails as input.h describes. Returns VARVE_CANCELLED if the import
+ * is being abandoned, after Ctrl-C or a failed request; loader_finish tells which.
  * VARVE_DENIED: the key lies outside the token's prefix, and `input` describes that too. */
 MUST_CHECK enum varve_status loader_add(struct loader *loader, struct input *input,
                                         struct varve_client_op put);

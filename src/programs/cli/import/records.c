@@ -292,9 +292,10 @@ enum varve_status records_skip_malformed(struct records *records)
 
 /* Consumes the members of an open object, up to the value of the field `path`. `needs_comma` says
  * that a member has been read already. Unless `is_exact`, a dot in `path` may lead into a nested
- * object. VARVE_END: the field is not there, and the object's closing brace has been consumed. */
+ * object. If the field is not there, sets `*ret_is_found` to false and consumes the closing
+ * brace. */
 static enum varve_status skip_to_field(struct records *records, const char *path, bool needs_comma,
-                                       bool is_exact)
+                                       bool is_exact, bool *ret_is_found)
 {
     struct input *input = records->input;
     const struct varve_slice outer = varve_slice_of(path, strcspn(path, "."));
@@ -302,7 +303,8 @@ static enum varve_status skip_to_field(struct records *records, const char *path
         RETURN_UNLESS_OK(expect(input, needs_comma ? ",}" : "\"}", "a member of the object, or }"));
         if (input->unread.data[0] == '}') {
             input_consume(input, 1);
-            return VARVE_END;
+            *ret_is_found = false;
+            return VARVE_OK;
         }
         if (needs_comma)
             input_consume(input, 1);
@@ -310,11 +312,11 @@ static enum varve_status skip_to_field(struct records *records, const char *path
         struct varve_slice text;
         RETURN_UNLESS_OK(expect(input, "\"", "the name of a member"));
         RETURN_UNLESS_OK(read_value(records, &text));
-        const bool is_field = scanner_string_is(text, varve_slice_str(path));
+        *ret_is_found = scanner_string_is(text, varve_slice_str(path));
         const bool is_outer = !is_exact && scanner_string_is(text, outer);
         RETURN_UNLESS_OK(skip_expected(input, ":", "a colon"));
         RETURN_UNLESS_OK(expect(input, VALUE_FIRST_BYTES, "a value"));
-        if (is_field)
+        if (*ret_is_found)
             return VARVE_OK;
         if (!is_outer || input->unread.data[0] != '{') {
             RETURN_UNLESS_OK(read_value(records, &text));
@@ -322,11 +324,12 @@ static enum varve_status skip_to_field(struct records *records, const char *path
         }
 
         input_consume(input, 1);
-        const enum varve_status status = skip_to_field(
-            records, path + outer.size + 1, /* needs_comma */ false, /* is_exact */ false);
-        records->array_depth += status == VARVE_OK;
-        if (status != VARVE_END)
-            return status;
+        RETURN_UNLESS_OK(skip_to_field(records, path + outer.size + 1, /* needs_comma */ false,
+                                       /* is_exact */ false, ret_is_found));
+        if (*ret_is_found) {
+            records->array_depth++;
+            return VARVE_OK;
+        }
     }
 }
 
@@ -342,11 +345,11 @@ static enum varve_status begin_page(struct records *records)
         return skip_expected(input, "[", "the end of the input, or another array");
 
     RETURN_UNLESS_OK(skip_expected(input, "{", "a JSON object, which has the field of --records"));
-    const enum varve_status status =
-        skip_to_field(records, records->array_field, /* needs_comma */ false, /* is_exact */ false);
-    if (status == VARVE_END)
+    bool is_found = false;
+    RETURN_UNLESS_OK(skip_to_field(records, records->array_field, /* needs_comma */ false,
+                                   /* is_exact */ false, &is_found));
+    if (!is_found)
         return input_fail(input, "the field \"%s\" of --records is missing", records->array_field);
-    RETURN_UNLESS_OK(status);
     if (records->has_ids)
         return skip_expected(input, "{", "an object in the field of --records, as --by-id needs");
     return skip_expected(input, "[",
@@ -355,19 +358,19 @@ static enum varve_status begin_page(struct records *records)
 }
 
 /* Consumes the rest of an object around the named array. `path` leads from that object to the
- * array, through `depth` further objects, whose rest comes first. VARVE_END means success. */
+ * array, through `depth` further objects, whose rest comes first. */
 static enum varve_status finish_object(struct records *records, const char *path, size_t depth)
 {
-    enum varve_status status = VARVE_END;
     if (depth > 0)
-        status = finish_object(records, strchr(path, '.') + 1, depth - 1);
+        RETURN_UNLESS_OK(finish_object(records, strchr(path, '.') + 1, depth - 1));
 
     /* An array with the exact name comes before a nested one, so that one is skipped. */
-    if (status == VARVE_END)
-        status = skip_to_field(records, path, /* needs_comma */ true, /* is_exact */ depth == 0);
-    if (status == VARVE_OK) /* its records would be lost */
+    bool is_found = false;
+    RETURN_UNLESS_OK(
+        skip_to_field(records, path, /* needs_comma */ true, /* is_exact */ depth == 0, &is_found));
+    if (is_found) /* its records would be lost */
         return input_fail(records->input, "a second field has the name that --records gives");
-    return status;
+    return VARVE_OK;
 }
 
 /* Reads from the bracket that closes a page to the first record of the next page. Returns VARVE_END
@@ -378,10 +381,7 @@ static enum varve_status turn_page(struct records *records)
     input_consume(input, 1);
     input->element = 0; /* a later error is in no record */
     if (records->array_field != NULL) {
-        const enum varve_status status =
-            finish_object(records, records->array_field, records->array_depth);
-        if (status != VARVE_END)
-            return status;
+        RETURN_UNLESS_OK(finish_object(records, records->array_field, records->array_depth));
     } else if (records->format == RECORDS_WRAPPED_ARRAY) {
         RETURN_UNLESS_OK(skip_expected(
             input, "}", "}; if the object has other members, name the array with --records FIELD"));

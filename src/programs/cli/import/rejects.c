@@ -24,11 +24,11 @@ static bool write_text(FILE *file, const char *before, struct varve_slice text, 
            fputs(after, file) >= 0;
 }
 
-bool rejects_add(struct rejects *rejects, const struct records *records)
+enum varve_status rejects_add(struct rejects *rejects, const struct records *records)
 {
     FILE *file = rejects->file;
     if (file == NULL)
-        return true;
+        return VARVE_OK;
     const struct varve_slice header = buf_slice(&records->table.header_text);
     const struct varve_slice record = records->input->record;
     const bool needs_header = header.size > 0 && !rejects->has_records;
@@ -38,9 +38,11 @@ bool rejects_add(struct rejects *rejects, const struct records *records)
     if ((!needs_header || write_text(file, "", header, "\n")) &&
         (!records->has_ids || write_text(file, "{", buf_slice(&records->id), ":")) &&
         write_text(file, "", record, records->has_ids ? "}\n" : end) && fflush(file) == 0)
-        return true;
-    cli_note("--rejects: cannot write %s: %s", rejects->path, strerror(errno));
-    return false;
+        return VARVE_OK;
+    const int error = errno;
+    cli_note("--rejects: cannot write %s: %s", rejects->path, strerror(error));
+    rejects->has_failed = true;
+    return status_of_errno(error);
 }
 
 enum cli_exit rejects_close(struct rejects *rejects)

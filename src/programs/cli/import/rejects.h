@@ -13,14 +13,15 @@ struct rejects {
     const char *path; /* borrowed */
     FILE *file;
     bool has_records;
+    bool has_failed; /* true if rejects_add has printed a failure */
 };
 
 /* Creates the file, which must not exist. A dry run only checks that. Prints any failure. */
 enum cli_exit rejects_create(struct rejects *rejects, const char *path, bool is_dry_run);
 
-/* Appends the current record of `records`, and the table's header before the first one. Returns
- * false after printing a failure. */
-MUST_CHECK bool rejects_add(struct rejects *rejects, const struct records *records);
+/* Appends the current record of `records`, and the table's header before the first one. After a
+ * system error, prints it and sets `has_failed`. */
+MUST_CHECK enum varve_status rejects_add(struct rejects *rejects, const struct records *records);
 
 /* Closes the file, and removes it if it's empty. Prints any failure. */
 enum cli_exit rejects_close(struct rejects *rejects);

@@ -74,17 +74,17 @@ enum varve_status report_bad_record(struct import_pass *pass, enum varve_status 
     if (is_last_pass && pass->bad_records <= BAD_RECORDS_SHOWN)
         note_problem(pass);
     pass->input.is_not_utf8 = false;
-    if (import->loading.writes && !rejects_add(&import->rejects, &pass->records))
-        return VARVE_CANCELLED;
-    return VARVE_OK;
+    return import->loading.writes ? rejects_add(&import->rejects, &pass->records) : VARVE_OK;
 }
 
 /* The end of a pass */
 
 enum cli_exit report_failure(struct import_pass *pass, enum varve_status status)
 {
-    if (status == VARVE_CANCELLED) /* the cause has been printed */
+    if (pass->import->rejects.has_failed)
         return cli_interrupted ? CLI_INTERRUPTED : CLI_OTHER;
+    if (status == VARVE_CANCELLED && cli_interrupted)
+        return CLI_INTERRUPTED;
     if (status != VARVE_INVALID && status != VARVE_DENIED)
         return cli_fail(CLI_OTHER, "%s: %s", pass->name, status_reason(status));
     note_problem(pass);

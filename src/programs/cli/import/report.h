@@ -17,8 +17,8 @@ void report_header(struct import_pass *pass);
 /* Returns whether `status` is a problem in the input that this import would like to get past. */
 bool report_wants_to_skip(const struct import_pass *pass, enum varve_status status);
 
-/* Counts, lists, and saves the current record, which has failed with `status`. Returns
- * VARVE_CANCELLED after printing a failure to save it. */
+/* Counts, lists, and saves the current record, which has failed with `status`. Fails like
+ * rejects_add. */
 MUST_CHECK enum varve_status report_bad_record(struct import_pass *pass, enum varve_status status);
 
 /* Prints why reading the input has failed, and returns the exit status for that. */

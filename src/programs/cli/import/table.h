@@ -35,7 +35,7 @@ MUST_CHECK enum varve_status table_begin(struct csv_table *table);
 MUST_CHECK enum varve_status table_next_row(struct csv_table *table);
 
 /* Like table_begin for rows of a key and a value, which need no header. Consumes the first row only
- * if it is "key,value". */
+ * if it is "key,value". Returns VARVE_END if the input is empty. */
 MUST_CHECK enum varve_status table_begin_pairs(struct csv_table *table);
 
 /* Like table_next_row, after table_begin_pairs. The first cell isn't empty. */
