@@ -162,6 +162,7 @@ class Server(SharedServerCase):
 
         self.assertEqual(ls(prefix), names)
         self.assertEqual(ls(prefix, "--dirs"), ["a", "b/", "c"])
+        self.assertEqual(ls(prefix, "--dirs", "--limit", "2"), ["a", "b/"])
         self.assertEqual(ls(prefix + "b/", "--dirs"), ["b/1", "b/2", "b/x/"])
         self.assertEqual(ls(prefix, "--reverse", "--limit", "2"), ["c", "b/x/3"])
         self.assertEqual(ls("--start", prefix + "b/2", "--end", prefix + "c"), ["b/2", "b/x/3"])

@@ -111,10 +111,14 @@ static void add_ops(struct key_copy *copy, const struct varve_client_item *item,
         copy->bulk.must_not_divide = true;
 }
 
-/* Copies an item into the page. VARVE_END: the page is full now. */
-static enum varve_status add_item(void *context, const struct varve_client_item *item)
+static bool page_is_full(const struct key_copy *copy)
 {
-    struct key_copy *copy = context;
+    return copy->page.key_count == page_keys(copy) || copy->page.last.size > 0;
+}
+
+/* Copies an item into the page, which must not be full. */
+static enum varve_status add_item(struct key_copy *copy, const struct varve_client_item *item)
+{
     struct copy_page *page = &copy->page;
     if (!slice_begins(item->key, copy->from)) /* the server has sent a key that was not asked for */
         return status_raise(VARVE_CORRUPT);
@@ -149,7 +153,14 @@ static enum varve_status add_item(void *context, const struct varve_client_item 
         report_skipped(copy, item->key, "skipped: its new name would be too long");
     else
         add_ops(copy, &saved, new_key);
-    return page->key_count == page_keys(copy) || page->last.size > 0 ? VARVE_END : VARVE_OK;
+    return VARVE_OK;
+}
+
+/* Adds an item of a scan to the page, and ends the scan if that fills the page. */
+static enum varve_status add_scanned_item(void *context, const struct varve_client_item *item)
+{
+    RETURN_UNLESS_OK(add_item(context, item));
+    return page_is_full(context) ? VARVE_END : VARVE_OK;
 }
 
 static void clear_page(struct copy_page *page)
@@ -181,7 +192,7 @@ static enum cli_exit copy_key(struct key_copy *copy)
 
     status = add_item(
         copy, &(struct varve_client_item){get.key, get.value, get.revision, get.attributes});
-    if (status_failed(status))
+    if (status != VARVE_OK)
         return cli_fail(CLI_OTHER, "out of memory");
     return write_page(copy);
 }
@@ -198,14 +209,14 @@ static enum cli_exit copy_pages(struct key_copy *copy, struct progress *progress
                                                  .paged = true};
         clear_page(&copy->page);
         const enum varve_status status =
-            STORE_CALL(cli->store, range, &range, add_item, copy, NULL);
+            STORE_CALL(cli->store, range, &range, add_scanned_item, copy, NULL);
         if (status != VARVE_OK && status != VARVE_END)
             return cli_fail_store(cli, status, NULL);
 
         const enum cli_exit result = write_page(copy);
         progress_set(progress, copy->read);
         const bool may_have_more =
-            status == VARVE_END && slice_begins(key_bound_slice(&copy->next), copy->from);
+            page_is_full(copy) && slice_begins(key_bound_slice(&copy->next), copy->from);
         if (result != CLI_OK || !may_have_more)
             return result;
     }
@@ -226,7 +237,7 @@ static enum varve_status save_item(void *context, const struct varve_client_item
 }
 
 /* Reads the next item that save_item has written, by way of `bytes`, and adds it to the page.
- * VARVE_END: the page is full, or the file has ended. */
+ * Returns VARVE_END at the end of the file. */
 static enum varve_status add_saved_item(struct key_copy *copy, FILE *file, struct buf *bytes)
 {
     struct varve_client_item item;
@@ -268,8 +279,9 @@ static enum cli_exit copy_through_file(struct key_copy *copy, FILE *file, struct
         clear_page(&copy->page);
         do
             status = add_saved_item(copy, file, &bytes);
-        while (status == VARVE_OK);
-        result = status == VARVE_END ? write_page(copy) : fail_temporary_file(status);
+        while (status == VARVE_OK && !page_is_full(copy));
+        result = status == VARVE_OK || status == VARVE_END ? write_page(copy)
+                                                           : fail_temporary_file(status);
         progress_set(progress, copy->read);
     }
     buf_deinit(&bytes);

@@ -149,8 +149,8 @@ static void set_folder(struct key_listing *listing, struct varve_slice folder)
 }
 
 /* Takes the next key of `varve ls --dirs`. Prints its folder if that is new, or the key itself if
- * it is in no folder. Two statuses end the scan without being failures. VARVE_END: the folder is
- * large, so the caller should seek past it. VARVE_BUSY: --limit is reached. */
+ * it is in no folder. Returns VARVE_END once this scan has nothing more to print: --limit is
+ * reached, or the folder is so large that the caller should seek past it. */
 static enum varve_status print_folder_or_key(void *context, const struct varve_client_item *item)
 {
     struct key_listing *listing = context;
@@ -162,10 +162,9 @@ static enum varve_status print_folder_or_key(void *context, const struct varve_c
 
     const struct varve_client_item folder = {.key = folder_of(item->key, listing->prefix_size)};
     set_folder(listing, folder.key);
-    if (listing->lines_left == 0)
-        return VARVE_BUSY;
+    RETURN_UNLESS_OK(print_item(listing, folder.key.size > 0 ? &folder : item));
     listing->lines_left--;
-    return print_item(listing, folder.key.size > 0 ? &folder : item);
+    return listing->lines_left > 0 ? VARVE_OK : VARVE_END;
 }
 
 /* Prints the range for --dirs: each folder once, and the keys that are in no folder. To skip a
@@ -187,7 +186,7 @@ static enum varve_status list_folders(struct cli *cli, struct key_listing *listi
     for (;;) {
         const enum varve_status status =
             STORE_CALL(cli->store, range, &range, print_folder_or_key, listing, NULL);
-        if (status == VARVE_BUSY && listing->lines_left == 0) /* --limit is reached */
+        if (listing->lines_left == 0) /* --limit is reached */
             return VARVE_OK;
         if (status != VARVE_END)
             return status;

@@ -13,8 +13,8 @@
 
 #define POSITION_BYTES 64u
 
-/* A function in this file that fails prints the reason, sets `result`, and returns VARVE_END to end
- * the feed. */
+/* A function in this file that fails prints the reason, sets `result`, and cancels the feed.
+ * Only `result` tells whether a failure has been printed. */
 struct watch {
     struct cli *cli;
     /* The lines for the next run of --exec, or NULL. A file instead of a pipe, so that nothing
@@ -31,7 +31,7 @@ struct watch {
 static enum varve_status fail_errno(struct watch *watch, const char *what, int error)
 {
     watch->result = cli_fail(CLI_OTHER, "%s: %s", what, strerror(error));
-    return VARVE_END;
+    return VARVE_CANCELLED;
 }
 
 static void close_input(FILE **input)
@@ -42,8 +42,7 @@ static void close_input(FILE **input)
 }
 
 /* Runs the command of --exec with `*input` as its standard input and `position` as its $1, waits
- * for it, and closes that file. If it fails, prints that and returns VARVE_END, which ends the
- * watch. */
+ * for it, and closes that file. If it fails, prints that and cancels the watch. */
 static enum varve_status run_command(struct watch *watch, FILE **input, const char *position)
 {
     const char *arguments[] = {"sh",    "-c",     "--", TEXT_OF(watch->cli, exec),
@@ -76,7 +75,7 @@ static enum varve_status run_command(struct watch *watch, FILE **input, const ch
     /* Tell the user how to get this commit again. Without a position, it was the initial keys. */
     watch->result = cli_fail(CLI_OTHER, "the --exec command failed; to try again, use %s%s",
                              watch->done[0] != '\0' ? "--since " : "--initial", watch->done);
-    return VARVE_END;
+    return VARVE_CANCELLED;
 }
 
 /* Appends the change to the temporary file `*input`, which it creates if needed. After the last
@@ -101,7 +100,7 @@ static enum varve_status feed_command(struct watch *watch, FILE **input,
 }
 
 /* Hands the change to the user: to the command of --exec, through `input`, or else to standard
- * output. VARVE_END: a failure has been printed, and is in watch->result. */
+ * output. */
 static enum varve_status deliver_change(struct watch *watch, FILE **input,
                                         const struct varve_client_change *change)
 {
@@ -113,7 +112,7 @@ static enum varve_status deliver_change(struct watch *watch, FILE **input,
 
     /* Flush after each commit, so that the reader of a pipe gets it at once. */
     watch->result = output_end(CLI_OK);
-    return watch->result == CLI_OK ? VARVE_OK : VARVE_END;
+    return watch->result == CLI_OK ? VARVE_OK : VARVE_CANCELLED;
 }
 
 /* Reports a key that has expired, like a change of the feed. Its line has no "revision", because
@@ -148,7 +147,7 @@ static enum varve_status report_expiry(void *context, struct varve_slice key,
 }
 
 /* Takes the status of a call to the tracker of expirations. If one of its requests has failed,
- * prints that and returns VARVE_END. Failures of its callback are reported elsewhere, and pass
+ * prints that and cancels the watch. Failures of its callback are reported elsewhere, and pass
  * through. */
 static enum varve_status report_tracker_failure(struct watch *watch, enum varve_status status)
 {
@@ -157,7 +156,7 @@ static enum varve_status report_tracker_failure(struct watch *watch, enum varve_
     struct cli probe_cli = *watch->cli;
     probe_cli.store = watch->probe_store;
     watch->result = cli_fail_store(&probe_cli, status, NULL);
-    return VARVE_END;
+    return VARVE_CANCELLED;
 }
 
 /* Handles the next event of the change feed: delivers it, and reports the keys that have expired
@@ -167,7 +166,7 @@ static enum varve_status handle_change(void *context, const struct varve_client_
     struct watch *watch = context;
     if (cli_interrupted) {
         watch->result = CLI_INTERRUPTED;
-        return VARVE_END;
+        return VARVE_CANCELLED;
     }
 
     /* The client reconnects by itself. Say so once for each reason, since a server that was only

@@ -29,7 +29,7 @@ struct local {
     char rule[3 * TLS_HOST_BYTES]; /* for CURLOPT_CONNECT_TO */
 };
 
-/* The settings. These functions return VARVE_END if their source has none. */
+/* The settings */
 
 /* Splits `text`, whose words each end with a NUL, and keeps the words from the first program named
  * varved on. Those before it belong to a wrapper, such as an init. Returns their number. */
@@ -51,8 +51,9 @@ static int find_varved_arguments(struct buf *text, char *ret_arguments[ARGUMENTS
 }
 
 /* Loads the settings from the command line of process 1. In a container, that process is varved, or
- * has varved among its arguments. VARVE_END: it does not. */
-static enum varve_status load_from_container(struct local *local, struct varve_error *ret_error)
+ * has varved among its arguments. Otherwise `*ret_is_found` is false. */
+static enum varve_status load_from_container(struct local *local, bool *ret_is_found,
+                                             struct varve_error *ret_error)
 {
     struct buf text = {0};
     char *arguments[ARGUMENTS_MAX];
@@ -66,7 +67,8 @@ static enum varve_status load_from_container(struct local *local, struct varve_e
     const int first = has_loader ? LOADER_ARGUMENTS : 0;
 
     enum config_action action = CONFIG_RUN;
-    enum varve_status status = VARVE_END;
+    enum varve_status status = VARVE_OK;
+    *ret_is_found = count > 0;
     if (count > 0)
         status = config_load(&local->config, count - first, arguments + first, environ, &action,
                              ret_error);
@@ -74,25 +76,16 @@ static enum varve_status load_from_container(struct local *local, struct varve_e
     return status;
 }
 
-/* Loads the settings from the environment, if one of varved's typical variables is set. */
-static enum varve_status load_from_variables(struct local *local, struct varve_error *ret_error)
+static bool has_varved_variable(void)
 {
-    static const char *const signs[] = {"VARVE_CONFIG", "VARVE_LISTEN", "VARVE_SECRET_FILE"};
-    enum config_action action = CONFIG_RUN;
-    for (size_t i = 0; i < ARRAY_COUNT(signs); i++) {
-        if (getenv(signs[i]) != NULL)
-            return config_load(&local->config, 1, (char *[]){"varved"}, environ, &action,
-                               ret_error);
-    }
-    return VARVE_END;
+    return getenv("VARVE_CONFIG") != NULL || getenv("VARVE_LISTEN") != NULL ||
+           getenv("VARVE_SECRET_FILE") != NULL;
 }
 
-/* Loads the settings of the systemd unit, if varve-tool has configured that. */
+/* Loads the settings of the systemd unit, which varve-tool has configured. */
 static enum varve_status load_from_unit(struct local *local, struct varve_error *ret_error)
 {
     char dir[CONFIG_TEXT_BYTES], *secret_path = local->config.secret_file;
-    if (access(DROP_IN, F_OK) != 0)
-        return VARVE_END;
     const enum varve_status status = systemd_unit_load_config(&local->config, dir, ret_error);
 
     /* Only the service can see systemd's copy of the secret, so read the original. */
@@ -103,25 +96,27 @@ static enum varve_status load_from_unit(struct local *local, struct varve_error 
     return status;
 }
 
-/* Loads the settings from their usual file. Nothing says that a server uses this file, or uses it
- * alone. So a failure only gives VARVE_END, and the default URL applies. */
-static enum varve_status load_from_usual_file(struct local *local, struct varve_error *ret_error)
+/* Loads varved's settings from the first source that has any, and sets `*ret_is_found` to whether
+ * there is one. */
+static enum varve_status load_settings(struct local *local, bool *ret_is_found,
+                                       struct varve_error *ret_error)
 {
+    RETURN_UNLESS_OK(load_from_container(local, ret_is_found, ret_error));
+    if (*ret_is_found)
+        return VARVE_OK;
+
     char *const arguments[] = {"varved", "--config=" SETTINGS_DIR "/varved.conf"};
     enum config_action action = CONFIG_RUN;
-    const enum varve_status status = config_load(&local->config, 2, arguments, NULL, &action, NULL);
-    return status == VARVE_OK ? VARVE_OK : VARVE_END;
-}
+    *ret_is_found = true;
+    if (has_varved_variable())
+        return config_load(&local->config, 1, arguments, environ, &action, ret_error);
+    if (access(DROP_IN, F_OK) == 0)
+        return load_from_unit(local, ret_error);
 
-/* Loads varved's settings from the first source that has any. VARVE_END: none has. */
-static enum varve_status load_settings(struct local *local, struct varve_error *ret_error)
-{
-    static enum varve_status (*const sources[])(struct local *, struct varve_error *) = {
-        load_from_container, load_from_variables, load_from_unit, load_from_usual_file};
-    enum varve_status status = VARVE_END;
-    for (size_t i = 0; status == VARVE_END && i < ARRAY_COUNT(sources); i++)
-        status = sources[i](local, ret_error);
-    return status;
+    /* Nothing says that a server uses the usual file, or uses it alone. So it's no failure if that
+     * file can't be loaded, and the default URL applies. */
+    *ret_is_found = config_load(&local->config, 2, arguments, NULL, &action, NULL) == VARVE_OK;
+    return VARVE_OK;
 }
 
 /* The client */
@@ -215,11 +210,10 @@ enum varve_status local_server_open(struct varve_client_options options, struct 
 {
     static struct local local;
     const struct varve_options no_engine = {0};
-    const enum varve_status status = load_settings(&local, ret_error);
-    if (status == VARVE_END) /* no settings were found */
+    bool has_settings = false;
+    RETURN_UNLESS_OK(load_settings(&local, &has_settings, ret_error));
+    if (!has_settings)
         return store_open(&options, no_engine, ret_store, ret_error);
-    if (status != VARVE_OK)
-        return status;
 
     choose_url(&local);
     options.url = local.url;

@@ -120,8 +120,7 @@ static void check_gap(struct range_check *check, uint32_t slot)
 }
 
 /* Checks one item of a scan against the model: its key, its order, the keys that were skipped
- * before it, and its value. Returns VARVE_END, which stops the scan, once a failure has been
- * recorded. */
+ * before it, and its value. Cancels the scan once a failure has been recorded. */
 static enum varve_status check_item(void *context, const struct varve_client_item *item)
 {
     struct range_check *check = context;
@@ -134,14 +133,14 @@ static enum varve_status check_item(void *context, const struct varve_client_ite
     if (sscanf(text, "varve-stress/%*16x/%10u", &slot) != 1 || slot >= model->keys) {
         stress_fail(model, "a scan returned a key that was never written: %.*s",
                     (int)item->key.size, (const char *)item->key.data);
-        return VARVE_END;
+        return VARVE_CANCELLED;
     }
 
     /* Move on to this slot. If it is not ahead of the scan's position, that runs to the end. */
     check_gap(check, slot);
     if (check->at != slot || slot == check->end) {
         stress_fail(model, "a scan returned key %u twice, out of order or out of bounds", slot);
-        return VARVE_END;
+        return VARVE_CANCELLED;
     }
     advance(check);
 
@@ -157,7 +156,7 @@ static enum varve_status check_item(void *context, const struct varve_client_ite
     if (!stress_value_equals(model, slot, version, item->value, &check->scratch))
         stress_fail(model, "a scan returned a wrong value for key %u: %zu bytes, not version %u",
                     slot, item->value.size, version);
-    return atomic_load(&model->has_failed) ? VARVE_END : VARVE_OK;
+    return atomic_load(&model->has_failed) ? VARVE_CANCELLED : VARVE_OK;
 }
 
 void stress_check_range(struct stress_model *model, struct store *store,
