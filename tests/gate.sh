@@ -45,7 +45,7 @@ packages_of() {
     case $1 in
     format | lint) # they build nothing
         echo clang-format-19 nodejs npm
-        [ "$1" = format ] || echo python3 python3-yaml python3-pytest shellcheck
+        [ "$1" = format ] || echo python3 python3-yaml python3-pytest shellcheck mypy
         return
         ;;
     gcc | asan | tsan | simulation) echo check python3 curl openssl ;;
@@ -246,10 +246,16 @@ part_lint() {
     step shellcheck run_shellcheck
     step biome at_top "$linters/.bin/biome" ci --error-on-warnings --colors=off
     step ruff run_ruff check
+    step mypy at_top mypy --cache-dir=/dev/null --no-site-packages \
+        --config-file api/clients/python/pyproject.toml api/clients/python/src
+    step tsc at_top "$linters/.bin/tsc" --project api/clients/js --noEmit
+    step tsc-console find_sources -path 'src/console/*' \( -name '*.js' -o -name '*.mjs' \) \
+        -exec python3 tests/tools/new_files.py tsc "$linters/.bin/tsc" {} +
     step lint-itself pytest "$top/tests/tools/test_lint.py"
     step count-itself pytest "$top/tests/tools/test_count.py"
     step conftest-itself pytest "$top/tests/tools/test_conftest.py"
     step mutants-itself pytest "$top/tests/tools/test_mutation_testing.py"
+    step new-files-itself pytest "$top/tests/tools/test_new_files.py"
     step workflows pytest "$top/tests/tools/test_workflows.py"
 }
 
@@ -273,10 +279,14 @@ part_gcc() {
     run_tests gcc-forced build-gcc --suite forced-normal
 }
 
-# clang's warnings, its check of the locks, and its static analyser; the part gcc has already built
-# everything. Debian 12 and 13 both have clang 19, so the findings are the same on both.
+# clang's warnings, its check of the locks, its static analyser, and for new files the bugprone
+# checks; the part gcc has already built everything. Debian 12 and 13 both have clang 19, so the
+# findings are the same on both.
 part_clang() {
-    step clang-sources generate_sources && step clang-tidy run_clang_tidy
+    step clang-sources generate_sources || return 1
+    step bugprone find_sources -name '*.[ch]' \
+        -exec python3 tests/tools/new_files.py bugprone "$BUILD_DIR/build-clang" {} +
+    step clang-tidy run_clang_tidy
 }
 
 # Leaves out the lines of progress, one for each file, which would bury the findings.

@@ -92,7 +92,6 @@ class Packages(Case):
         # The mistake is the only error, so the README's examples are right.
         errors = self.shell("mypy --strict example*.py wrong.py", succeeds=False)
         self.assertRegex(errors, r"\Awrong.py:2: .*None.*\nFound 1 error")
-        self.shell("PYTHONPATH= mypy --strict source/src")  # the client's own code passes too
 
     def test_the_npm_package_installs_works_and_brings_its_types(self):
         """The other tests import the client from its sources, and so would not notice a file or a
