@@ -1,8 +1,7 @@
 /*
- * Finished writes arrive as lists. A committing thread pushes its list onto a lock-free stack
- * (`reserved[0]` links the lists) and writes to the eventfd only if the stack was empty; the loop
- * takes the whole stack at once. So a commit group costs at most one wake-up, however many clients
- * wait for it.
+ * Finished writes arrive as lists. A committing thread pushes its whole list onto a lock-free stack
+ * and writes to the eventfd only if the stack was empty; the loop takes the whole stack at once. So
+ * a commit group costs at most one wake-up, however many clients wait for it.
  */
 #include "service/scheduler/mailbox.h"
 
@@ -25,10 +24,14 @@ void mailbox_signal(struct mailbox *mailbox)
 static void receive(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
     struct mailbox *mailbox = container_of(receiver, struct mailbox, receiver);
+    struct varve_write_request *last = list;
+    while (last->next != NULL)
+        last = last->next;
+
     struct varve_write_request *head =
         atomic_load_explicit(&mailbox->delivered, memory_order_relaxed);
     do {
-        list->reserved[0] = head;
+        last->next = head;
     } while (!atomic_compare_exchange_weak_explicit(&mailbox->delivered, &head, list,
                                                     memory_order_release, memory_order_relaxed));
     if (head == NULL)
@@ -106,17 +109,11 @@ void mailbox_take(struct mailbox *mailbox,
     if (atomic_load_explicit(&mailbox->delivered, memory_order_relaxed) == NULL)
         return;
 
-    /* Take the whole stack. It holds lists: `reserved[0]` links the lists, and `next` the requests
-     * of one. Both are read before `each`, which may free the request. */
     struct varve_write_request *list =
         atomic_exchange_explicit(&mailbox->delivered, NULL, memory_order_acquire);
     while (list != NULL) {
-        struct varve_write_request *next_list = list->reserved[0];
-        while (list != NULL) {
-            struct varve_write_request *next = list->next;
-            each(context, list);
-            list = next;
-        }
-        list = next_list;
+        struct varve_write_request *next = list->next; /* `each` may free the request */
+        each(context, list);
+        list = next;
     }
 }
