@@ -13,6 +13,7 @@
 #include "cluster/common/options.h"
 #include "cluster/common/types.h"
 #include "cluster/replication/node_status.h"
+#include "cluster/replication/request.h"
 #include "cluster/replication/tokens.h"
 
 struct checkpoints;
@@ -76,7 +77,7 @@ MUST_CHECK enum varve_status cluster_end_reason(struct cluster *cluster,
  * the requests. VARVE_MOVED, also for a barrier: that list has changed since, so nothing is
  * written, and the request has to be authorized again.
  */
-void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
+void cluster_submit(struct cluster *cluster, struct cluster_request *requests,
                     uint64_t token_generation);
 #define CLUSTER_NO_TOKEN UINT64_MAX /* the generation of the server's own requests */
 
@@ -86,8 +87,7 @@ bool cluster_has_lost_with_priority(struct cluster *cluster, uint32_t conflicts)
 
 /* Submits one of the server's own requests, without a receiver, and waits for it. Returns its
  * status, which for a barrier is never VARVE_MOVED. */
-enum varve_status cluster_submit_and_wait(struct cluster *cluster,
-                                          struct varve_write_request *request);
+enum varve_status cluster_submit_and_wait(struct cluster *cluster, struct cluster_request *request);
 
 /* Returns the copies of its store that this node offers to peers (transfer/peer_checkpoints.h).
  * Borrowed until cluster_free. */
@@ -120,5 +120,7 @@ MUST_CHECK enum varve_status cluster_remove_node(struct cluster *cluster, struct
 /* Makes the cluster write the newest format of this build, if all nodes read that. */
 MUST_CHECK enum varve_status cluster_raise_format(struct cluster *cluster,
                                                   struct varve_error *ret_error);
+
+#include "cluster/bare_request.h"
 
 #endif

@@ -11,28 +11,12 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "engine/core/server_hooks.h"
 
 #define BATCH_OVERHEAD_BYTES 16u /* at least what an entry adds to a batch */
 #define ELECTION_MS 1000u        /* at most, with the recommended settings of etcd */
 #define BATCHES_MAX 4096u
 #define PASSED_MAX 256u      /* bounds the search for writes that still fit */
 #define SLOW_RESPONSE_MS 10u /* beyond twice the fastest */
-
-/* The queue's data in the reserved words of a request. */
-struct waiting {
-    uint64_t until_ms;
-    struct varve_proposal proposal;
-    uint32_t compared_generation; /* of the reservation for which the next member is valid */
-    bool writes_reserved_key;
-};
-static_assert(sizeof(struct waiting) <= sizeof(((struct varve_write_request *)0)->reserved),
-              "struct waiting must fit into a request's reserved words");
-
-static struct waiting *waiting_of(struct varve_write_request *request)
-{
-    return (struct waiting *)(void *)request->reserved;
-}
 
 static void push(struct requests *list, struct varve_write_request *request)
 {
@@ -89,19 +73,21 @@ void proposals_deinit(struct proposal_queue *queue)
 
 /* Adding */
 
-void proposals_prepare(struct varve_write_request *request, const struct varve_proposal *proposal)
+void proposals_prepare(struct cluster_request *request, const struct varve_proposal *proposal)
 {
-    *waiting_of(request) = (struct waiting){.proposal = *proposal};
+    request->proposal = *proposal;
+    request->compared_generation = 0;
+    request->writes_reserved_key = false;
 }
 
 static struct varve_slice bytes_of(struct varve_write_request *request)
 {
-    return waiting_of(request)->proposal.bytes;
+    return cluster_request_of(request)->proposal.bytes;
 }
 
 static uint64_t put_bytes_of(struct varve_write_request *request)
 {
-    const struct varve_proposal *proposal = &waiting_of(request)->proposal;
+    const struct varve_proposal *proposal = &cluster_request_of(request)->proposal;
     return proposal->has_puts ? proposal->unpacked_bytes : 0;
 }
 
@@ -153,16 +139,16 @@ static bool goes_to_barrier_thread(const struct proposal_queue *queue,
            queue->writes.first == NULL;
 }
 
-void proposals_add(struct proposal_queue *queue, struct varve_write_request *request,
-                   uint64_t now_ms, struct requests *finished)
+void proposals_add(struct proposal_queue *queue, struct cluster_request *request, uint64_t now_ms,
+                   struct requests *finished)
 {
-    waiting_of(request)->until_ms = now_ms + queue->timeout_ms;
-    if (request->batch != NULL)
-        add_write(queue, request, finished);
-    else if (goes_to_barrier_thread(queue, request))
-        push(&queue->reads, request);
+    request->until_ms = now_ms + queue->timeout_ms;
+    if (request->write.batch != NULL)
+        add_write(queue, &request->write, finished);
+    else if (goes_to_barrier_thread(queue, &request->write))
+        push(&queue->reads, &request->write);
     else
-        push(&queue->barriers, request);
+        push(&queue->barriers, &request->write);
 }
 
 void proposals_refuse_puts(struct proposal_queue *queue, struct requests *finished)
@@ -210,8 +196,10 @@ static void merge_by_deadline(struct requests *to, struct requests *from)
     struct requests rest = *to;
     *to = (struct requests){0};
     while (rest.first != NULL || from->first != NULL) {
-        const uint64_t rest_ms = rest.first != NULL ? waiting_of(rest.first)->until_ms : UINT64_MAX;
-        const bool is_earlier = from->first != NULL && waiting_of(from->first)->until_ms <= rest_ms;
+        const uint64_t rest_ms =
+            rest.first != NULL ? cluster_request_of(rest.first)->until_ms : UINT64_MAX;
+        const bool is_earlier =
+            from->first != NULL && cluster_request_of(from->first)->until_ms <= rest_ms;
         push(to, pop(is_earlier ? from : &rest));
     }
 }
@@ -240,14 +228,13 @@ static uint64_t held_until_ms(const struct proposal_queue *queue,
                               struct varve_write_request *request)
 {
     const struct key_reservation *reservation = &queue->reservation;
-    struct waiting *waiting = waiting_of(request);
+    struct cluster_request *waiting = cluster_request_of(request);
     if (reservation->keys == NULL)
         return 0;
 
     /* The reservation's own batch passes, and so does any that has lost more conflicts. */
-    if (varve_request_tries(request) > 0 &&
-        !ranks_above(reservation->conflicts, reservation->node, varve_request_tries(request) - 1,
-                     queue->node))
+    if (waiting->tries > 0 &&
+        !ranks_above(reservation->conflicts, reservation->node, waiting->tries - 1, queue->node))
         return 0;
 
     /* The queue is searched often, so the keys are compared only once for each reservation. */
@@ -410,12 +397,12 @@ static struct varve_slice copy_bytes(struct filling *entry, struct varve_slice b
 static Record__Batch *add_batch(struct filling *entry, struct varve_write_request *request,
                                 struct varve_slice bytes)
 {
-    const struct varve_proposal *proposal = &waiting_of(request)->proposal;
+    const struct varve_proposal *proposal = &cluster_request_of(request)->proposal;
     struct buf *batches = &entry->payload->batches;
     Record__Batch *batch = (Record__Batch *)(void *)(batches->data + batches->size);
     batches->size += sizeof *batch;
     record__batch__init(batch);
-    batch->tries = varve_request_tries(request);
+    batch->tries = cluster_request_of(request)->tries;
     batch->encoded.len = bytes.size;
     batch->encoded.data = (uint8_t *)copy_bytes(entry, bytes).data;
 
@@ -460,7 +447,7 @@ static void take_upload(struct filling *entry, struct upload *upload, uint64_t n
 
     /* The last entry: it also deletes the parts from etcd, and the request gets a new deadline. */
     if (upload->taken_parts == upload->part_count) {
-        waiting_of(upload->request)->until_ms = now_ms + queue->timeout_ms;
+        cluster_request_of(upload->request)->until_ms = now_ms + queue->timeout_ms;
         add_batch(entry, upload->request, rest)->parts = &payload->parts;
         payload->parts.hash = upload->hash;
         payload->dropped_id = upload->id;
@@ -502,7 +489,7 @@ static bool take_writes(struct filling *entry, uint64_t now_ms)
         struct varve_write_request *request = pop(&queue->writes);
         if (held_until_ms(queue, request) > now_ms || put_bytes_of(request) > spare) {
             push(&held, request);
-        } else if (!fits_entry(entry, &waiting_of(request)->proposal)) {
+        } else if (!fits_entry(entry, &cluster_request_of(request)->proposal)) {
             push(&held, request);
             passed++;
         } else {
@@ -752,7 +739,8 @@ static void finish_channel(struct proposal_channel *channel, size_t batch_count,
             continue;
 
         /* Tell the client which condition has failed, or the results of the increments. */
-        if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.has_increments)
+        if (results[i].status == VARVE_CONFLICT ||
+            cluster_request_of(writes[i])->proposal.has_increments)
             varve_batch_copy_results(writes[i]->batch, results[i].batch);
         requests_finish(finished, writes[i], results[i].status);
         writes[i]->revision = results[i].revision;
@@ -788,7 +776,7 @@ void proposals_applied(struct proposal_queue *queue, const Record__Entry *entry,
 
 static bool first_is_overdue(const struct requests *list, uint64_t now_ms)
 {
-    return list->first != NULL && waiting_of(list->first)->until_ms <= now_ms;
+    return list->first != NULL && cluster_request_of(list->first)->until_ms <= now_ms;
 }
 
 /* Moves the overdue requests of a proposal channel's entry to `expired`. Read barriers get
@@ -806,7 +794,7 @@ static void expire_channel(struct proposal_channel *channel, uint64_t now_ms,
     size_t count = 0;
     struct varve_write_request **writes = writes_of(channel, &count);
     for (size_t i = 0; i < count; i++) {
-        if (writes[i] == NULL || waiting_of(writes[i])->until_ms > now_ms)
+        if (writes[i] == NULL || cluster_request_of(writes[i])->until_ms > now_ms)
             continue;
         requests_finish(expired, writes[i], VARVE_OUTCOME_UNKNOWN);
         writes[i] = NULL;

@@ -7,10 +7,9 @@
 #ifndef CLUSTER_REPLICATION_PROPOSAL_QUEUE_H
 #define CLUSTER_REPLICATION_PROPOSAL_QUEUE_H
 
-#include <varve/async.h>
-
 #include "base/buf.h"
 #include "cluster/etcd/replicated_log.h"
+#include "cluster/replication/request.h"
 #include "engine/replica/api.h"
 #include "engine/replica/checked_keys.h"
 
@@ -25,7 +24,7 @@
 /* A queue that is slowed takes writes only in the first half of each such period. */
 #define QUEUE_SLOW_PERIOD_MS 40u
 
-/* Linked by `next`. A zeroed list is empty. */
+/* The `write` fields of cluster requests, linked by `next`. A zeroed list is empty. */
 struct requests {
     struct varve_write_request *first, *last;
 };
@@ -121,11 +120,11 @@ struct proposal_queue {
 void proposals_deinit(struct proposal_queue *queue); /* it must hold no requests */
 
 /* Stores the encoded batch in the request, for proposals_add. Needs no lock. */
-void proposals_prepare(struct varve_write_request *request, const struct varve_proposal *proposal);
+void proposals_prepare(struct cluster_request *request, const struct varve_proposal *proposal);
 /* Adds a prepared request, or a barrier. Finishes it with VARVE_NO_SPACE if its puts exceed the
  * write quota. */
-void proposals_add(struct proposal_queue *queue, struct varve_write_request *request,
-                   uint64_t now_ms, struct requests *finished);
+void proposals_add(struct proposal_queue *queue, struct cluster_request *request, uint64_t now_ms,
+                   struct requests *finished);
 /* Fails the waiting writes whose puts exceed the write quota (this node's part of the free disk
  * space) with VARVE_NO_SPACE. Call it after the quota has shrunk, and right after a change of
  * `entry_bytes`, which decides what is a large batch. */

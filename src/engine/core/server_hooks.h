@@ -65,19 +65,6 @@ void varve_batch_set_sender(struct varve_batch *batch, struct varve_sender *send
  * have been written in the meantime. The batch must have passed varve_batch_encode. */
 bool varve_batch_is_superseded(struct varve_db *db, const struct varve_batch *batch);
 
-/* A request's *tries* are 0 for a batch without conditions, and otherwise 1 plus the number of
- * conflicts after which the caller has rebuilt it. The nodes of a cluster use them to give priority
- * to a batch that keeps losing. A store ignores them. */
-static inline uint32_t varve_request_tries(const struct varve_write_request *request)
-{
-    return request->reserved_number;
-}
-
-static inline void varve_request_set_tries(struct varve_write_request *request, uint32_t tries)
-{
-    request->reserved_number = tries;
-}
-
 /* Returns for how long writes have been waiting without any of them ending, whatever they wait for;
  * 0 if none waits. The store lets writes wait for as long as it takes, so a server uses this to
  * refuse new ones during a long stall. It takes no lock, and is cheap enough for each write. */

@@ -204,9 +204,9 @@ static void deliver(struct varve_write_receiver *receiver, struct varve_write_re
 static enum varve_status submit_and_wait(struct evictor *evictor, struct varve_batch *batch)
 {
     /* A delete that a crash undoes is repeated by the next pass, so it needs no sync. */
-    struct varve_write_request write = {
-        .batch = batch, .receiver = &evictor->receiver, .sync = VARVE_SYNC_OFF};
-    service_submit(evictor->service, &write, WORK_ON_WORKER, CLUSTER_NO_TOKEN);
+    struct cluster_request request = {
+        .write = {.batch = batch, .receiver = &evictor->receiver, .sync = VARVE_SYNC_OFF}};
+    service_submit(evictor->service, &request, WORK_ON_WORKER, CLUSTER_NO_TOKEN);
 
     mutex_lock(&evictor->mu.lock);
     while (!evictor->mu.is_delivered) {
@@ -217,7 +217,7 @@ static enum varve_status submit_and_wait(struct evictor *evictor, struct varve_b
     }
     evictor->mu.is_delivered = false;
     mutex_unlock(&evictor->mu.lock);
-    return write.status;
+    return request.write.status;
 }
 
 /* Commits the deletes that a step has collected, and subtracts them from the cache's estimated

@@ -212,7 +212,7 @@ static inline bool exchange_streams_scan(const struct exchange *exchange)
 /* Returns the revision of the commit that the exchange has waited for. */
 static inline uint64_t exchange_revision(const struct exchange *exchange)
 {
-    return exchange->scheduler.write.revision;
+    return exchange->scheduler.request.write.revision;
 }
 
 /* Discards the transaction and the response, so that exchange_handle can begin again. The

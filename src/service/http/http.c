@@ -207,7 +207,7 @@ static enum MHD_Result on_header(struct exchange *exchange, const char *method, 
  * response says that, whatever the handler makes of it. */
 static enum exchange_outcome resume_request(struct exchange *exchange)
 {
-    const bool is_revoked = exchange->scheduler.write.status == VARVE_CANCELLED &&
+    const bool is_revoked = exchange->scheduler.request.write.status == VARVE_CANCELLED &&
                             cancel_get(&exchange->work.cancel) == CANCEL_REVOKED;
     const enum exchange_outcome outcome = exchange_resume(exchange);
     if (!is_revoked || outcome == EXCHANGE_WAITS)
@@ -353,7 +353,7 @@ static void audit_deletion(struct exchange *exchange)
             varve_slice_of(transaction->deleted_prefix.data, transaction->deleted_prefix.size),
     };
     audit_log_deletion(&exchange->loop->audit, exchange->loop->now_ms, &exchange->address,
-                       exchange->scheduler.write.status, line);
+                       exchange->scheduler.request.write.status, line);
 }
 
 /* Takes a request back from the store, a worker or a wait queue. Its handler continues later, when
@@ -361,7 +361,7 @@ static void audit_deletion(struct exchange *exchange)
  * released. */
 static void on_delivered(struct event_loop *loop, struct varve_write_request *request)
 {
-    struct exchange *exchange = container_of(request, struct exchange, scheduler.write);
+    struct exchange *exchange = container_of(request, struct exchange, scheduler.request.write);
 
     /* A commit has ended. VARVE_WOULD_BLOCK is no end, because a worker submits it again. */
     if ((scheduler_is_committing(&exchange->scheduler) && request->status != VARVE_WOULD_BLOCK) ||

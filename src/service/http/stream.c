@@ -154,7 +154,7 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
     http_loop_of(exchange->loop)->has_progressed = true;
     exchange->then = NULL;
     if (then != NULL) { /* a wait has ended, and its continuation has not run yet */
-        outcome = then(exchange, exchange->scheduler.write.status);
+        outcome = then(exchange, exchange->scheduler.request.write.status);
     } else if (stream->sent == stream_chunk(exchange)->size) { /* the chunk has been sent */
         if (stream->ended)
             return STREAM_END;
@@ -225,7 +225,7 @@ void stream_on_delivered(struct exchange *exchange)
         return;
     }
 
-    enum varve_status status = exchange->scheduler.write.status;
+    enum varve_status status = exchange->scheduler.request.write.status;
     exchange->peer->starved = false;
     note_filled_chunk(exchange, status);
     if (status_failed(status) && cancel_get(&exchange->work.cancel) == CANCEL_NONE) {

@@ -64,7 +64,7 @@ void pipelines_deinit(struct pipelines *pipelines)
 {
     transaction_deinit(&pipelines->transaction);
     for (size_t i = 0; i < COMMAND_PARTS_MAX; i++)
-        varve_batch_free(pipelines->parts[i].scheduler.write.batch);
+        varve_batch_free(pipelines->parts[i].scheduler.request.write.batch);
 }
 
 /* Returns whether the next pipeline of a session on a node may use the loop's transaction. */
@@ -104,7 +104,7 @@ static void reset_transaction(struct pipelines *pipelines)
 {
     transaction_clear(&pipelines->transaction, 2 * COMMANDS_TRANSACTION_BYTES);
     for (size_t i = 0; i < pipelines->part_count; i++) {
-        struct varve_batch **batch = &pipelines->parts[i].scheduler.write.batch;
+        struct varve_batch **batch = &pipelines->parts[i].scheduler.request.write.batch;
         size_t kept_bytes =
             i == 0 ? COMMANDS_TRANSACTION_BYTES : COMMANDS_TRANSACTION_BYTES / COMMAND_PARTS_MAX;
         if (*batch != NULL && varve_batch_bytes(*batch) > kept_bytes) {
@@ -260,7 +260,8 @@ static void end_all_pipelines(struct pipelines *pipelines)
             inherit_hold(&s->scheduler, &part->scheduler);
         for (size_t member = 0; member < part->member_count; member++) {
             inherit_hold(&session->scheduler, &part->scheduler);
-            end_pipeline(pipelines, session, &part->scheduler.write, part->member_count > 1);
+            end_pipeline(pipelines, session, &part->scheduler.request.write,
+                         part->member_count > 1);
             session_list_add_ready(pipelines->ready, session);
             session = session->next_waiting;
         }
@@ -274,7 +275,7 @@ static void end_all_pipelines(struct pipelines *pipelines)
  */
 static void submit_part(struct pipelines *pipelines, struct command_part *part)
 {
-    struct varve_write_request *write = &part->scheduler.write;
+    struct varve_write_request *write = &part->scheduler.request.write;
     if (transaction_write_count(&pipelines->transaction) == 0) {
         write->status = transaction_validate_reads(&pipelines->transaction);
         return;
@@ -288,7 +289,7 @@ static void submit_part(struct pipelines *pipelines, struct command_part *part)
     /* A cluster uses the tries to let a batch win that keeps losing conflicts. Only a batch with
      * conditions can lose one. */
     const bool has_conditions = part->end.conditions > part->begin.conditions;
-    varve_request_set_tries(write, has_conditions ? part->conflicts + 1 : 0);
+    part->scheduler.request.tries = has_conditions ? part->conflicts + 1 : 0;
     pipelines->pending++;
     scheduler_plan(&part->scheduler, SCHEDULER_TO_STORE);
     scheduler_hand_over(&part->scheduler);
@@ -320,7 +321,7 @@ bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_requ
 
     /* VARVE_WOULD_BLOCK: checking the conditions needs the disk, so a worker submits the batch
      * again. Any other failure is handled for each member, in end_pipeline. */
-    struct scheduler *scheduler = container_of(write, struct scheduler, write);
+    struct scheduler *scheduler = container_of(write, struct scheduler, request.write);
     enum varve_status status = scheduler_take_back(scheduler);
     if (status == VARVE_WOULD_BLOCK && scheduler_decide(scheduler, &status) == SCHEDULER_OFFLOAD) {
         scheduler_hand_over(scheduler);
@@ -373,13 +374,13 @@ enum varve_status pipelines_take_back(struct pipelines *pipelines, struct sessio
 {
     struct scheduler *scheduler = &session->scheduler;
     const enum varve_status status = scheduler_take_back(scheduler);
-    if (status == VARVE_CONFLICT && scheduler->write.batch != NULL)
-        session->lost_key_hash = checked_keys_hash_of_failed(scheduler->write.batch);
-    varve_batch_free(scheduler->write.batch);
-    scheduler->write.batch = NULL;
+    if (status == VARVE_CONFLICT && scheduler->request.write.batch != NULL)
+        session->lost_key_hash = checked_keys_hash_of_failed(scheduler->request.write.batch);
+    varve_batch_free(scheduler->request.write.batch);
+    scheduler->request.write.batch = NULL;
     if (!session->in_pipeline)
         return status;
 
-    end_pipeline(pipelines, session, &scheduler->write, /* is_shared */ false);
+    end_pipeline(pipelines, session, &scheduler->request.write, /* is_shared */ false);
     return VARVE_OK;
 }

@@ -55,14 +55,14 @@ void mailbox_deinit(struct mailbox *mailbox)
     mailbox->wake_fd = -1;
 }
 
-void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request,
+void mailbox_gather(struct mailbox *mailbox, struct cluster_request *request,
                     uint64_t token_generation)
 {
     if (mailbox->gathered == NULL || token_generation < mailbox->token_generation)
         mailbox->token_generation = token_generation;
-    request->next = NULL;
-    *mailbox->gathered_end = request;
-    mailbox->gathered_end = &request->next;
+    request->write.next = NULL;
+    *mailbox->gathered_end = &request->write;
+    mailbox->gathered_end = &request->write.next;
 }
 
 void mailbox_submit(struct mailbox *mailbox, struct service *service)
@@ -72,7 +72,7 @@ void mailbox_submit(struct mailbox *mailbox, struct service *service)
         return;
     mailbox->gathered = NULL;
     mailbox->gathered_end = &mailbox->gathered;
-    service_submit(service, list, WORK_ON_LOOP, mailbox->token_generation);
+    service_submit(service, cluster_request_of(list), WORK_ON_LOOP, mailbox->token_generation);
 }
 
 void mailbox_start_timer(struct mailbox *mailbox, struct mailbox_timer *timer)

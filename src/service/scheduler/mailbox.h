@@ -15,6 +15,7 @@
 
 #include "base/status.h"
 
+struct cluster_request;
 struct service;
 
 /* A request that its loop is to get back after a time. */
@@ -43,7 +44,7 @@ void mailbox_signal(struct mailbox *mailbox);
 
 /* Queues a write or a barrier for this iteration's mailbox_submit. `token_generation` is as for
  * cluster_submit. */
-void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request,
+void mailbox_gather(struct mailbox *mailbox, struct cluster_request *request,
                     uint64_t token_generation);
 void mailbox_submit(struct mailbox *mailbox, struct service *service);
 

@@ -28,7 +28,7 @@ void scheduler_init(struct scheduler *scheduler, struct service *service, struct
     scheduler->mailbox = mailbox;
     scheduler->work = work;
     scheduler->step = step;
-    scheduler->write.receiver = &mailbox->receiver;
+    scheduler->request.write.receiver = &mailbox->receiver;
     if (work != NULL) {
         work->quotas = &service->quotas;
         work->tombstones = &service->tombstones;
@@ -375,17 +375,17 @@ void scheduler_forget_waits(struct scheduler *scheduler)
 void scheduler_plan_commit(struct scheduler *scheduler, struct transaction *transaction,
                            enum varve_sync sync)
 {
-    scheduler->write.batch = transaction->batch;
-    scheduler->write.sync = sync;
+    scheduler->request.write.batch = transaction->batch;
+    scheduler->request.write.sync = sync;
     varve_batch_set_sender(transaction->batch, &scheduler->sender);
     if (work_is_rerun(transaction->work)) { /* it is inside its commit already */
-        scheduler->write.status = transaction_join_turn(transaction);
+        scheduler->request.write.status = transaction_join_turn(transaction);
         return;
     }
 
     /* The nodes of a cluster use the tries to let a batch win that keeps losing conflicts. */
     const struct transaction_mark size = transaction_mark(transaction);
-    varve_request_set_tries(&scheduler->write, size.conditions > 0 ? scheduler->conflicts + 1 : 0);
+    scheduler->request.tries = size.conditions > 0 ? scheduler->conflicts + 1 : 0;
 
     /* Submitting looks at each key, for duplicates and for its revision. With many keys that takes
      * too long for an event loop. */
@@ -410,7 +410,7 @@ void scheduler_leave_queue(struct scheduler *scheduler)
 
 void scheduler_deliver(struct scheduler *scheduler, enum varve_status status)
 {
-    struct varve_write_request *write = &scheduler->write;
+    struct varve_write_request *write = &scheduler->request.write;
     write->status = status;
     write->next = NULL;
     write->receiver->deliver(write->receiver, write);
@@ -421,7 +421,7 @@ void scheduler_deliver(struct scheduler *scheduler, enum varve_status status)
 static void run_commit(struct thread_job *job)
 {
     struct scheduler *scheduler = container_of(job, struct scheduler, job);
-    service_submit(scheduler->service, &scheduler->write, WORK_ON_WORKER,
+    service_submit(scheduler->service, &scheduler->request, WORK_ON_WORKER,
                    scheduler->token_generation);
 }
 
@@ -455,7 +455,7 @@ static void submit_job(struct scheduler *scheduler, struct thread_pool *pool,
     thread_pool_submit(pool, &scheduler->job);
 }
 
-/* Runs one request in the turn, and leaves its status and its batch in its `write`. */
+/* Runs one request in the turn, and leaves its status and its batch in its `request`. */
 static void run_in_turn(struct scheduler *scheduler, struct transaction_turn *turn)
 {
     struct service *service = scheduler->service;
@@ -464,13 +464,14 @@ static void run_in_turn(struct scheduler *scheduler, struct transaction_turn *tu
 
     work_begin(work, WORK_ON_WORKER);
     work->turn = turn;
-    scheduler->write.status = VARVE_OK; /* unless scheduler_plan_commit finds a failed condition */
+    scheduler->request.write.status =
+        VARVE_OK; /* unless scheduler_plan_commit finds a failed condition */
     const enum varve_status status = scheduler->step(scheduler);
     work->turn = NULL;
     scheduler->has_been_rerun = true;
     turn->spent += work->spent;
     if (status != VARVE_OK)
-        scheduler->write.status = status;
+        scheduler->request.write.status = status;
 
     /* If the store pauses the request after all, an earlier batch of the turn has failed. */
     if (status != VARVE_PAUSED)
@@ -487,7 +488,7 @@ static void run_queue(struct transaction_turn *turn, enum commit_turn_queue queu
         struct varve_write_request *write = commit_turn_next(turn->commit, queue);
         if (write == NULL)
             return;
-        struct scheduler *scheduler = container_of(write, struct scheduler, write);
+        struct scheduler *scheduler = container_of(write, struct scheduler, request.write);
         turn->hot_keys = &scheduler->service->hot_keys;
         run_in_turn(scheduler, turn);
     }
@@ -509,7 +510,7 @@ static void submit_rerun(struct scheduler *scheduler)
     static struct commit_source source = {.build = build_turn};
 
     /* A request that has had to leave a turn returns with its priority. */
-    varve_write_in_turn(service_db(scheduler->service), &source, &scheduler->write,
+    varve_write_in_turn(service_db(scheduler->service), &source, &scheduler->request.write,
                         scheduler->is_long ? COMMIT_TURN_LONG : COMMIT_TURN_SHORT,
                         /* goes_first */ scheduler->has_been_rerun);
 }
@@ -520,7 +521,7 @@ static void enqueue(struct scheduler *scheduler)
     if (waiter->until_ms == 0)
         waiter->until_ms = monotonic_ms() + atomic_load(&scheduler->service->request_timeout_ms);
     waiter->cancel = &scheduler->work->cancel;
-    waiter->request = &scheduler->write;
+    waiter->request = &scheduler->request.write;
     quota_wait(&scheduler->service->quotas, waiter);
 }
 
@@ -529,7 +530,7 @@ static void hold_for_cache(struct scheduler *scheduler)
     struct cache_waiter *waiter = &scheduler->work->cache_waiter;
     waiter->until_ms = monotonic_ms() + atomic_load(&scheduler->service->request_timeout_ms);
     waiter->cancel = &scheduler->work->cancel;
-    waiter->request = &scheduler->write;
+    waiter->request = &scheduler->request.write;
     caches_hold(scheduler->work->caches, waiter);
 }
 
@@ -575,34 +576,35 @@ void scheduler_hand_over(struct scheduler *scheduler)
         /* A node compresses a batch when it is submitted. For a large batch that may take longer
          * than a time slice, so a worker does it. */
         if (service_is_node(service) &&
-            varve_batch_bytes(scheduler->write.batch) > WORK_TIME_SLICE_BYTES / 4)
+            varve_batch_bytes(scheduler->request.write.batch) > WORK_TIME_SLICE_BYTES / 4)
             submit_job(scheduler, service->workers, THREAD_JOB_HIGH, run_commit);
         else
-            mailbox_gather(scheduler->mailbox, &scheduler->write, scheduler->token_generation);
+            mailbox_gather(scheduler->mailbox, &scheduler->request, scheduler->token_generation);
         break;
     case SCHEDULER_TO_STORE_BY_WORKER:
         submit_job(scheduler, service->workers, THREAD_JOB_HIGH, run_commit);
         break;
     case SCHEDULER_TO_COMMIT_THREAD:
-        scheduler->write.batch = NULL; /* until the rerun plans a commit */
+        scheduler->request.write.batch = NULL; /* until the rerun plans a commit */
         submit_rerun(scheduler);
         break;
     case SCHEDULER_TO_TIMER:
-        scheduler->backoff.request = &scheduler->write;
+        scheduler->backoff.request = &scheduler->request.write;
         mailbox_start_timer(scheduler->mailbox, &scheduler->backoff);
         break;
     case SCHEDULER_TO_CACHE:
         hold_for_cache(scheduler);
         break;
     case SCHEDULER_TO_BARRIER:
-        scheduler->write.batch = NULL; /* a barrier is a write without a batch */
+        scheduler->request.write.batch = NULL; /* a barrier is a write without a batch */
 
         /* With VARVE_SYNC_ON it also advances the time of the replicated log. */
-        scheduler->write.sync = scheduler->work->needs_time ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
-        mailbox_gather(scheduler->mailbox, &scheduler->write, scheduler->token_generation);
+        scheduler->request.write.sync =
+            scheduler->work->needs_time ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
+        mailbox_gather(scheduler->mailbox, &scheduler->request, scheduler->token_generation);
         break;
     case SCHEDULER_TO_SLOT:
-        service_wait_for_slot(service, scheduler->work, &scheduler->write);
+        service_wait_for_slot(service, scheduler->work, &scheduler->request.write);
         break;
     case SCHEDULER_TO_WAIT_QUEUE:
         enqueue(scheduler);
@@ -618,14 +620,15 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
     /* Record the barrier's result. If it has failed, the request's next read fails with that
      * status. But VARVE_MOVED only means that the list of tokens has changed, so the request then
      * asks for another barrier. */
-    if (origin == SCHEDULER_TO_BARRIER && scheduler->write.status != VARVE_MOVED)
-        barrier_note_delivered(service_db(scheduler->service), scheduler->work, &scheduler->write);
+    if (origin == SCHEDULER_TO_BARRIER && scheduler->request.write.status != VARVE_MOVED)
+        barrier_note_delivered(service_db(scheduler->service), scheduler->work,
+                               &scheduler->request.write);
 
     /* If the wait for a quota has failed, the next attempt fails instead of waiting again. */
     if (origin == SCHEDULER_TO_WAIT_QUEUE) {
-        scheduler->work->has_given_up = scheduler->write.status != VARVE_OK;
+        scheduler->work->has_given_up = scheduler->request.write.status != VARVE_OK;
         scheduler->work->is_refused_by_stall =
-            scheduler->write.status == VARVE_BUSY && is_denied_by_stall(scheduler);
+            scheduler->request.write.status == VARVE_BUSY && is_denied_by_stall(scheduler);
     }
 
     if (origin == SCHEDULER_TO_TIMER)
@@ -639,7 +642,7 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
         return work_pause(scheduler->work, RETRY_WAIT_IS_OVER);
 
     /* No decision follows, so an earlier reason must not outrank that of the next pause. */
-    if (scheduler->write.status != VARVE_PAUSED && scheduler->work != NULL)
+    if (scheduler->request.write.status != VARVE_PAUSED && scheduler->work != NULL)
         (void)work_end_pause(scheduler->work);
-    return scheduler->write.status;
+    return scheduler->request.write.status;
 }

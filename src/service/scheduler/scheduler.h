@@ -8,7 +8,7 @@
  *     if (action == SCHEDULER_WAIT || action == SCHEDULER_OFFLOAD) {
  *         <suspend the connection>
  *         scheduler_hand_over(scheduler);
- *         <later, when scheduler->write arrives in the mailbox:>
+ *         <later, when scheduler->request arrives in the mailbox:>
  *         status = scheduler_take_back(scheduler);
  *         <ask scheduler_decide again>
  *     }
@@ -22,6 +22,7 @@
 
 #include <varve/async.h>
 
+#include "cluster/replication/request.h"
 #include "engine/core/server_hooks.h"
 #include "os/thread_pool.h"
 #include "service/scheduler/mailbox.h"
@@ -88,7 +89,7 @@ struct scheduler {
     unsigned priority_losses;   /* since its last pause, although its keys were reserved */
 
     /* The commit or the barrier. Whatever the request waits for, this arrives in the mailbox. */
-    struct varve_write_request write;
+    struct cluster_request request;
     struct thread_job job;
 };
 
@@ -165,7 +166,7 @@ void scheduler_plan_commit(struct scheduler *scheduler, struct transaction *tran
 void scheduler_plan_enqueue(struct scheduler *scheduler, uint64_t until_ms);
 
 /* Passes the request to its planned destination: a thread pool, the store, or a wait queue. The
- * destination owns it until `write` arrives in the mailbox, which happens exactly once. */
+ * destination owns it until `request` arrives in the mailbox, which happens exactly once. */
 void scheduler_hand_over(struct scheduler *scheduler);
 
 /* Ends the wait that scheduler_plan_enqueue has planned now, unless it has just ended. The request
@@ -175,7 +176,7 @@ void scheduler_leave_queue(struct scheduler *scheduler);
 /* Sends a suspended request back to its loop, with `status`. For its owner, on any thread. */
 void scheduler_deliver(struct scheduler *scheduler, enum varve_status status);
 
-/* Takes a request back on its event loop, once `write` has arrived in the mailbox. Returns the
+/* Takes a request back on its event loop, once `request` has arrived in the mailbox. Returns the
  * status of its last step or of its commit. After a wait it returns VARVE_PAUSED, so that
  * scheduler_decide restarts the request. */
 MUST_CHECK enum varve_status scheduler_take_back(struct scheduler *scheduler);
@@ -188,10 +189,11 @@ static inline bool scheduler_is_committing(const struct scheduler *scheduler)
 }
 
 /* Returns whether the request has come back from a rerun that has planned a commit, and has not
- * been taken back. Its `write` has the result of that commit. */
+ * been taken back. Its `request` has the result of that commit. */
 static inline bool scheduler_has_result_of_rerun(const struct scheduler *scheduler)
 {
-    return scheduler->destination == SCHEDULER_TO_COMMIT_THREAD && scheduler->write.batch != NULL;
+    return scheduler->destination == SCHEDULER_TO_COMMIT_THREAD &&
+           scheduler->request.write.batch != NULL;
 }
 
 /* True for a commit or a barrier that no worker has to touch. */

@@ -7,21 +7,21 @@
 
 /* Writes and barriers */
 
-void service_submit(struct service *service, struct varve_write_request *list,
-                    enum work_place place, uint64_t token_generation)
+void service_submit(struct service *service, struct cluster_request *list, enum work_place place,
+                    uint64_t token_generation)
 {
     if (!service_is_node(service)) {
-        transaction_submit(service_db(service), list, place);
+        transaction_submit(service_db(service), &list->write, place);
         return;
     }
     if (place != WORK_ON_LOOP)
-        list->next = NULL; /* only an event loop submits more than one write */
+        list->write.next = NULL; /* only an event loop submits more than one write */
     cluster_submit(service->cluster, list, token_generation);
 }
 
 enum varve_status service_wait_for_barrier(struct service *service)
 {
-    struct varve_write_request barrier = {0};
+    struct cluster_request barrier = {0};
     if (!service_is_node(service))
         return VARVE_OK;
     return cluster_submit_and_wait(service->cluster, &barrier);

@@ -7,6 +7,7 @@
 
 #include <stdint.h>
 
+#include "cluster/replication/request.h"
 #include "service/state/service.h"
 
 /* Returns whether this is a node of a cluster, and not a single server. */
@@ -20,8 +21,8 @@ static inline bool service_is_node(const struct service *service)
 /* Submits writes; all writes of the service pass through here. Every request has a receiver. A
  * single server works like transaction_submit. A node works like cluster_submit, where a request
  * without a batch is a read barrier. */
-void service_submit(struct service *service, struct varve_write_request *list,
-                    enum work_place place, uint64_t token_generation);
+void service_submit(struct service *service, struct cluster_request *list, enum work_place place,
+                    uint64_t token_generation);
 
 /* Waits until the store has every write that any node has acknowledged. Not for an event loop.
  * Fails like cluster_submit. A single server returns at once. */

@@ -24,16 +24,18 @@ enum varve_status __wrap_barrier_check_expiry(struct varve_db *db, struct work *
 }
 
 WRAP(cluster_submit);
-void __wrap_cluster_submit(struct cluster *cluster, struct varve_write_request *list,
+void __wrap_cluster_submit(struct cluster *cluster, struct cluster_request *requests,
                            uint64_t token_generation)
 {
+    struct varve_write_request *list = &requests->write;
     for (struct varve_write_request **link = &list; *link != NULL;) {
         if (token_generation != CLUSTER_NO_TOKEN && is_forced(TOKENS_HAVE_CHANGED))
             refuse_request(link, VARVE_MOVED);
         else
             link = &(*link)->next;
     }
-    __real_cluster_submit(cluster, list, token_generation);
+    if (list != NULL)
+        __real_cluster_submit(cluster, cluster_request_of(list), token_generation);
 }
 
 /*

@@ -6,7 +6,6 @@
 #include "cluster/replication/proposal_queue.h"
 
 #include "base/slice.h"
-#include "engine/core/server_hooks.h"
 #include "engine/write/batch.h"
 #include "must.h"
 #include "suite.h"
@@ -22,7 +21,7 @@
 
 static struct proposal_queue queue;
 static struct payload payload; /* of the entry that was sent last */
-static struct varve_write_request requests[5000];
+static struct cluster_request requests[5000];
 static size_t request_count;
 static uint8_t batch_bytes[3 * ENTRY_BYTES]; /* each write has a prefix of these */
 static struct varve_batch *batch;            /* of each write; it checks and puts HOT_KEY */
@@ -45,17 +44,17 @@ static enum varve_status status_of(const struct varve_write_request *request)
 }
 
 /* Adds a copy of `model` to the queue. The requests alternate between two receivers. */
-static struct varve_write_request *add_request(struct varve_write_request model,
+static struct varve_write_request *add_request(struct cluster_request model,
                                                struct varve_proposal proposal)
 {
-    struct varve_write_request *request = &requests[request_count++];
+    struct cluster_request *request = &requests[request_count++];
     *request = model;
-    request->receiver = &receivers[request_count % COUNT_OF(receivers)];
+    request->write.receiver = &receivers[request_count % COUNT_OF(receivers)];
     proposals_prepare(request, &proposal);
     struct requests finished = {0};
     proposals_add(&queue, request, now_ms, &finished);
     requests_deliver(&finished);
-    return request;
+    return &request->write;
 }
 
 static struct varve_proposal put_of(size_t bytes)
@@ -75,7 +74,7 @@ static struct varve_batch *new_put_of_key(const char *key)
 
 static struct varve_write_request *add_write(struct varve_proposal proposal)
 {
-    return add_request((struct varve_write_request){.batch = batch}, proposal);
+    return add_request((struct cluster_request){.write.batch = batch}, proposal);
 }
 
 static struct varve_write_request *add_put(size_t bytes)
@@ -86,8 +85,7 @@ static struct varve_write_request *add_put(size_t bytes)
 /* Adds a small transaction that has already been tried so often, and has lost each time. */
 static struct varve_write_request *add_retry(uint32_t tries)
 {
-    struct varve_write_request request = {.batch = batch};
-    varve_request_set_tries(&request, tries);
+    const struct cluster_request request = {.write.batch = batch, .tries = tries};
     return add_request(request, put_of(SMALL_BYTES));
 }
 
@@ -100,13 +98,13 @@ static struct varve_write_request *add_range_deletion(size_t bytes)
 /* Adds a barrier that needs an entry. */
 static struct varve_write_request *add_barrier(void)
 {
-    return add_request((struct varve_write_request){0}, (struct varve_proposal){0});
+    return add_request((struct cluster_request){0}, (struct varve_proposal){0});
 }
 
 /* Adds a barrier that the barrier thread may serve without an entry. */
 static struct varve_write_request *add_read(void)
 {
-    return add_request((struct varve_write_request){.sync = VARVE_SYNC_OFF},
+    return add_request((struct cluster_request){.write.sync = VARVE_SYNC_OFF},
                        (struct varve_proposal){0});
 }
 
@@ -674,9 +672,9 @@ TEST(writes_to_other_keys_do_not_wait_for_a_transaction_that_keeps_losing)
     apply_transaction_of_node_z(QUEUE_CONFLICTS_MAX, VARVE_CONFLICT);
 
     /* A plain put, and the first attempt of a transaction. */
-    struct varve_write_request request = {.batch = other};
+    struct cluster_request request = {.write.batch = other};
     add_request(request, put_of(SMALL_BYTES));
-    varve_request_set_tries(&request, 1);
+    request.tries = 1;
     add_request(request, put_of(SMALL_BYTES));
 
     expect_next_entry_commits_batches(2);
@@ -862,7 +860,7 @@ static void setup(void)
 static void teardown(void)
 {
     for (size_t i = 0; i < request_count; i++)
-        ck_assert_int_ne(status_of(&requests[i]), STILL_WAITS);
+        ck_assert_int_ne(status_of(&requests[i].write), STILL_WAITS);
     proposals_deinit(&queue);
     payload_deinit(&payload);
     varve_batch_free(batch);

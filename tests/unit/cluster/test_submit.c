@@ -40,12 +40,12 @@ TEST(paused_node_refuses_a_request_before_its_timer_has_noticed_the_pause)
 {
     struct cluster *cluster = new_ready_node(/* sent_ms */ monotonic_ms() - 3 * TIMEOUT_MS);
     struct varve_write_receiver receiver = {.deliver = note_delivery};
-    struct varve_write_request request = {.receiver = &receiver};
+    struct cluster_request request = {.write.receiver = &receiver};
 
     cluster_submit(cluster, &request, CLUSTER_NO_TOKEN);
 
-    ck_assert_ptr_eq(delivered, &request);
-    ck_status(request.status, VARVE_NO_QUORUM);
+    ck_assert_ptr_eq(delivered, &request.write);
+    ck_status(request.write.status, VARVE_NO_QUORUM);
     ck_assert_int_eq(cluster_state(cluster), CLUSTER_CUT_OFF);
     cluster_free(cluster);
 }

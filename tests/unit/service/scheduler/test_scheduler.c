@@ -52,7 +52,7 @@ TEST(a_request_restarts_after_its_barrier_and_keeps_the_result)
     ck_assert_int_eq(action_after(work_pause(&work, RETRY_BARRIER)), SCHEDULER_WAIT);
 
     /* The barrier fails. The restarted request must see that, and not wait again. */
-    scheduler.write.status = VARVE_NO_QUORUM;
+    scheduler.request.write.status = VARVE_NO_QUORUM;
     ck_assert_int_eq(action_after(scheduler_take_back(&scheduler)), SCHEDULER_RESTART);
     ck_assert(work.has_barrier);
     ck_status(work.barrier_status, VARVE_NO_QUORUM);
