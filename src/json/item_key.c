@@ -7,19 +7,23 @@
 #include "json/base64.h"
 #include "json/scanner.h"
 
-enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bool *ret_is_prefix)
+enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key,
+                                enum item_head *ret_head)
 {
     struct varve_slice name, string;
+    *ret_head = ITEM_HEAD_INCOMPLETE;
     if (text.size == 0)
-        return VARVE_END;
+        return VARVE_OK;
     struct scanner cursor = scanner_of(text);
     if (!scanner_take_member(&cursor, &name, &string))
-        return VARVE_END;
+        return VARVE_OK;
 
     const bool is_base64 = slice_is(name, "\"key64\"") || slice_is(name, "\"prefix64\"");
-    *ret_is_prefix = slice_is(name, "\"prefix\"") || slice_is(name, "\"prefix64\"");
-    if (!is_base64 && !*ret_is_prefix && !slice_is(name, "\"key\""))
-        return VARVE_NOT_FOUND;
+    const bool is_prefix = slice_is(name, "\"prefix\"") || slice_is(name, "\"prefix64\"");
+    *ret_head = ITEM_HEAD_OTHER;
+    if (!is_base64 && !is_prefix && !slice_is(name, "\"key\""))
+        return VARVE_OK;
+    *ret_head = is_prefix ? ITEM_HEAD_PREFIX : ITEM_HEAD_KEY;
 
     if (scanner_find_error(string, /* depth */ 0) != NULL)
         return status_raise(VARVE_CORRUPT);

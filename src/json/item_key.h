@@ -8,11 +8,22 @@
 #include "base/buf.h"
 #include "base/status.h"
 
-/* Replaces `ret_key` by the key of the item that `text` begins with, which is the item's first
- * member. A folder in a listing has a prefix there instead, which sets `*ret_is_prefix`. VARVE_END:
- * `text` ends before the key does. VARVE_NOT_FOUND: the object is no item. VARVE_CORRUPT: the key
- * is malformed. VARVE_NO_MEMORY. */
+/* What the first field of an object is. */
+enum item_head {
+    ITEM_HEAD_KEY,
+    ITEM_HEAD_PREFIX,     /* the item stands for all keys with that prefix */
+    ITEM_HEAD_OTHER,      /* the object is not an item */
+    ITEM_HEAD_INCOMPLETE, /* the text ends before the field does */
+};
+
+static inline bool item_head_is_item(enum item_head head)
+{
+    return head == ITEM_HEAD_KEY || head == ITEM_HEAD_PREFIX;
+}
+
+/* Reads the first field of the object that `text` begins with. If that is an item's key or prefix,
+ * it replaces `ret_key`. Returns VARVE_CORRUPT if the key is malformed, or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key,
-                                           bool *ret_is_prefix);
+                                           enum item_head *ret_head);
 
 #endif

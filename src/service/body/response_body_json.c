@@ -174,18 +174,19 @@ enum varve_status item_page_begin(struct item_page *page, struct buf *out)
 }
 
 /* Counts the item that was written at offset `from`. If it makes the page too large, removes it
- * again and returns VARVE_END. The first item always stays, so that every page makes progress. */
+ * again and sets `is_full`. The first item always stays, so that every page makes progress. */
 static enum varve_status finish_item(struct item_page *page, const struct item_writer *w,
                                      size_t from)
 {
-    enum varve_status status = writer_status(w);
-    if (status == VARVE_OK && page->count > 0 &&
-        page->out->size - page->start_size > LIMIT_RANGE_PAGE_BYTES)
-        status = VARVE_END;
-    if (status == VARVE_OK)
+    const enum varve_status status = writer_status(w);
+    const bool fits =
+        page->count == 0 || page->out->size - page->start_size <= LIMIT_RANGE_PAGE_BYTES;
+    if (status == VARVE_OK && fits) {
         page->count++;
-    else
-        page->out->size = from;
+        return VARVE_OK;
+    }
+    page->is_full = !fits;
+    page->out->size = from;
     return status;
 }
 

@@ -50,11 +50,12 @@ response_body_change(struct buf *out, const struct varve_change *change, size_t 
 
 /* A page of a scan while it is built: call item_page_begin, add the items, then call item_page_end.
  * If an item would make the page exceed LIMIT_RANGE_PAGE_BYTES, the add functions leave it out and
- * return VARVE_END. The first item is always added. */
+ * set `is_full`. The first item is always added. */
 struct item_page {
     struct buf *out;   /* borrowed */
     size_t start_size; /* offset in `out` where the items begin */
     uint64_t count;
+    bool is_full; /* true once an item has been left out for lack of room */
 };
 MUST_CHECK enum varve_status item_page_begin(struct item_page *page, struct buf *out);
 MUST_CHECK enum varve_status item_page_add(struct item_page *page, struct varve_slice key,

@@ -118,10 +118,10 @@ static bool says_truncated(struct varve_slice object)
 /* Reads the key of the item that `text` begins with. VARVE_CORRUPT: there is no whole key. */
 static enum varve_status read_item_key(struct source *source, struct varve_slice text)
 {
-    const enum varve_status status = item_key_read(text, &source->key, &source->is_prefix);
-    if (status != VARVE_OK && status != VARVE_NO_MEMORY)
-        return status_raise(VARVE_CORRUPT);
-    return status;
+    enum item_head head;
+    RETURN_UNLESS_OK(item_key_read(text, &source->key, &head));
+    source->is_prefix = head == ITEM_HEAD_PREFIX;
+    return item_head_is_item(head) ? VARVE_OK : status_raise(VARVE_CORRUPT);
 }
 
 /* Moves the source to the next item of its page's JSON array. At the end, clears `has_item`. */
@@ -160,33 +160,19 @@ static enum varve_status open_page(struct source *source)
 }
 
 /* Advances every source that is on the key just added to the merged page. There may be several,
- * because groups can have the same folder (common prefix). VARVE_END: the merged page has to end
- * here, because a truncated page is used up, and that group's next key is unknown. */
+ * because groups can have the same folder (common prefix). Sets `*is_last` if the merged page has
+ * to end here, because a truncated page is used up, and that group's next key is unknown. */
 static enum varve_status advance_past_last_key(struct response_merge *merge,
-                                               const struct scan *scan)
+                                               const struct scan *scan, bool *is_last)
 {
-    bool is_used_up = false;
     for (struct source *source = merge->sources; source < merge->sources + merge->count; source++) {
         if (!source->has_item || source->is_left_out ||
             varve_slice_compare(buf_slice(&source->key), buf_slice(&scan->last_key)) != 0)
             continue;
         RETURN_UNLESS_OK(read_page_item(source));
-        is_used_up |= !source->has_item && source->is_truncated;
+        *is_last |= !source->has_item && source->is_truncated;
     }
-    return is_used_up ? VARVE_END : VARVE_OK;
-}
-
-/* Moves the next item in key order from its source to the merged page. VARVE_END: the page ends
- * here, because it is full, or because no further item is available. */
-static enum varve_status merge_next_item(struct response_merge *merge, struct scan *scan)
-{
-    const struct source *next = find_next(merge, scan->range.reverse);
-    if (next == NULL || next->is_left_out)
-        return VARVE_END;
-    RETURN_UNLESS_OK(item_page_add_text(&scan->page, next->item));
-    scan->is_last_prefix = next->is_prefix;
-    RETURN_UNLESS_OK(buf_assign(&scan->last_key, buf_slice(&next->key)));
-    return advance_past_last_key(merge, scan);
+    return VARVE_OK;
 }
 
 /* Merges the pages of all groups by key into one page, the body of the response. Returns VARVE_END
@@ -199,11 +185,17 @@ static enum varve_status merge_pages(struct exchange *exchange)
     for (size_t i = 0; i < merge->count; i++)
         RETURN_UNLESS_OK(open_page(&merge->sources[i]));
 
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && scan->page.count < scan->range.limit)
-        status = merge_next_item(merge, scan);
-    if (status_failed(status)) /* VARVE_END only ends the page early */
-        return status;
+    for (bool is_last = false; !is_last && scan->page.count < scan->range.limit;) {
+        const struct source *next = find_next(merge, scan->range.reverse);
+        if (next == NULL || next->is_left_out) /* no further item is available */
+            break;
+        RETURN_UNLESS_OK(item_page_add_text(&scan->page, next->item));
+        if (scan->page.is_full)
+            break;
+        scan->is_last_prefix = next->is_prefix;
+        RETURN_UNLESS_OK(buf_assign(&scan->last_key, buf_slice(&next->key)));
+        RETURN_UNLESS_OK(advance_past_last_key(merge, scan, &is_last));
+    }
     return scan_end_page(scan, has_more(merge));
 }
 
@@ -354,15 +346,15 @@ static enum varve_status read_line_head(struct response_merge *merge, struct sou
     const struct varve_slice text = unread_text(source);
     if (source->has_item || source->has_ended)
         return VARVE_OK;
-    const enum varve_status status = item_key_read(text, &source->key, &source->is_prefix);
-    source->has_item = status == VARVE_OK;
-    if (status == VARVE_END) /* the key has not arrived in full */
-        return need_more_bytes(source);
-    if (status != VARVE_NOT_FOUND)
-        return status;
+    enum item_head head;
+    RETURN_UNLESS_OK(item_key_read(text, &source->key, &head));
+    source->is_prefix = head == ITEM_HEAD_PREFIX;
+    source->has_item = item_head_is_item(head);
+    if (source->has_item)
+        return VARVE_OK;
 
-    /* The line is no item, so it is the summary that ends the stream. All of it is needed. */
-    if (memchr(text.data, '\n', text.size) == NULL)
+    /* A line that is no item is the summary that ends the stream. All of it is needed. */
+    if (head == ITEM_HEAD_INCOMPLETE || memchr(text.data, '\n', text.size) == NULL)
         return need_more_bytes(source);
     source->has_ended = true;
     source->is_truncated = says_truncated(text);

@@ -24,6 +24,13 @@
 
 #define SEEK_BYTES (16u << 10) /* the work of a seek: it reads a block of each run */
 
+/* Why a step has stopped without a failure. */
+enum scan_stop {
+    SCAN_NO_ROOM,      /* the visitor can't take the item, and the iterator is still on it */
+    SCAN_BUDGET_SPENT, /* or the step has met many deleted keys; another step has to follow */
+    SCAN_RANGE_ENDED,
+};
+
 enum varve_status scan_new(struct varve_db *db, struct work *work, struct scan **ret_scan)
 {
     struct scan *scan = calloc(1, sizeof *scan);
@@ -62,6 +69,15 @@ static enum varve_status close_with(struct scan *scan, enum varve_status status)
 
 /* Large values */
 
+/* Reads the current item's value from the store. A damaged value always fails with VARVE_CORRUPT,
+ * so only a caller that checks `can_skip_value` can leave it out. */
+static enum varve_status read_stored_value(struct scan *scan, struct varve_slice *ret_value)
+{
+    const enum varve_status status = varve_iterator_read_value(scan->iterator, ret_value);
+    scan->can_skip_value = status == VARVE_NOT_FOUND;
+    return scan->can_skip_value ? status_raise(VARVE_CORRUPT) : status;
+}
+
 /* Reserves the memory for the current item's value, and copies that to `scan->value`. The iterator
  * cannot keep the value instead: the store may free it during any pause, and it would then be read
  * from disk for each chunk. */
@@ -77,7 +93,7 @@ static enum varve_status copy_value(struct scan *scan, size_t bytes)
         return status_raise(VARVE_NO_MEMORY);
     scan->value_bytes = bytes;
     struct varve_slice stored = {0};
-    RETURN_UNLESS_OK(varve_iterator_read_value(scan->iterator, &stored));
+    RETURN_UNLESS_OK(read_stored_value(scan, &stored));
     memcpy(scan->value, stored.data, bytes);
     return VARVE_OK;
 }
@@ -86,7 +102,7 @@ enum varve_status scan_read_value(struct scan *scan, struct varve_slice *ret_val
 {
     const size_t bytes = varve_iterator_value_bytes(scan->iterator);
     if (bytes <= LIMIT_UNCHARGED_BYTES)
-        return varve_iterator_read_value(scan->iterator, ret_value);
+        return read_stored_value(scan, ret_value);
     if (scan->value == NULL)
         RETURN_UNLESS_OK(copy_value(scan, bytes));
     *ret_value = varve_slice_of(scan->value, scan->value_bytes);
@@ -138,8 +154,8 @@ static enum varve_status open_iterator(struct scan *scan, bool fill_cache)
     return finish_seek(scan, varve_iterator_seek_first(scan->iterator));
 }
 
-/* Begins a step with a new budget. Returns VARVE_OK if the iterator is on an item, VARVE_END if the
- * range is exhausted, and VARVE_BUSY if reaching the next item needs another step. */
+/* Begins a step with a new budget, and moves the iterator to the step's first item. Returns the
+ * status of that move, or VARVE_CANCELLED. */
 static enum varve_status begin_step(struct scan *scan, bool fill_cache)
 {
     work_begin(scan->work, WORK_ON_WORKER);
@@ -165,24 +181,23 @@ static enum varve_status skip_ahead(struct scan *scan)
 }
 
 /* Runs one step of any scan: passes item after item to `visit`, and charges each to the step's
- * budget. A filter on items belongs here, around the call of `visit`.
- *
- * VARVE_OK: `visit` had no room for an item, and the iterator is still on it.
- * VARVE_BUSY: the step is over, because its budget is spent or it has met many deleted keys.
- * VARVE_END: the range has no more items. */
+ * budget. A filter on items belongs here, around the call of `visit`. After VARVE_OK, `*ret_stop`
+ * says why the step has stopped. */
 static inline enum varve_status advance(struct scan *scan, bool fill_cache, scan_visit_fn *visit,
-                                        void *context)
+                                        void *context, enum scan_stop *ret_stop)
 {
-    RETURN_UNLESS_OK(begin_step(scan, fill_cache));
+    enum varve_status status = begin_step(scan, fill_cache);
     struct work *work = scan->work;
     struct varve_iterator *iterator = scan->iterator;
 
-    while (!work_is_spent(work)) {
-        enum varve_status status = visit(scan, context);
-        if (status == VARVE_PAUSED) /* no room */
+    while (status == VARVE_OK && !work_is_spent(work)) {
+        status = visit(scan, context);
+        if (status == VARVE_PAUSED) {
+            *ret_stop = SCAN_NO_ROOM;
             return VARVE_OK;
+        }
         if (status != VARVE_OK)
-            return status;
+            break;
 
         if (scan->value != NULL)
             scan_release_value(scan);
@@ -195,9 +210,12 @@ static inline enum varve_status advance(struct scan *scan, bool fill_cache, scan
             status = varve_iterator_prev(iterator);
         else
             status = varve_iterator_next(iterator);
-        RETURN_UNLESS_OK(finish_seek(scan, status));
+        status = finish_seek(scan, status);
     }
-    return VARVE_BUSY;
+
+    /* An iterator's VARVE_BUSY is a move that has paused on its way. */
+    *ret_stop = status == VARVE_END ? SCAN_RANGE_ENDED : SCAN_BUDGET_SPENT;
+    return status == VARVE_END || status == VARVE_BUSY ? VARVE_OK : status;
 }
 
 /* Lets the store free what the iterator pins, until the next step. */
@@ -216,9 +234,12 @@ static enum varve_status ask_for_next_step(struct scan *scan)
 
 enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context)
 {
-    const enum varve_status status = advance(scan, /* fill_cache */ false, visit, context);
-    if (status != VARVE_OK && status != VARVE_PAUSED && status != VARVE_BUSY)
+    enum scan_stop stop;
+    const enum varve_status status = advance(scan, /* fill_cache */ false, visit, context, &stop);
+    if (status != VARVE_OK && status != VARVE_PAUSED)
         return close_with(scan, status);
+    if (status == VARVE_OK && stop == SCAN_RANGE_ENDED)
+        return close_with(scan, VARVE_END);
     pause_iterator(scan);
     return VARVE_OK;
 }
@@ -235,10 +256,11 @@ static enum varve_status count_item(struct scan *scan, void *unused)
 
 enum varve_status scan_count(struct scan *scan)
 {
-    const enum varve_status status = advance(scan, /* fill_cache */ false, count_item, NULL);
-    if (status == VARVE_BUSY) /* the step is over, but the range is not */
-        return ask_for_next_step(scan);
-    return close_with(scan, status);
+    enum scan_stop stop;
+    const enum varve_status status = advance(scan, /* fill_cache */ false, count_item, NULL, &stop);
+    if (status != VARVE_OK)
+        return close_with(scan, status);
+    return stop == SCAN_BUDGET_SPENT ? ask_for_next_step(scan) : close_with(scan, VARVE_END);
 }
 
 /* Streams */
@@ -266,8 +288,7 @@ static enum varve_status write_item_part(struct scan *scan, struct varve_slice v
 }
 
 /* Appends the iterator's item to a stream's chunk as JSON. VARVE_PAUSED: the chunk is full, and the
- * item, or the rest of it, has to go into the next one; or the scan lacks memory for the value.
- * VARVE_NOT_FOUND: the value is damaged, and the client has asked to skip such values. */
+ * item, or the rest of it, has to go into the next one; or the scan lacks memory for the value. */
 static enum varve_status write_item(struct scan *scan, struct buf *chunk)
 {
     const struct range_query *range = &scan->range;
@@ -306,8 +327,8 @@ static enum varve_status stream_item(struct scan *scan, void *chunk)
 
     /* Leave a damaged value out; the iterator has counted it. That is too late if it was still
      * readable when its first part was sent. */
-    if (status == VARVE_NOT_FOUND)
-        return scan->is_mid_item ? status_raise(VARVE_CORRUPT) : VARVE_OK;
+    if (status == VARVE_CORRUPT && scan->can_skip_value && !scan->is_mid_item)
+        return VARVE_OK;
     RETURN_UNLESS_OK(status);
     RETURN_UNLESS_OK(buf_append_byte(chunk, '\n'));
 
@@ -350,38 +371,34 @@ static enum varve_status finish_stream(struct scan *scan, bool has_more, struct 
 
 enum varve_status scan_fill(struct scan *scan, struct buf *out)
 {
+    enum scan_stop stop;
     enum varve_status status = VARVE_OK;
     if (out->size < LIMIT_SCAN_CHUNK_BYTES)
         status = buf_reserve(out, LIMIT_SCAN_CHUNK_BYTES - out->size);
     if (status == VARVE_OK)
-        status = advance(scan, /* fill_cache */ false, stream_item, out);
-
-    switch (status) {
-    case VARVE_OK: /* the iterator is on an item for which there was no room */
-        if (scan->count == scan->range.limit)
-            return finish_stream(scan, /* has_more */ true, out);
-        pause_iterator(scan);
-        return VARVE_OK; /* the caller sends the chunk; the next one resumes at this item */
-    case VARVE_BUSY:     /* the step is over; the next one adds to the same chunk */
-        return ask_for_next_step(scan);
-    case VARVE_END: /* the range has no more keys */
-        return finish_stream(scan, /* has_more */ false, out);
-    default:
+        status = advance(scan, /* fill_cache */ false, stream_item, out, &stop);
+    if (status != VARVE_OK)
         return close_with(scan, status);
-    }
+
+    if (stop == SCAN_BUDGET_SPENT) /* the next step adds to the same chunk */
+        return ask_for_next_step(scan);
+    if (stop == SCAN_RANGE_ENDED || scan->count == scan->range.limit)
+        return finish_stream(scan, /* has_more */ stop == SCAN_NO_ROOM, out);
+    pause_iterator(scan);
+    return VARVE_OK; /* the caller sends the chunk; the next one resumes at this item */
 }
 
 /* Pages */
 
 /* Adds the iterator's key to the page, or instead its common prefix `prefix` if that is not empty.
- * VARVE_END: the page is full, by its number of items or of bytes. VARVE_PAUSED: the value lacks
- * memory. */
+ * Returns VARVE_PAUSED if the item is over the client's limit, is too large to try, or has to wait
+ * for memory. If it turns out not to fit, the page's `is_full` is set. */
 static enum varve_status add_to_page(struct scan *scan, struct varve_slice key,
                                      struct varve_slice prefix)
 {
     const struct range_query *range = &scan->range;
     if (scan->page.count == range->limit)
-        return VARVE_END;
+        return VARVE_PAUSED;
     if (prefix.size > 0)
         return item_page_add_prefix(&scan->page, prefix);
 
@@ -392,7 +409,7 @@ static enum varve_status add_to_page(struct scan *scan, struct varve_slice key,
 
     /* Read a large value only if it may fit into the page, and the page has the memory for it. */
     if (scan->page.count > 0 && value_bytes > LIMIT_RANGE_PAGE_BYTES)
-        return VARVE_END;
+        return VARVE_PAUSED;
     const size_t bytes = response_body_bytes_to_reserve(value_bytes, range->encoding);
     scan->lacks_memory =
         bytes > 0 && work_reserve_response(scan->work, scan->page.out->size + bytes) != VARVE_OK;
@@ -422,11 +439,9 @@ static enum varve_status page_item(struct scan *scan, void *unused)
 
     const struct varve_slice key = varve_iterator_key(scan->iterator);
     const struct varve_slice prefix = range_query_common_prefix(&scan->range, key);
-    const enum varve_status status = add_to_page(scan, key, prefix);
-    if (status == VARVE_END) /* the page is full */
+    RETURN_UNLESS_OK(add_to_page(scan, key, prefix));
+    if (scan->page.is_full)
         return VARVE_PAUSED;
-    if (status != VARVE_OK)
-        return status;
 
     scan->is_last_prefix = prefix.size > 0;
     if (!scan->is_last_prefix)
@@ -460,26 +475,22 @@ enum varve_status scan_end_page(struct scan *scan, bool has_more)
 
 enum varve_status scan_page(struct scan *scan, struct buf *out)
 {
+    enum scan_stop stop;
     enum varve_status status = VARVE_OK;
     if (scan->page.out == NULL) /* the first step */
         status = item_page_begin(&scan->page, out);
 
     /* Unlike a stream or a count, a page may be requested again, so its blocks are cached. */
     if (status == VARVE_OK)
-        status = advance(scan, /* fill_cache */ true, page_item, NULL);
-
-    switch (status) {
-    case VARVE_OK:              /* the iterator is on an item for which the page has no room */
-        if (scan->lacks_memory) /* the request waits in a queue, and then begins again */
-            return close_with(scan, VARVE_PAUSED);
-        return close_with(scan, scan_end_page(scan, /* has_more */ true));
-    case VARVE_BUSY: /* the step is over; the next one adds to the same page */
-        return ask_for_next_step(scan);
-    case VARVE_END: /* the range has no more keys */
-        return close_with(scan, scan_end_page(scan, /* has_more */ false));
-    default:
+        status = advance(scan, /* fill_cache */ true, page_item, NULL, &stop);
+    if (status != VARVE_OK)
         return close_with(scan, status);
-    }
+
+    if (stop == SCAN_BUDGET_SPENT) /* the next step adds to the same page */
+        return ask_for_next_step(scan);
+    if (scan->lacks_memory) /* the request waits in a queue, and then begins again */
+        return close_with(scan, VARVE_PAUSED);
+    return close_with(scan, scan_end_page(scan, /* has_more */ stop == SCAN_NO_ROOM));
 }
 
 /* Pages of a slot move */
@@ -502,15 +513,15 @@ static enum varve_status add_item_if_moving(struct scan *scan, void *out)
 
 enum varve_status scan_move_page(struct scan *scan, struct buf *out)
 {
+    enum scan_stop stop;
     enum varve_status status = VARVE_OK;
     if (out->size == 0) /* the first step */
         status = move_page_begin(out);
     if (status == VARVE_OK)
-        status = advance(scan, /* fill_cache */ false, add_item_if_moving, out);
-
-    const bool has_more = status == VARVE_BUSY; /* the step is over, but the range is not */
-    if (!has_more && status != VARVE_END)
+        status = advance(scan, /* fill_cache */ false, add_item_if_moving, out, &stop);
+    if (status != VARVE_OK)
         return close_with(scan, status);
+    const bool has_more = stop != SCAN_RANGE_ENDED;
 
     /* So far there were only deleted keys, so the page could not say where the next one begins. */
     if (has_more && scan->last_key.size == 0)

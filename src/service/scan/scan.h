@@ -44,9 +44,10 @@ struct scan {
     bool is_mid_item;       /* some parts of `item` are still to be written */
 
     /* The memory of a stream; see scan_read_value. */
-    uint8_t *value;     /* owned: a copy of the current item's large value, or NULL */
-    size_t value_bytes; /* its size */
-    bool lacks_memory;  /* the step has ended because it needs what `work->waiter` names */
+    uint8_t *value;      /* owned: a copy of the current item's large value, or NULL */
+    size_t value_bytes;  /* its size */
+    bool lacks_memory;   /* the step has ended because it needs what `work->waiter` names */
+    bool can_skip_value; /* true if the value read last is damaged, and skip_damaged covers it */
 };
 
 /* Creates a scan. May fail with VARVE_NO_MEMORY. Caller frees with scan_free. */
@@ -102,8 +103,9 @@ MUST_CHECK enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit,
 
 /* Reads the value of the current item, for a visitor that sends it to a client in parts. The value
  * is borrowed until the visitor returns. A large one is kept for the following steps, and counts
- * against the memory for responses until the scan moves on. Fails like varve_iterator_read_value.
- * VARVE_PAUSED: that memory is in use, and `lacks_memory` is set. The request then has to wait in
+ * against the memory for responses until the scan moves on. Fails like varve_iterator_read_value,
+ * except that a damaged value always gives VARVE_CORRUPT; see `can_skip_value`. Returns
+ * VARVE_PAUSED and sets `lacks_memory` if that memory is in use. The request then has to wait in
  * the queue before the next step. */
 MUST_CHECK enum varve_status scan_read_value(struct scan *scan, struct varve_slice *ret_value);
 

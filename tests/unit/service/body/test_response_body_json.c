@@ -107,10 +107,10 @@ TEST(page_takes_a_first_item_of_any_size_but_then_no_more)
     ck_ok(item_page_add(&page, L("a"), buf_slice(&big), VALUE_BASE64, AT_REVISION(3)));
     size_t size = out.size;
 
-    ck_status(item_page_add(&page, L("b"), L(""), VALUE_BASE64, AT_REVISION(3)), VARVE_END);
-    ck_status(item_page_add_key(&page, L("b"), /* size */ 0, AT_REVISION(3)), VARVE_END);
-    ck_status(item_page_add(&page, L("b"), buf_slice(&big), VALUE_BASE64, AT_REVISION(3)),
-              VARVE_END);
+    ck_ok(item_page_add(&page, L("b"), L(""), VALUE_BASE64, AT_REVISION(3)));
+    ck_assert(page.is_full);
+    ck_ok(item_page_add_key(&page, L("b"), /* size */ 0, AT_REVISION(3)));
+    ck_ok(item_page_add(&page, L("b"), buf_slice(&big), VALUE_BASE64, AT_REVISION(3)));
     ck_assert_uint_eq(out.size, size);
     ck_assert_uint_eq(page.count, 1);
     buf_deinit(&out);
@@ -129,7 +129,9 @@ TEST(item_that_does_not_fit_leaves_the_page_valid)
 
     ck_ok(item_page_add(&page, L("a"), mib, VALUE_BASE64, AT_REVISION(3)));
     ck_ok(item_page_add(&page, L("b"), mib, VALUE_BASE64, AT_REVISION(3)));
-    ck_status(item_page_add(&page, L("c"), mib, VALUE_BASE64, AT_REVISION(3)), VARVE_END);
+    ck_assert(!page.is_full);
+    ck_ok(item_page_add(&page, L("c"), mib, VALUE_BASE64, AT_REVISION(3)));
+    ck_assert(page.is_full);
     ck_ok(item_page_add(&page, L("d"), L("x"), VALUE_BASE64, AT_REVISION(3)));
     ck_ok(item_page_end(&page, /* cursor */ L(""), /* revision */ 9));
 
