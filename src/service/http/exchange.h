@@ -236,11 +236,11 @@ enum varve_status exchange_refuse_tags(struct exchange *exchange, const char *na
  * failure the problem is set. Call entity_tags_deinit for `tags` in any case. */
 MUST_CHECK enum varve_status exchange_read_tags(struct exchange *exchange, enum field field,
                                                 struct entity_tags *tags);
-/* Checks whether the client has the response already. Returns VARVE_CONFLICT if If-None-Match lists
- * the ETag for `number` (a revision or page hash) and `form`. If the field is malformed, the
- * problem is set. */
+/* Checks whether the client has the response already, that is, whether If-None-Match lists the ETag
+ * for `number` (a revision or page hash) and `form`. If the field is malformed, this fails and sets
+ * the problem. */
 MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uint64_t number,
-                                                  enum entity_form form);
+                                                  enum entity_form form, bool *ret_is_known);
 /* Reserves the memory for a response of `size` bytes before it is built, and fails like
  * work_reserve. For the thread that currently uses the exchange. */
 MUST_CHECK static inline enum varve_status exchange_reserve_response(struct exchange *exchange,

@@ -16,9 +16,8 @@ static enum exchange_outcome respond_page(struct exchange *exchange)
     response->has_tag = true;
     response->tag_form = ENTITY_PAGE;
     response->page_hash = exchange->scan->page_hash;
-    enum varve_status status = exchange_check_known(exchange, response->page_hash, ENTITY_PAGE);
-    const bool is_known = status == VARVE_CONFLICT; /* If-None-Match lists this ETag */
-    if (status != VARVE_OK && !is_known)
+    bool is_known = false;
+    if (exchange_check_known(exchange, response->page_hash, ENTITY_PAGE, &is_known) != VARVE_OK)
         return exchange_refuse(exchange);
     if (is_known)
         buf_clear(&response->body);

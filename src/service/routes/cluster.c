@@ -291,12 +291,12 @@ static enum exchange_outcome handle_slots(struct exchange *exchange)
     if (placement == NULL)
         return refuse(exchange, PROBLEM_NOT_FOUND, "this cluster is not sharded: it has no map");
     set_map_etag(exchange, placement_revision(placement));
-    const enum varve_status status =
-        exchange_check_known(exchange, placement_revision(placement), ENTITY_RAW);
-    if (status == VARVE_CONFLICT) /* If-None-Match lists this map's ETag */
-        return exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
-    if (status != VARVE_OK)
+    bool is_known = false;
+    if (exchange_check_known(exchange, exchange->response.revision, ENTITY_RAW, &is_known) !=
+        VARVE_OK)
         return exchange_refuse(exchange);
+    if (is_known)
+        return exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
 
     /* Any token may read the map, but only other nodes may see the key that a move has reached. */
     struct buf *body = &exchange->response.body;

@@ -37,14 +37,13 @@ static enum exchange_outcome handle_file(struct exchange *exchange)
         return exchange_refuse(exchange);
     }
 
-    /* All files share one ETag. VARVE_CONFLICT: If-None-Match lists it. */
-    enum varve_status status = exchange_check_known(exchange, console_digest, ENTITY_RAW);
-    const bool is_not_modified = status == VARVE_CONFLICT;
-    if (status != VARVE_OK && !is_not_modified)
+    /* All files share one ETag. */
+    bool is_not_modified = false;
+    if (exchange_check_known(exchange, console_digest, ENTITY_RAW, &is_not_modified) != VARVE_OK)
         return exchange_refuse(exchange);
 
     /* The body is not sent with a 304. */
-    status = buf_append(&exchange->response.body, file->data, file->size);
+    const enum varve_status status = buf_append(&exchange->response.body, file->data, file->size);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     exchange->response.fields = file_fields;
