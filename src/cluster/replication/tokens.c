@@ -80,6 +80,7 @@ struct change {
     struct replicated_log_nodes nodes;
     struct buf text;
     uint64_t revision; /* of the list that was read, and at the end of the new one */
+    bool is_dry_run;
 };
 
 /* Reads the list of tokens from etcd, lets `edit` change it, and writes it back by compare-and-set.
@@ -99,6 +100,8 @@ static enum varve_status edit_list(struct change *change, cluster_edit_fn *edit,
             continue;
 
         RETURN_UNLESS_OK(edit(context, may_be_done, &change->text));
+        if (change->is_dry_run)
+            return VARVE_OK;
         const enum varve_status status = replicated_log_replace_tokens(
             channel, buf_slice(&change->text), monotonic_ms() + NODE_CALL_MS, &change->revision);
         if (status == VARVE_OK)
@@ -149,17 +152,17 @@ static void wait_for_nodes(struct change *change, struct buf *unconfirmed)
 }
 
 enum varve_status cluster_change_tokens(struct cluster *cluster, cluster_edit_fn *edit,
-                                        void *context, struct buf *unconfirmed,
+                                        void *context, bool is_dry_run, struct buf *unconfirmed,
                                         struct varve_error *ret_error)
 {
     /* Reserve room for all names now, so that nothing can fail after the change. */
     if (buf_reserve(unconfirmed, CLUSTER_NODES_MAX * CLUSTER_NAME_BYTES) != VARVE_OK)
         return error_no_memory(ret_error);
 
-    struct change change = {0};
+    struct change change = {.is_dry_run = is_dry_run};
     link_init(&change.link, cluster);
     const enum varve_status status = edit_list(&change, edit, context, ret_error);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && !is_dry_run)
         wait_for_nodes(&change, unconfirmed);
     grpc_close(&change.link.channel);
     buf_deinit(&change.text);

@@ -18,7 +18,8 @@ typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done, struc
 
 /* Changes the cluster's list of access tokens in etcd, and waits some seconds for all nodes to use
  * the new list. `edit` computes that list from the present one, and is called again if the
- * compare-and-set has to be repeated. The node must have been ready at some time.
+ * compare-and-set has to be repeated. The node must have been ready at some time. A dry run
+ * ends once `edit` has succeeded, and changes nothing.
  *
  * VARVE_OK: the list has changed. `unconfirmed` then has the names of the nodes that may still use
  * the old one, each with a NUL. A failure of `edit` is returned as it is. The other failures set
@@ -26,7 +27,8 @@ typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done, struc
  * written. VARVE_OUTCOME_UNKNOWN: the new list was sent, but etcd has not confirmed it.
  * VARVE_NO_MEMORY: nothing was written. */
 MUST_CHECK enum varve_status cluster_change_tokens(struct cluster *cluster, cluster_edit_fn *edit,
-                                                   void *context, struct buf *unconfirmed,
+                                                   void *context, bool is_dry_run,
+                                                   struct buf *unconfirmed,
                                                    struct varve_error *ret_error);
 
 /* For the node's own threads */

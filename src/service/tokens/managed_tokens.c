@@ -383,8 +383,7 @@ static enum varve_status edit_list(struct token_change *change, const struct set
 }
 
 /* Applies the change (`context`) to the present list of managed tokens, and writes the new list to
- * `text`. It is a cluster_edit_fn. Returns VARVE_END if a dry run has passed, so that the caller
- * stores nothing. */
+ * `text`. It is a cluster_edit_fn. */
 static enum varve_status edit_text(void *context, bool is_retry, struct buf *text)
 {
     struct token_change *change = context;
@@ -404,13 +403,13 @@ static enum varve_status edit_text(void *context, bool is_retry, struct buf *tex
 
     token_list_free(managed);
     settings_unref(settings);
-    return status == VARVE_OK && change->is_dry_run ? VARVE_END : status;
+    return status;
 }
 
 /* Changing */
 
 /* Makes the change on a server without a cluster: writes the new list to its file, and then puts it
- * into effect. VARVE_END: a dry run has passed. */
+ * into effect. A dry run only computes the list. */
 static enum varve_status change_single_server(struct token_change *change)
 {
     struct service *service = change->service;
@@ -419,9 +418,9 @@ static enum varve_status change_single_server(struct token_change *change)
 
     mutex_lock(&service->managed.lock);
     enum varve_status status = edit_text(change, /* is_retry */ false, &text);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && !change->is_dry_run)
         status = managed_file_write(&file, buf_slice(&text), &change->error);
-    if (status == VARVE_OK &&
+    if (status == VARVE_OK && !change->is_dry_run &&
         use_text_locked(service, buf_slice(&text), service->managed.generation + 1) != VARVE_OK)
         status = REFUSE(change, VARVE_OUTCOME_UNKNOWN,
                         "out of memory: the change was saved but is not in effect; repeat it");
@@ -470,13 +469,13 @@ static enum varve_status change_own_list(struct token_change *change)
     struct cluster *cluster = change->service->cluster;
     enum varve_status status;
     if (cluster != NULL)
-        status =
-            cluster_change_tokens(cluster, edit_text, change, &change->unconfirmed, &change->error);
+        status = cluster_change_tokens(cluster, edit_text, change, change->is_dry_run,
+                                       &change->unconfirmed, &change->error);
     else
         status = change_single_server(change);
-    if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN)
+    if (!change->is_dry_run && (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN))
         audit_change(change, status);
-    return status == VARVE_END ? VARVE_OK : status; /* VARVE_END: a dry run has passed */
+    return status;
 }
 
 /* Other groups */
