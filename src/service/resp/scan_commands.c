@@ -156,13 +156,16 @@ static enum varve_status pause_walk_if_unfinished(struct call *call, enum varve_
     return work_pause(call->transaction->work, RETRY_BUDGET);
 }
 
+/* Handles a key of a walk, or sets `*is_full` if the reply has no room for it. */
+typedef enum varve_status walk_visit_fn(struct call *call, struct varve_slice key,
+                                        const void *context, bool *is_full);
+
 /* Calls `visit` for the keys from `start` on, until the step is over (VARVE_PAUSED), the keys with
- * the prefix `wanted` end (VARVE_END), or `visit` returns a status other than VARVE_OK. After
- * VARVE_PAUSED from `visit`, the next step begins with the same key. */
-static enum varve_status
-walk(struct call *call, struct varve_slice start, struct varve_slice wanted,
-     enum varve_status (*visit)(struct call *call, struct varve_slice key, const void *context),
-     const void *context)
+ * the prefix `wanted` end (VARVE_END), or `visit` sets `*is_full` or returns a status other than
+ * VARVE_OK. After VARVE_PAUSED from `visit`, the next step begins with the same key. */
+static enum varve_status walk(struct call *call, struct varve_slice start,
+                              struct varve_slice wanted, walk_visit_fn *visit, const void *context,
+                              bool *is_full)
 {
     struct work *work = call->transaction->work;
     enum varve_status status = open_or_resume_walk(call, start, wanted);
@@ -172,8 +175,10 @@ walk(struct call *call, struct varve_slice start, struct varve_slice wanted,
      * move. */
     status = transaction_finish_move(call->db, work, iterator, /* reverse */ false, status);
     while (status == VARVE_OK) {
-        status = visit(call, varve_iterator_key(iterator), context);
+        status = visit(call, varve_iterator_key(iterator), context, is_full);
         work_charge_entry(work, iterator);
+        if (*is_full)
+            break;
         if (status == VARVE_OK)
             status = transaction_finish_move(call->db, work, iterator, /* reverse */ false,
                                              varve_iterator_next(iterator));
@@ -277,16 +282,18 @@ static enum varve_status reply_scan(struct call *call, const struct varve_slice 
     return VARVE_OK;
 }
 
-/* Adds `key` to the results if it matches. VARVE_END: no further key can match. VARVE_TOO_LARGE:
- * the page is full without this key. */
-static enum varve_status collect_key(struct call *call, struct varve_slice key, const void *context)
+/* Adds `key` to the results if it matches. Returns VARVE_END if no further key can match. */
+static enum varve_status collect_key(struct call *call, struct varve_slice key, const void *context,
+                                     bool *is_full)
 {
     const struct scan_request *request = context;
     struct session_progress *progress = &call->session->progress;
     if (!slice_begins(key, request->prefix))
         return VARVE_END;
-    if (progress->count == request->keys_max || progress->walk.found.size > LIMIT_RANGE_PAGE_BYTES)
-        return VARVE_TOO_LARGE;
+    *is_full =
+        progress->count == request->keys_max || progress->walk.found.size > LIMIT_RANGE_PAGE_BYTES;
+    if (*is_full)
+        return VARVE_OK;
     enum varve_status status =
         pattern_match(&progress->walk.match, request->pattern, key, call->transaction->work);
     if (status == VARVE_PAUSED)
@@ -323,13 +330,14 @@ enum varve_status walk_scan(struct call *call)
     struct varve_slice start = buf_slice(&state->bound);
     if (varve_slice_compare(start, request.prefix) < 0)
         start = request.prefix;
-    status = walk(call, start, request.prefix, collect_key, &request);
+    bool is_full = false;
+    status = walk(call, start, request.prefix, collect_key, &request, &is_full);
     if (status == VARVE_END) /* the scan is complete */
         return reply_scan(call, NULL);
-    if (status != VARVE_TOO_LARGE)
+    if (!is_full)
         return status;
 
-    /* The page is full. The next one begins at the iterator's key. */
+    /* The next page begins at the iterator's key. */
     const struct varve_slice next = varve_iterator_key(state->iterator);
     return reply_scan(call, &next);
 }
@@ -339,8 +347,10 @@ enum varve_status walk_keys(struct call *call)
 {
     struct scan_request request = {.pattern = call_argument(call, 1), .keys_max = UINT64_MAX};
     request.prefix = pattern_prefix(request.pattern);
-    enum varve_status status = walk(call, request.prefix, request.prefix, collect_key, &request);
-    if (status == VARVE_TOO_LARGE) /* the reply is full */
+    bool is_full = false;
+    enum varve_status status =
+        walk(call, request.prefix, request.prefix, collect_key, &request, &is_full);
+    if (is_full)
         return call_refuse(call, "ERR too many keys match: use SCAN");
     if (status != VARVE_END)
         return status;
@@ -348,7 +358,8 @@ enum varve_status walk_keys(struct call *call)
     return VARVE_OK;
 }
 
-static enum varve_status count_key(struct call *call, struct varve_slice key, const void *context)
+static enum varve_status count_key(struct call *call, struct varve_slice key, const void *context,
+                                   bool *is_full)
 {
     call->session->progress.count++;
     return VARVE_OK;
@@ -357,7 +368,7 @@ static enum varve_status count_key(struct call *call, struct varve_slice key, co
 enum varve_status walk_dbsize(struct call *call)
 {
     const struct varve_slice none = {0};
-    enum varve_status status = walk(call, none, none, count_key, NULL);
+    enum varve_status status = walk(call, none, none, count_key, NULL, &(bool){false});
     if (status != VARVE_END)
         return status;
     reply_integer(call->reply, (int64_t)call->session->progress.count);

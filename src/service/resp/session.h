@@ -224,9 +224,9 @@ static inline size_t session_unsent_bytes(const struct session *session)
     return session->reply.out.size - session->out_at;
 }
 
-/* Reads once from the socket into the input. VARVE_OK also if there was nothing to read. VARVE_END:
- * the client has closed its sending side, or the connection is broken (is_gone). VARVE_PAUSED: the
- * session has to wait for memory. VARVE_NO_MEMORY. */
+/* Reads once from the socket into the input, if there is anything to read. Sets `is_at_eof` if the
+ * client has closed its sending side, and `is_gone` if the connection is broken. Returns
+ * VARVE_PAUSED if the session has to wait for memory, or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status session_receive(struct session *session);
 /* Drops the input of the commands that have been served, and gives up its memory. No pipeline may
  * be open. */
