@@ -53,6 +53,7 @@ struct applier {
     uint64_t head;                  /* the newest revision that it knows of */
     struct buf batches;             /* an array of struct varve_applied, which own their batches */
     enum varve_status event_status; /* of the last entry that the watch has brought */
+    bool must_leave_watch;          /* true if the log has to be read instead; see on_event */
     struct arrival arrivals[ARRIVALS_MAX];
     uint64_t part_bytes; /* read since the last entry was published */
 };
@@ -527,14 +528,14 @@ static bool is_far_behind(const struct applier *applier)
     return applier->head > applied_revision(applier) + BEHIND_ENTRIES;
 }
 
-/* Applies an entry that the watch has brought. VARVE_END: the watch has skipped an entry, or is too
- * far behind, so the log has to be read instead. */
+/* Applies an entry that the watch has brought. If the watch has skipped an entry, or is too far
+ * behind, sets `must_leave_watch` instead, and ignores the rest of the watch's response. */
 static enum varve_status on_event(void *context, const struct replicated_log_entry *entry)
 {
     struct applier *applier = context;
     if (entry->version > applier->position.version + 1 || is_far_behind(applier))
-        applier->event_status = VARVE_END;
-    else
+        applier->must_leave_watch = true;
+    if (!applier->must_leave_watch)
         applier->event_status = on_entry(applier, entry);
     return applier->event_status;
 }
@@ -552,13 +553,13 @@ static bool is_watch_silent(struct applier *applier)
     return is_silent;
 }
 
-/* Applies the entries of the watch as they come. Returns only a failure, or VARVE_END as on_event
- * does. */
+/* Applies the entries of the watch as they come, until a failure or `must_leave_watch`. */
 static enum varve_status follow_watch(struct applier *applier, struct grpc_call *watch)
 {
     struct grpc_channel *channel = &applier->link.channel;
     applier->progress_ms = monotonic_ms();
-    for (;;) {
+    applier->must_leave_watch = false;
+    while (!applier->must_leave_watch) {
         if (cluster_state(applier->cluster) == CLUSTER_READY)
             applier->has_tried_own_etcd = false;
 
@@ -577,6 +578,7 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
         else if (is_watch_silent(applier))
             return grpc_fail(channel, VARVE_BUSY, "the etcd watch has stopped sending updates");
     }
+    return VARVE_OK;
 }
 
 static enum varve_status read_to_head(struct applier *applier)
@@ -589,8 +591,8 @@ static enum varve_status read_to_head(struct applier *applier)
     return status;
 }
 
-/* Connects to etcd, and applies its log from the store's position on. Returns only a failure, or
- * VARVE_END if the caller should simply call it again. */
+/* Connects to etcd, and applies its log from the store's position on. Without a failure, it returns
+ * only to change between reading the log and watching it, for which the caller calls it again. */
 static enum varve_status follow_log(struct applier *applier)
 {
     struct grpc_channel *channel = &applier->link.channel;
@@ -602,7 +604,7 @@ static enum varve_status follow_log(struct applier *applier)
     if (is_far_behind(applier)) {
         RETURN_UNLESS_OK(read_to_head(applier));
         link_succeeded(&applier->link);
-        return VARVE_END;
+        return VARVE_OK;
     }
 
     /* The watch begins at the head. What lies before is read, so that no entry is missed. */
@@ -650,7 +652,7 @@ void *applier_main(void *context)
             publish_failure(cluster, status); /* the resync thread takes over */
             break;
         }
-        if (status != VARVE_END) /* that only asks to begin again */
+        if (status != VARVE_OK)
             link_fail_over(&applier.link, status);
 
         /* If a member of etcd has shown bad data, drop the cached parts of large batches, which may

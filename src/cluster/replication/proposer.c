@@ -563,18 +563,18 @@ static bool wait_until_due(struct proposer *proposer)
 }
 
 /* Moves the waiting requests into a new entry of this thread's proposal channel, if one is still
- * due. VARVE_END: it is not, because another channel has taken the requests meanwhile.
- * VARVE_NO_MEMORY. */
-static enum varve_status take_requests_if_due(struct proposer *proposer)
+ * due. Returns false if another channel has taken the requests in the meantime, or after a pause if
+ * memory is short. */
+static bool take_requests_if_due(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
     struct proposal_queue *queue = &cluster->mu.queue;
     mutex_lock(&cluster->mu.lock);
     const uint64_t now_ms = monotonic_ms();
-    enum varve_status status = VARVE_END;
-    if (due_ms_locked(proposer, now_ms) <= now_ms)
-        status = proposals_take(queue, proposer->channel, now_ms, &proposer->payload);
-    if (status == VARVE_OK) {
+    const bool is_due = due_ms_locked(proposer, now_ms) <= now_ms;
+    const bool is_taken =
+        is_due && proposals_take(queue, proposer->channel, now_ms, &proposer->payload) == VARVE_OK;
+    if (is_taken) {
         proposer->number = queue->last_number;
         proposer->sent_ms = now_ms;
         proposer->tokens_revision = cluster->mu.tokens.revision;
@@ -586,7 +586,9 @@ static enum varve_status take_requests_if_due(struct proposer *proposer)
         node_wake_channel_locked(cluster); /* another channel sends next */
     }
     mutex_unlock(&cluster->mu.lock);
-    return status;
+    if (is_due && !is_taken)
+        node_sleep(cluster, NO_MEMORY_PAUSE_MS);
+    return is_taken;
 }
 
 /* Waits until the channel has something to send, connects to etcd, and fills the channel's next
@@ -610,11 +612,8 @@ static bool begin_entry(struct proposer *proposer)
             continue;
         }
 
-        status = take_requests_if_due(proposer);
-        if (status == VARVE_OK)
+        if (take_requests_if_due(proposer))
             return true;
-        if (status == VARVE_NO_MEMORY)
-            node_sleep(cluster, NO_MEMORY_PAUSE_MS);
     }
     return false;
 }

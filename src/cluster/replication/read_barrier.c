@@ -182,9 +182,10 @@ static bool serve_reads(struct barrier_thread *thread)
     /* VARVE_CONFLICT: etcd has done something besides writes. After an election the member may no
      * longer be a follower, but usually etcd has only trimmed its log. So check the member, and
      * try once more. */
+    bool is_qualified = true;
     if (status == VARVE_CONFLICT) {
-        status = VARVE_END; /* the follower must not be asked */
-        if (qualify_member(thread))
+        is_qualified = qualify_member(thread);
+        if (is_qualified)
             status = read_version(thread, &version);
     }
 
@@ -199,7 +200,7 @@ static bool serve_reads(struct barrier_thread *thread)
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
     /* After a second conflict keep the follower, which has just passed its check. */
-    return status == VARVE_OK || status == VARVE_CONFLICT;
+    return is_qualified && (status == VARVE_OK || status == VARVE_CONFLICT);
 }
 
 /* The barrier thread: serves read barriers through a follower of etcd, whenever it finds a suitable
