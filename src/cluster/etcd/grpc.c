@@ -36,7 +36,16 @@ enum varve_status grpc_fail(struct grpc_channel *channel, enum varve_status stat
     va_start(arguments, format);
     vsnprintf(channel->error, sizeof channel->error, format, arguments);
     va_end(arguments);
+    channel->cause = GRPC_CAUSE_OTHER;
     return status_raise(status);
+}
+
+/* Sets the cause of the failure that grpc_fail has just described, and returns its `status`. */
+static enum varve_status caused_by(struct grpc_channel *channel, enum grpc_cause cause,
+                                   enum varve_status status)
+{
+    channel->cause = cause;
+    return status;
 }
 
 enum varve_status grpc_no_memory(struct grpc_channel *channel)
@@ -152,7 +161,8 @@ static enum varve_status wait_for_socket(struct grpc_channel *channel, short eve
             return grpc_fail(channel, VARVE_CANCELLED, "interrupted");
         uint64_t left_ms = left_of(until_ms, monotonic_ms());
         if (left_ms == 0)
-            return grpc_fail(channel, VARVE_BUSY, "no response in time");
+            return caused_by(channel, GRPC_CAUSE_TIMEOUT,
+                             grpc_fail(channel, VARVE_BUSY, "no response in time"));
         if (poll(&polled, 1, (int)min_u64(left_ms, POLL_MS_MAX)) > 0)
             return VARVE_OK;
     }
@@ -170,6 +180,9 @@ static enum varve_status tls_failed(struct grpc_channel *channel, int code)
     if (code == GNUTLS_E_FATAL_ALERT_RECEIVED)
         text = gnutls_alert_get_name(gnutls_alert_get(channel->tls));
     enum varve_status status = grpc_fail(channel, VARVE_IO, "TLS: %s", text ? text : "an alert");
+    /* GnuTLS has dozens of codes and alerts for certificates, and only its texts group them. */
+    if (text != NULL && strcasestr(text, "certificate") != NULL)
+        channel->cause = GRPC_CAUSE_CERTIFICATE;
     gnutls_free(why.data);
     return status;
 }
@@ -264,6 +277,18 @@ static enum varve_status exchange_frames(struct grpc_channel *channel, uint64_t 
 
 /* Connecting */
 
+static enum varve_status check_readable(const struct grpc_tls_files *files,
+                                        struct varve_error *ret_error)
+{
+    const char *const paths[] = {files->ca, files->cert, files->key};
+    for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
+        if (paths[i][0] != '\0' && access(paths[i], R_OK) != 0)
+            return error_set_path(ret_error, VARVE_INVALID, paths[i], "cannot read it: %s",
+                                  strerror(errno));
+    }
+    return VARVE_OK;
+}
+
 /* Loads the trusted CAs, and the client certificate if there is one. The caller frees
  * `*ret_credentials`, also after a failure. */
 static enum varve_status load_credentials(const struct grpc_tls_files *files,
@@ -272,12 +297,6 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
 {
     if (gnutls_certificate_allocate_credentials(ret_credentials) < 0)
         return error_no_memory(ret_error);
-    const char *const paths[] = {files->ca, files->cert, files->key};
-    for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
-        if (paths[i][0] != '\0' && access(paths[i], R_OK) != 0)
-            return error_set_path(ret_error, VARVE_INVALID, paths[i], "cannot read it: %s",
-                                  strerror(errno));
-    }
 
     /* Without a file of CAs, use the system's. If that is not found, leave the search to GnuTLS. */
     const char *ca = files->ca[0] != '\0' ? files->ca : system_find_cas();
@@ -301,6 +320,7 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
 
 enum varve_status grpc_tls_check(const struct grpc_tls_files *files, struct varve_error *ret_error)
 {
+    RETURN_UNLESS_OK(check_readable(files, ret_error));
     gnutls_certificate_credentials_t credentials = NULL;
     enum varve_status status = load_credentials(files, &credentials, ret_error);
     if (credentials != NULL)
@@ -316,8 +336,13 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
     static const gnutls_datum_t h2 = {(unsigned char *)"h2", 2};
     const char *host = channel->address->host;
     struct varve_error error = {0};
-    if (load_credentials(files, &channel->credentials, &error) != VARVE_OK)
+    if (check_readable(files, &error) != VARVE_OK)
         return grpc_fail(channel, VARVE_IO, "%s: %s", error.path, error.text);
+    const enum varve_status loaded = load_credentials(files, &channel->credentials, &error);
+    if (loaded != VARVE_OK)
+        return caused_by(channel,
+                         loaded == VARVE_INVALID ? GRPC_CAUSE_CERTIFICATE : GRPC_CAUSE_OTHER,
+                         grpc_fail(channel, VARVE_IO, "%s: %s", error.path, error.text));
 
     /* etcd may name CAs that it accepts; we have one certificate, so we always show it. */
     unsigned flags = GNUTLS_CLIENT | GNUTLS_NONBLOCK | GNUTLS_NO_SIGNAL | GNUTLS_FORCE_CLIENT_CERT;
@@ -372,7 +397,8 @@ static enum varve_status socket_connect(struct grpc_channel *channel, const stru
         getsockopt(channel->fd, SOL_SOCKET, SO_ERROR, &error, &size) != 0)
         error = errno;
     if (status == VARVE_OK && error != 0)
-        status = grpc_fail(channel, VARVE_IO, "cannot connect: %s", strerror(error));
+        status = caused_by(channel, error == ECONNREFUSED ? GRPC_CAUSE_REFUSED : GRPC_CAUSE_OTHER,
+                           grpc_fail(channel, VARVE_IO, "cannot connect: %s", strerror(error)));
     if (status != VARVE_OK)
         close(channel->fd);
     return status;

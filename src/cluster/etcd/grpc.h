@@ -59,6 +59,14 @@ struct grpc_call {
     size_t request_sent, response_taken;
 };
 
+/* The causes of a failure that callers tell apart. */
+enum grpc_cause {
+    GRPC_CAUSE_OTHER,
+    GRPC_CAUSE_TIMEOUT,
+    GRPC_CAUSE_REFUSED,     /* nothing listens on the port */
+    GRPC_CAUSE_CERTIFICATE, /* either side has rejected a certificate, or one can't be used */
+};
+
 /* Zero it and set the first two members. */
 struct grpc_channel {
     bool (*is_interrupted)(void *context); /* asked at least every 50 ms of a wait */
@@ -74,6 +82,7 @@ struct grpc_channel {
     struct grpc_call calls[GRPC_CALLS_MAX];
     uint64_t received_bytes; /* of all responses, also over earlier connections */
     char error[256];
+    enum grpc_cause cause; /* of the failure that `error` describes */
 };
 
 /* Deadlines are times of monotonic_ms. */
@@ -119,7 +128,7 @@ static inline void grpc_message_free(void *message) /* accepts NULL */
 /* Appends a message in the wire format of Protocol Buffers. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status grpc_message_append(struct buf *out, const ProtobufCMessage *message);
 
-/* Sets the channel's `error`, and returns `status`. */
+/* Sets the channel's `error`, resets its `cause`, and returns `status`. */
 enum varve_status grpc_fail(struct grpc_channel *channel, enum varve_status status,
                             const char *format, ...) PRINTF_LIKE(3, 4);
 enum varve_status grpc_no_memory(struct grpc_channel *channel); /* the same with VARVE_NO_MEMORY */

@@ -64,7 +64,7 @@ MUST_CHECK enum varve_status host_ask_moved(const struct cluster_options *option
                                             const struct host *host,
                                             struct host_answer *ret_answer);
 
-/* True if the text of a failed request or call says that a certificate was refused. */
+/* True if the text of a failed request says that a certificate was refused. */
 bool host_error_is_distrust(const char *text);
 
 /* Returns the state of a member in the answer, such as "down"; NULL: it is not listed. Borrowed. */

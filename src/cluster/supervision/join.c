@@ -139,7 +139,7 @@ static bool report_closed_port(struct members *members)
     for (const struct host *host = hosts.at; host < hosts.at + hosts.count; host++) {
         char url[CLUSTER_URL_BYTES];
         struct contact *contact = contact_open(members, host_url(host, HOST_ETCD_CLIENT, url));
-        if (contact_is_open(contact) || host_error_is_distrust(contact->channel.error) ||
+        if (contact_is_open(contact) || contact->channel.cause == GRPC_CAUSE_CERTIFICATE ||
             !runs_working_etcd(members, host))
             continue;
 
@@ -321,7 +321,7 @@ static const char *explain_failure(struct contact *contact)
 {
     if (admin_lacks_leader(&contact->channel))
         return waits_for_quorum;
-    return host_error_is_distrust(contact->channel.error) ? waits_for_secret : waits_for_cluster;
+    return contact->channel.cause == GRPC_CAUSE_CERTIFICATE ? waits_for_secret : waits_for_cluster;
 }
 
 /* Returns true if this machine has no saved list, and the varved of each host says that it is in no

@@ -5,7 +5,6 @@
  */
 #include "cluster/supervision/members_thread.h"
 
-#include <errno.h>
 #include <stdio.h>
 
 #include <gnutls/x509.h>
@@ -382,8 +381,8 @@ bool probe_is_deaf(struct members *members, const struct host *host)
 
     /* Only a timeout or a refusal counts. Other failures may be this process's own, such as a lack
      * of file descriptors. */
-    const char *error = contact->channel.error;
-    return strstr(error, "no response") != NULL || strstr(error, strerror(ECONNREFUSED)) != NULL;
+    const enum grpc_cause cause = contact->channel.cause;
+    return cause == GRPC_CAUSE_TIMEOUT || cause == GRPC_CAUSE_REFUSED;
 }
 
 enum member_state probe_own_state(const struct members *members)
@@ -399,7 +398,7 @@ enum member_state probe_own_state(const struct members *members)
 struct contact *probe_find_distrust(struct members *members)
 {
     for (struct contact *one = members->contacts; one < members->contacts + ROUND_CONTACTS; one++) {
-        if (one->is_used && !contact_is_open(one) && host_error_is_distrust(one->channel.error))
+        if (one->is_used && !contact_is_open(one) && one->channel.cause == GRPC_CAUSE_CERTIFICATE)
             return one;
     }
     return NULL;

@@ -86,6 +86,8 @@ TEST(a_call_to_a_silent_server_fails_as_busy_at_its_deadline)
     const uint64_t soon_ms = monotonic_ms() + 10;
 
     ck_status(ask_for_revision(soon_ms), VARVE_BUSY);
+
+    ck_assert_int_eq(channel.cause, GRPC_CAUSE_TIMEOUT);
 }
 
 static bool interrupt_at_the_third_check(void *checks)
@@ -218,14 +220,21 @@ void freeaddrinfo(struct addrinfo *found)
 {
 }
 
-/* Listens at a free port of the loopback interface, and stores that address in `host`. */
-static int listen_at(struct sockaddr_in *host, int backlog)
+/* Binds a socket to a free port of the loopback interface, and stores that address in `host`. */
+static int bind_to_free_port(struct sockaddr_in *host)
 {
     socklen_t size = sizeof *host;
     int fd = socket(AF_INET, SOCK_STREAM, 0);
     *host = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
-    must(bind(fd, (struct sockaddr *)host, size) == 0 && listen(fd, backlog) == 0);
+    must(bind(fd, (struct sockaddr *)host, size) == 0);
     must(getsockname(fd, (struct sockaddr *)host, &size) == 0);
+    return fd;
+}
+
+static int listen_at(struct sockaddr_in *host, int backlog)
+{
+    const int fd = bind_to_free_port(host);
+    must(listen(fd, backlog) == 0);
     return fd;
 }
 
@@ -249,6 +258,22 @@ TEST(a_slow_name_server_and_a_silent_address_leave_time_for_the_next_address)
     ck_ok(status);
     close(filler);
     close(silent);
+}
+
+/* The watchdog restarts a member whose port refuses connections, but not after other failures. */
+TEST(cause_is_that_of_the_last_failure)
+{
+    /* The socket holds a port, but doesn't listen. */
+    static const struct grpc_address address = {.authority = "etcd:2379"};
+    server = bind_to_free_port(&hosts[0]);
+    struct grpc_sockets sockets = {.count = 1, .at[0].size = sizeof hosts[0]};
+    memcpy(&sockets.at[0].address, &hosts[0], sizeof hosts[0]);
+
+    ck_status(grpc_connect(&channel, &address, &sockets, NULL, NO_DEADLINE), VARVE_IO);
+    ck_assert_int_eq(channel.cause, GRPC_CAUSE_REFUSED);
+
+    ck_status(replicated_log_head(&channel, NO_DEADLINE, &revision), VARVE_IO); /* not connected */
+    ck_assert_int_eq(channel.cause, GRPC_CAUSE_OTHER);
 }
 
 TEST(an_address_must_have_exactly_an_http_scheme_a_host_and_a_valid_port)
