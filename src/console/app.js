@@ -113,7 +113,8 @@ function askForToken() {
   ask("Sign in", [intro, input, drawTokenAdvice()], el("button.primary", "Sign in"), () =>
     enter(input.value).catch((error) => {
       if (error.status !== 401) throw error;
-      const [, time] = /expired at (\S+)/.exec(error.detail) ?? [];
+      // Only the problem for an expired token contains a time.
+      const [time] = /\d{4}-\d\d-\d\dT[\d:.]+Z/.exec(error.detail) ?? [];
       if (time) throw new Error(`This token expired on ${new Date(time).toLocaleString()}.`);
       throw new Error("This token is unknown. It may be incomplete or revoked.");
     }),
