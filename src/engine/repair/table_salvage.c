@@ -111,17 +111,19 @@ static enum varve_status entry_keep(struct salvage *salvage, const struct entry_
 }
 
 /* Copies the entries of the block that the search has found to the new table, and reports the
- * damaged blocks before it. Initializes `it`, which the caller frees. VARVE_END if the block
- * belongs to another table. */
-static enum varve_status block_keep(struct salvage *salvage, struct block_iterator *it)
+ * damaged blocks before it. Initializes `it`, which the caller frees. Sets `*is_foreign` if the
+ * block belongs to another table. */
+static enum varve_status block_keep(struct salvage *salvage, struct block_iterator *it,
+                                    bool *is_foreign)
 {
     RETURN_UNLESS_OK(block_iterator_init(it, salvage->search.block));
     block_iterator_seek_first(it);
     if (salvage->search.gap_bytes > 0)
         RETURN_UNLESS_OK(loss_report(salvage, it->base.key, "damaged blocks"));
     for (; it->base.valid; block_iterator_next(it)) {
-        if (!entry_belongs(&salvage->meta, it->base.key))
-            return VARVE_END;
+        *is_foreign = !entry_belongs(&salvage->meta, it->base.key);
+        if (*is_foreign)
+            break;
         RETURN_UNLESS_OK(entry_keep(salvage, &it->base));
         RETURN_UNLESS_OK(buf_assign(&salvage->last_key, it->base.key));
     }
@@ -133,14 +135,14 @@ static enum varve_status block_keep(struct salvage *salvage, struct block_iterat
 static enum varve_status blocks_keep(struct salvage *salvage)
 {
     enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK) {
+    for (bool is_foreign = false; status == VARVE_OK && !is_foreign;) {
         struct block_iterator it = {0};
         status = sstable_search_next(&salvage->search);
         if (status == VARVE_OK)
-            status = block_keep(salvage, &it);
+            status = block_keep(salvage, &it, &is_foreign);
         block_iterator_deinit(&it);
     }
-    if (status != VARVE_END) /* VARVE_END: the table has no more blocks */
+    if (status != VARVE_OK && status != VARVE_END)
         return status;
     RETURN_UNLESS_OK(repair_write_end(salvage->job, salvage->meta.level, salvage->meta.run_id));
 
