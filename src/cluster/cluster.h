@@ -121,6 +121,4 @@ MUST_CHECK enum varve_status cluster_remove_node(struct cluster *cluster, struct
 MUST_CHECK enum varve_status cluster_raise_format(struct cluster *cluster,
                                                   struct varve_error *ret_error);
 
-#include "cluster/bare_request.h"
-
 #endif

@@ -67,7 +67,7 @@ void copier_init(struct copier *copier)
 void copier_deinit(struct copier *copier)
 {
     await_write(copier);
-    varve_batch_free(copier->write.batch);
+    varve_batch_free(copier->request.write.batch);
     varve_batch_free(copier->filling);
     buf_deinit(&copier->last_key);
     buf_deinit(&copier->page_bytes);
@@ -81,22 +81,22 @@ void copier_deinit(struct copier *copier)
 static enum varve_status submit(struct copier *copier)
 {
     await_write(copier);
-    if (copier->write.status != VARVE_OK)
-        return fail(copier, "cannot commit a batch", copier->write.status);
+    if (copier->request.write.status != VARVE_OK)
+        return fail(copier, "cannot commit a batch", copier->request.write.status);
     if (copier->filled_bytes == 0)
         return VARVE_OK;
 
-    varve_batch_free(copier->write.batch);
+    varve_batch_free(copier->request.write.batch);
     varve_batch_require_metadata(copier->filling, copier->map_revision);
-    copier->write =
-        (struct varve_write_request){.batch = copier->filling, .receiver = &copier->receiver};
+    copier->request = (struct cluster_request){
+        .write = {.batch = copier->filling, .receiver = &copier->receiver}};
     copier->filling = NULL;
     copier->filled_bytes = 0;
 
     mutex_lock(&copier->mu.lock);
     copier->mu.is_writing = true;
     mutex_unlock(&copier->mu.lock);
-    cluster_submit(copier->cluster, &copier->write, CLUSTER_NO_TOKEN);
+    cluster_submit(copier->cluster, &copier->request, CLUSTER_NO_TOKEN);
     return VARVE_OK;
 }
 

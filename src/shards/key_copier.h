@@ -41,7 +41,7 @@ struct copier {
     int64_t source_lead_ms; /* how far the wall clock of the last page is ahead of the local one */
     struct varve_batch *filling;
     size_t filled_bytes;
-    struct varve_write_request write; /* of the batch that was submitted last */
+    struct cluster_request request; /* of the batch that was submitted last */
     struct varve_write_receiver receiver;
     struct {
         struct mutex lock;

@@ -50,14 +50,15 @@ bool group_node_list_members(const struct group_node *node, struct slot_group *r
 enum varve_status group_node_commit(const struct group_node *node, const struct placement *current,
                                     struct slot_map *map, uint64_t *ret_revision)
 {
-    struct varve_write_request write = {0};
-    enum varve_status status = varve_batch_new(&write.batch);
+    struct cluster_request request = {0};
+    enum varve_status status = varve_batch_new(&request.write.batch);
     if (status == VARVE_OK)
-        status = placement_propose(current, node->options->name, node->db, map, write.batch, NULL);
+        status = placement_propose(current, node->options->name, node->db, map, request.write.batch,
+                                   NULL);
     if (status == VARVE_OK)
-        status = cluster_submit_and_wait(node->cluster, &write);
-    varve_batch_free(write.batch);
+        status = cluster_submit_and_wait(node->cluster, &request);
+    varve_batch_free(request.write.batch);
     if (ret_revision != NULL)
-        *ret_revision = write.revision;
+        *ret_revision = request.write.revision;
     return status;
 }

@@ -112,6 +112,11 @@ struct routing {
     uint64_t until_ms;      /* 0: it has not waited yet */
     bool has_polled_source; /* the source of the move has not given the slot yet */
     bool is_overdue;
+
+    /* Private to shards_hold, while the request is held. */
+    struct varve_write_request *held_request;
+    struct routing *next_held;
+    uint64_t awaited_poll; /* the first poll that begins after the request, or UINT64_MAX if none */
 };
 
 /* Begins an attempt at a request: takes the store's present map, against which all its keys are

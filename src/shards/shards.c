@@ -75,25 +75,12 @@ struct shards {
         uint32_t down[SLOT_GROUPS_MAX];  /* a bit for each node that is not healthy */
         bool is_moving[SLOT_GROUPS_MAX]; /* the group's own map had a move when it was last read */
         struct claims claims;
-        struct varve_write_request *held; /* a list */
+        struct routing *held; /* a list, linked by `next_held` */
         /* The polls of a move's source for its map are numbered. These are the last one that a held
          * request waits for, the last that has begun, and the last that is complete. */
         uint64_t poll_wanted, poll_begun, poll_done;
     } mu GUARDED;
 };
-
-/* This module's data in the reserved words of a held request. */
-struct hold {
-    struct routing *routing;
-    uint64_t poll; /* the first poll that begins after the request; UINT64_MAX: it needs none */
-};
-static_assert(sizeof(struct hold) <= sizeof(((struct varve_write_request *)0)->reserved),
-              "struct hold must fit into a request's reserved words");
-
-static struct hold *hold_of(struct varve_write_request *request)
-{
-    return (struct hold *)(void *)request->reserved;
-}
 
 /* Hints: what this node believes about the other groups */
 
@@ -551,7 +538,7 @@ static void finish_source_poll(struct monitor *monitor, uint64_t poll)
     if (strcmp(theirs->id, monitor->placement->map.move.id) != 0) {
         /* The source may have ended the move because another node of this group has taken the
          * slots. After a read barrier this node's map shows that. */
-        struct varve_write_request barrier = {0};
+        struct cluster_request barrier = {0};
         if (cluster_submit_and_wait(shards->cluster, &barrier) != VARVE_OK)
             return;
     } else if (theirs->phase == SLOT_GIVEN) {
@@ -685,23 +672,23 @@ void shards_hold(struct shards *shards, struct routing *routing,
     mutex_lock(&shards->mu.lock);
     const bool stop_requested = atomic_load(&shards->stop_requested);
     routing->is_overdue = stop_requested;
-    const uint64_t awaits_no_poll = UINT64_MAX;
-    *hold_of(request) = (struct hold){.routing = routing, .poll = awaits_no_poll};
+    routing->held_request = request;
+    routing->awaited_poll = UINT64_MAX;
 
     /* The slot is being moved to this group. If its old owner, the source, has given it up already,
      * a redirect there would only come back. So wait for the next poll of the source's slot map
      * that begins after this request, and ask for one. Polls are numbered. */
     if (routing->refusal == REFUSAL_WRONG_GROUP) {
         shards->mu.poll_wanted = shards->mu.poll_begun + 1;
-        hold_of(request)->poll = shards->mu.poll_wanted;
+        routing->awaited_poll = shards->mu.poll_wanted;
         cond_broadcast(&shards->mu.monitors_wake);
     }
 
     if (!stop_requested) {
         if (shards->mu.held == NULL) /* the supervisor ticks faster while requests are held */
             cond_signal(&shards->mu.supervisor_wake);
-        request->next = shards->mu.held;
-        shards->mu.held = request;
+        routing->next_held = shards->mu.held;
+        shards->mu.held = routing;
     }
     mutex_unlock(&shards->mu.lock);
 
@@ -720,19 +707,18 @@ static struct varve_write_request *unlink_released_locked(struct shards *shards)
     const uint64_t now_ms = monotonic_ms();
     const uint64_t revision = varve_metadata_revision(atomic_load(&shards->db));
     struct varve_write_request *released = NULL;
-    for (struct varve_write_request **link = &shards->mu.held; *link != NULL;) {
-        struct varve_write_request *request = *link;
-        struct routing *routing = hold_of(request)->routing;
-        routing->has_polled_source = shards->mu.poll_done >= hold_of(request)->poll;
+    for (struct routing **link = &shards->mu.held; *link != NULL;) {
+        struct routing *routing = *link;
+        routing->has_polled_source = shards->mu.poll_done >= routing->awaited_poll;
         routing->is_overdue = now_ms >= routing->until_ms || atomic_load(&shards->stop_requested);
         const bool has_map_changed = placement_revision(routing->placement) != revision;
         if (!routing->has_polled_source && !routing->is_overdue && !has_map_changed) {
-            link = &request->next;
+            link = &routing->next_held;
             continue;
         }
-        *link = request->next;
-        request->next = released;
-        released = request;
+        *link = routing->next_held;
+        routing->held_request->next = released;
+        released = routing->held_request;
     }
     return released;
 }

@@ -543,7 +543,7 @@ static void resolve_claims_if_due(struct mover *mover)
 static void *mover_main(void *context)
 {
     struct mover *mover = context;
-    struct varve_write_request barrier = {0};
+    struct cluster_request barrier = {0};
     for (uint64_t next_ms = 0; !atomic_load(mover->node.stop_requested); sleep_us(TICK_MS * 1000)) {
         resolve_claims_if_due(mover);
 

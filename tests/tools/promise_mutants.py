@@ -15,7 +15,7 @@ MUTANTS = [
      "sync ? VARVE_SYNC_ON :", "sync ? VARVE_SYNC_DEFAULT :", "server/process/test_durability.py"),
     ("redis-pipeline-is-not-synced", "service/resp/pipelines.c",
      "        submit_part(pipelines, &pipelines->parts[i]);",
-     "        pipelines->parts[i].scheduler.write.sync = VARVE_SYNC_OFF,\n"
+     "        pipelines->parts[i].scheduler.request.write.sync = VARVE_SYNC_OFF,\n"
      "        submit_part(pipelines, &pipelines->parts[i]);", "server/process/test_durability.py"),
     ("redis-worker-is-not-synced", "service/resp/pipelines.c",
      "VARVE_SYNC_DEFAULT", "VARVE_SYNC_OFF", "server/process/test_durability.py"),
