@@ -289,9 +289,9 @@ static bool has_absent_keys(const struct expirations *tracker)
 }
 
 /* Takes the next keys to expire out of the heap, asks the server about them, and marks those that
- * are absent. Returns VARVE_OK if the following keys need a probe too. Returns VARVE_END if none is
- * left, or if a key is unchanged: keys that expire later are then alive too. */
-static enum varve_status probe_next_keys(struct expirations *tracker)
+ * are absent. Sets `*is_done` if no key is left, or if one is unchanged, because keys that expire
+ * later are then alive too. */
+static enum varve_status probe_next_keys(struct expirations *tracker, bool *is_done)
 {
     struct varve_client_op checks[PROBE_KEYS];
     const size_t count = min_u64(tracker->count, PROBE_KEYS);
@@ -310,12 +310,12 @@ static enum varve_status probe_next_keys(struct expirations *tracker)
     }
 
     /* A failed check has the key's current revision, and 0 for an absent key. */
-    bool is_done = count == 0;
+    *is_done = count == 0;
     for (size_t i = 0; i < count; i++) {
         find_key(tracker, checks[i].key)->is_absent = checks[i].failed && checks[i].revision == 0;
-        is_done |= !checks[i].failed;
+        *is_done |= !checks[i].failed;
     }
-    return is_done ? VARVE_END : VARVE_OK;
+    return VARVE_OK;
 }
 
 static enum varve_status ignore_item(void *context, const struct varve_client_item *item)
@@ -330,14 +330,14 @@ static enum varve_status probe(struct expirations *tracker)
 {
     const size_t count = tracker->count;
     enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK)
-        status = probe_next_keys(tracker);
+    for (bool is_done = false; status == VARVE_OK && !is_done;)
+        status = probe_next_keys(tracker, &is_done);
 
     /* The probed keys were taken out of the heap, but are still in its array. Put them back. */
     while (tracker->count < count)
         heap_extend(tracker);
     if (!has_absent_keys(tracker))
-        return status == VARVE_END ? VARVE_OK : status;
+        return status;
 
     /* Keys that were found absent need a revision, even if a later probe has failed. The responses
      * to probes do not have the store's revision, so read any small range for it. */

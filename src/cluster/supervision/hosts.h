@@ -64,9 +64,6 @@ MUST_CHECK enum varve_status host_ask_moved(const struct cluster_options *option
                                             const struct host *host,
                                             struct host_answer *ret_answer);
 
-/* True if the text of a failed request says that a certificate was refused. */
-bool host_error_is_distrust(const char *text);
-
 /* Returns the state of a member in the answer, such as "down"; NULL: it is not listed. Borrowed. */
 const char *host_answer_member_state(const struct host_answer *answer, uint64_t member_id);
 
