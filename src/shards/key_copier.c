@@ -151,8 +151,8 @@ static enum varve_status receive_part(void *context, struct varve_slice part)
     return copier->on_progress(copier);
 }
 
-/* Fetches a page of the move from `path` in the source group, with the query parameter `name`
- * unless `value` is empty. The page borrows from copier->page_bytes. */
+/* Fetches a page of the move from `path` in the source group, which ends with "?" or "&". Adds the
+ * query parameter `name` unless `value` is empty. The page borrows from copier->page_bytes. */
 static enum varve_status read_page(struct copier *copier, const char *path, const char *name,
                                    const char *value, struct move_page *ret_page)
 {
@@ -167,9 +167,9 @@ static enum varve_status read_page(struct copier *copier, const char *path, cons
     const uint64_t sent_ms = env_wall_ms(env_posix());
     client_use_nodes(client, &copier->source->nodes); /* only for this request */
     const enum varve_status status =
-        value[0] == '\0' ? request_send(client, &request, "%s?move=%s", path, copier->move->id)
-                         : request_send(client, &request, "%s?move=%s&%s=%s", path,
-                                        copier->move->id, name, value);
+        value[0] == '\0' ? request_send(client, &request, "%smove=%s", path, copier->move->id)
+                         : request_send(client, &request, "%smove=%s&%s=%s", path, copier->move->id,
+                                        name, value);
     client_use_nodes(client, NULL);
     if (status != VARVE_OK)
         return status;
@@ -188,7 +188,7 @@ static enum varve_status read_page(struct copier *copier, const char *path, cons
 static enum varve_status read_changes(struct copier *copier, const char *since,
                                       struct move_page *ret_page)
 {
-    return read_page(copier, "/changes?wait=0", "since", since, ret_page);
+    return read_page(copier, "/changes?wait=0&", "since", since, ret_page);
 }
 
 static void set_position(struct copier *copier, const struct move_page *page)
@@ -261,7 +261,7 @@ enum varve_status copier_begin(struct copier *copier)
 enum varve_status copier_copy_page(struct copier *copier, uint64_t *ret_revision)
 {
     struct move_page page = {0};
-    RETURN_UNLESS_OK(read_page(copier, "/kv/range", "after64", copier->resume.after64, &page));
+    RETURN_UNLESS_OK(read_page(copier, "/kv/range?", "after64", copier->resume.after64, &page));
     *ret_revision = page.end.revision;
     for (struct batch_op op; move_page_next(&page, &op); copier->keys++)
         RETURN_UNLESS_OK(add_copy(copier, &op));
