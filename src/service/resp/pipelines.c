@@ -41,12 +41,13 @@ static bool any_member_may_have_left(struct varve_sender *sender)
     return false;
 }
 
-/* Notes that the writes of `to` have been held back for at least as long as those of `from`. */
-static void inherit_hold(struct scheduler *to, const struct scheduler *from)
+/* Notes that the writes of `to` have been held back for as long as those of `from`, but not since
+ * before the revision `received_at`. A commit that preceded a command cannot have overtaken it. */
+static void inherit_hold(struct scheduler *to, const struct scheduler *from, uint64_t received_at)
 {
-    if (from->sender.held_at != 0 &&
-        (to->sender.held_at == 0 || from->sender.held_at < to->sender.held_at))
-        to->sender.held_at = from->sender.held_at;
+    const uint64_t held_at = max_u64(from->sender.held_at, received_at);
+    if (from->sender.held_at != 0 && (to->sender.held_at == 0 || held_at < to->sender.held_at))
+        to->sender.held_at = held_at;
 }
 
 void pipelines_init(struct pipelines *pipelines, struct event_loop *loop,
@@ -240,7 +241,7 @@ void pipelines_add(struct pipelines *pipelines, struct session *session,
          part--, pipelines->part_count--) {
         part[-1].end = part->end;
         part[-1].member_count += part->member_count;
-        inherit_hold(&part[-1].scheduler, &part->scheduler);
+        inherit_hold(&part[-1].scheduler, &part->scheduler, /* received_at */ 0);
         part[-1].conflicts = (unsigned)max_u64(part[-1].conflicts, part->conflicts);
     }
 }
@@ -257,9 +258,9 @@ static void end_all_pipelines(struct pipelines *pipelines)
     for (size_t i = 0; i < pipelines->part_count; i++) {
         const struct command_part *part = &pipelines->parts[i];
         for (struct session *s = pipelines->waiting.first; s != NULL; s = s->next_waiting)
-            inherit_hold(&s->scheduler, &part->scheduler);
+            inherit_hold(&s->scheduler, &part->scheduler, s->received_at);
         for (size_t member = 0; member < part->member_count; member++) {
-            inherit_hold(&session->scheduler, &part->scheduler);
+            inherit_hold(&session->scheduler, &part->scheduler, session->received_at);
             end_pipeline(pipelines, session, &part->scheduler.request.write,
                          part->member_count > 1);
             session_list_add_ready(pipelines->ready, session);

@@ -115,6 +115,7 @@ struct session {
     /* input; unparsed commands begin at in_at */
     struct buf in;
     size_t in_at;
+    uint64_t received_at; /* varve_next_revision before any of `in` was read, or 0 if unknown */
     struct command_input input;
     struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
     bool is_readable;     /* the socket may have more data */

@@ -227,6 +227,23 @@ TEST(writes_behind_delayed_set_are_dropped_only_if_superseded)
     ck_assert(is_stored("file", "newer"));
 }
 
+/* A command that waits behind a delayed batch has waited only since its own arrival. */
+TEST(write_before_arrival_does_not_supersede_waiting_set)
+{
+    struct http_client uploader, newcomer, later;
+    begin_set(&uploader, "upload");
+    store_put("file", "older");
+
+    send_like_netcat(&newcomer, "SET file newer\r\n");
+    send_like_netcat(&later, "PING\r\n"); /* its reply shows that the loop has seen the SET */
+    expect_last_reply(&later, "+PONG");
+    end_delays();
+
+    expect_last_reply(&uploader, "+OK");
+    expect_last_reply(&newcomer, "+OK");
+    ck_assert(is_stored("file", "newer"));
+}
+
 /* An attempt that has read a hot key goes straight to its rerun, which the store does not delay. If
  * the key has cooled down meanwhile, the attempt is submitted, and the store delays that. */
 TEST(request_on_a_hot_key_is_delayed_once_like_any_other)
