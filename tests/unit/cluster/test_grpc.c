@@ -264,7 +264,7 @@ TEST(a_slow_name_server_and_a_silent_address_leave_time_for_the_next_address)
 TEST(cause_is_that_of_the_last_failure)
 {
     /* The socket holds a port, but doesn't listen. */
-    static const struct grpc_address address = {.authority = "etcd:2379"};
+    static const struct url address = {.authority = "etcd:2379"};
     server = bind_to_free_port(&hosts[0]);
     struct grpc_sockets sockets = {.count = 1, .at[0].size = sizeof hosts[0]};
     memcpy(&sockets.at[0].address, &hosts[0], sizeof hosts[0]);
