@@ -1,6 +1,7 @@
 #!/bin/sh
-# Runs benchmarks in their short forms, and puts their tables into RESULTS.md. The tables in
-# README.md and the picture follow.
+# Runs benchmarks in their short forms, and puts their tables into RESULTS.md. Secondary tables,
+# such as CPU times and percentiles, go into secondary.txt. It also updates the table in README.md
+# and its chart.
 #
 #   sh tests/bench/results.sh [NAME]...
 #
@@ -35,6 +36,7 @@ settings_of() {
         latency import changes scaling breadth cluster shards
 prepare
 export SHOW_BUILD="$build"
+unset BESIDE # the recorded tables show only this build
 failed=
 for name; do
     command="$(settings_of "$name") sh tests/bench/$name.sh" || fail "there is no benchmark $name"
@@ -49,4 +51,4 @@ for name; do
     cat "$work/tables"
 done
 [ -z "$failed" ] || fail "these have failed:$failed"
-shown "tests/bench/RESULTS.md and README.md have the new figures"
+shown "updated tests/bench/RESULTS.md, tests/bench/secondary.txt, and README.md"
