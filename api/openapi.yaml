@@ -4466,7 +4466,7 @@ components:
                 type: /errors/draining
                 title: The server is shutting down
                 status: 503
-                detail: the operation was cancelled
+                detail: the operation was canceled
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: draining
     WriteUnavailable:

@@ -47,7 +47,7 @@ extern "C" {
     X(HISTORY_GONE, -13, "the changes since that revision are not kept any more")                  \
     X(HISTORY_CHANGED, -14, "that revision is not part of the store's history")                    \
     X(NO_THREADS, -15, "cannot start a thread")                                                    \
-    X(CANCELLED, -19, "the operation was cancelled")                                               \
+    X(CANCELLED, -19, "the operation was canceled")                                                \
     X(UNREACHABLE, -20, "the server cannot be reached")
 
 enum varve_status {

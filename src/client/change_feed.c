@@ -178,7 +178,7 @@ static enum varve_status report_end_of_feed(struct subscription *subscriber)
         if (strcmp(reconnect_codes[i], subscriber->end_code) == 0)
             status = VARVE_UNREACHABLE;
     snprintf(client->failure.code, sizeof client->failure.code, "%s", subscriber->end_code);
-    return request_fail(client, status, "the server has ended the feed (%s)",
+    return request_fail(client, status, "the server closed the feed (%s)",
                         subscriber->end_code[0] != '\0' ? subscriber->end_code : "no reason given");
 }
 

@@ -29,7 +29,7 @@ static enum varve_status make_random(struct varve_client *client, char ret_id[RA
     uint64_t random[2];
     const enum varve_status status = env_random(env_posix(), random, sizeof random);
     if (status != VARVE_OK)
-        return request_fail(client, status, "cannot generate a random id: %s",
+        return request_fail(client, status, "cannot generate a random ID: %s",
                             status_reason(status));
     snprintf(ret_id, RANDOM_BYTES, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
     return VARVE_OK;

@@ -142,9 +142,8 @@ static enum varve_status report_failed_transfer(struct varve_client *client,
         return request_fail(client, status, "%s", client->http.response.failure);
     return request_fail(
         client, status,
-        "%s: the response was cut off, because its reader paused or was too slow, its token "
-        "is no longer valid, or else the server stopped or found damaged data: see its /health "
-        "and its server log",
+        "%s: the response was cut off because its reader paused or was too slow, the token is no "
+        "longer valid, or the server stopped or found damaged data; see /health and the server log",
         nodes_url(client->nodes));
 }
 
@@ -160,7 +159,7 @@ static enum varve_status try_once(struct varve_client *client, struct http_reque
         buf_clear(&client->http.response.header_lines);
         buf_clear(&client->http.response.body);
         return request_fail(client, VARVE_UNREACHABLE,
-                            "the token from this machine's secret is not sent to %s; give a token "
+                            "the token from this machine's secret is not sent to %s; pass a token "
                             "with --token-file or VARVE_CLIENT_TOKEN",
                             nodes_url(client->nodes));
     }

@@ -65,8 +65,8 @@ static enum varve_status make_nodes(struct varve_client *client, const struct sl
         /* Even without a token, the user has asked for the data to be encrypted. */
         if (named->has_tls && !slice_begins(varve_slice_str(url), varve_slice_str("https://")))
             return request_fail(client, VARVE_INVALID,
-                                "group %s is at %s, and a client that began with https:// does not "
-                                "continue unencrypted",
+                                "group %s is at %s, but a client that connected with https:// does "
+                                "not switch to an unencrypted connection",
                                 listed->name, url);
         if (nodes_add(nodes, client, url, &error) != VARVE_OK)
             return request_fail(client, VARVE_CORRUPT, "group %s: %s", listed->name, error.text);
@@ -168,8 +168,8 @@ enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
     if (self >= 0)
         status = merge_map(client, map, (unsigned)self);
     else
-        status = request_fail(client, VARVE_CORRUPT, "%s has sent a malformed slot map",
-                              nodes_url(nodes));
+        status =
+            request_fail(client, VARVE_CORRUPT, "%s sent a malformed slot map", nodes_url(nodes));
     if (status != VARVE_OK) {
         free(map);
         return status;
@@ -191,7 +191,7 @@ enum varve_status group_read(struct varve_client *client, struct group *group)
     group->is_asked = true;
     RETURN_UNLESS_OK(groups_read(client, &group->nodes, &found));
     if (found != group)
-        return request_fail(client, VARVE_CORRUPT, "group %s responds at the address of group %s",
+        return request_fail(client, VARVE_CORRUPT, "group %s responded at the address of group %s",
                             found->listed.name, group->listed.name);
     return VARVE_OK;
 }
@@ -214,7 +214,7 @@ enum varve_status group_write(struct varve_client *client, struct group *group)
     const enum varve_status status = request_send(client, &request, "/admin/cluster/slots");
     client->nodes = &client->named;
     if (status == VARVE_CONFLICT)
-        return request_fail(client, status, "the slot map of group %s has changed meanwhile",
+        return request_fail(client, status, "the slot map of group %s was changed concurrently",
                             group->listed.name);
     if (status != VARVE_OK)
         return status;
@@ -279,10 +279,10 @@ static enum varve_status fail_unclaimed(struct varve_client *client, unsigned fi
     unsigned last = first;
     while (last + 1 < SLOT_COUNT && !is_claimed(groups, last + 1))
         last++;
-    return request_fail(client, VARVE_BUSY,
-                        "no group has the slots %u-%u; restore a newer backup, or see varve "
-                        "cluster assign",
-                        first, last);
+    return request_fail(
+        client, VARVE_BUSY,
+        "no group owns slots %u-%u; restore a newer backup, or see varve cluster assign", first,
+        last);
 }
 
 /* Returns whether the map of a group that serves slots lacks `group`. The map of a restored group
@@ -417,7 +417,7 @@ static enum varve_status learn_owner_from_refusal(struct varve_client *client)
     unsigned slot = 0;
     if (!parse_refusal(client, &slot, &listed))
         return request_fail(client, VARVE_CORRUPT,
-                            "the server did not say which group has the key");
+                            "the server did not say which group owns the key");
     RETURN_UNLESS_OK(groups_set(client, &listed, &group));
 
     /* Behind a load balancer, the group's own addresses may be out of reach. From then on, the

@@ -118,7 +118,7 @@ static void check_outer_members(struct validator *validator, json_t *root,
     }
 
     if (json_object_get(root, "ops") == NULL)
-        validator_report(validator, "", NULL, "the member \"ops\" is missing");
+        validator_report(validator, "", NULL, "the field \"ops\" is missing");
     else if (list == NULL)
         validator_report(validator, "", "ops", "\"ops\" is not an array");
     else if (list->count == 0)
@@ -204,8 +204,8 @@ static enum varve_status check_stream_end(struct validator *validator, struct va
                          "the stream is incomplete; export it without \"limit\"");
     else if (!json_is_number(counted) || json_number_value(counted) != (double)count)
         validator_report(validator, pointer, "count",
-                         "the stream has %zu lines before this one; to import a part of a "
-                         "stream, leave out its last line",
+                         "the stream has %zu lines before this one; to import part of a stream, "
+                         "omit its last line",
                          count);
     for (void *at = json_object_iter(end); at != NULL && !validator->full;
          at = json_object_iter_next(end, at)) {

@@ -203,7 +203,7 @@ static bool read_kind(struct validator *validator, const char *parent, const jso
     if (op != NULL)
         report_unknown_op(validator, parent);
     else
-        validator_report(validator, parent, NULL, "the member \"op\" is missing");
+        validator_report(validator, parent, NULL, "the field \"op\" is missing");
     return false;
 }
 
@@ -254,7 +254,7 @@ static void refuse_members(struct validator *validator, const char *parent, cons
                 validator, parent, name,
                 "\"%s\" is only for lines without \"op\"; use \"ttl\" or \"ttl_ms\" here", name);
         else
-            validator_report(validator, parent, name, "\"%s\" is not a member of \"%s\"", name,
+            validator_report(validator, parent, name, "\"%s\" is not a field of \"%s\"", name,
                              op_name);
     }
 }

@@ -193,7 +193,7 @@ void validator_report_unknown(struct validator *validator, const char *parent, c
                               const char *hint)
 {
     if (!validator->full)
-        validator_report(validator, parent, member, "the member \"%.64s\" is unknown%s", member,
+        validator_report(validator, parent, member, "the field \"%.64s\" is unknown%s", member,
                          hint);
 }
 
@@ -289,7 +289,7 @@ void validator_read_value(struct validator *validator, const char *parent,
     bool is_encoding_valid = validator_read_encoding(validator, parent, envelope->tree, &encoding);
     size_t from = bytes->size;
     if (envelope->value.size == 0) {
-        validator_report(validator, parent, NULL, "the member \"value\" is missing");
+        validator_report(validator, parent, NULL, "the field \"value\" is missing");
         return;
     }
     if (!is_encoding_valid || !decode_value(validator, parent, envelope, encoding, bytes))

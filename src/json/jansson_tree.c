@@ -77,7 +77,7 @@ static enum varve_status refuse_large(struct varve_slice text, struct syntax_err
     else
         *ret_error =
             (struct syntax_error){text.data, json_error_invalid_syntax,
-                                  "too many members or elements; data belongs in \"value\""};
+                                  "too many fields or elements; data belongs in \"value\""};
     return status_raise(VARVE_INVALID);
 }
 

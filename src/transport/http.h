@@ -78,7 +78,7 @@ void http_deinit(struct http *http);
 /* Returns whether http->authorization, if there is one, may be sent to `url`. If it may not, the
  * macro explains why. */
 #define HTTP_UNENCRYPTED_TOKEN                                                                     \
-    "the token would go to another machine unencrypted; use https://, or set insecure"
+    "the token would be sent to another machine unencrypted; use https://, or set insecure"
 bool http_may_send_to(const struct http *http, const struct url *url);
 
 /*

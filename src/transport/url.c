@@ -86,7 +86,7 @@ enum varve_status url_parse(struct varve_slice text, struct url *ret_url,
     RETURN_UNLESS_OK(url_check_no_secret(text, ret_error));
     if (strlen(url->text) != text.size)
         return error_set(ret_error, VARVE_INVALID,
-                         "a server's address must be text of at most %u bytes", URL_BYTES - 1);
+                         "a server's address must be a string of at most %u bytes", URL_BYTES - 1);
 
     /* libcurl would guess a missing scheme, and would take the path of http:///a for the host. */
     if (!url->has_tls && !slice_begins(text, varve_slice_str("http://")))

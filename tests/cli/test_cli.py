@@ -446,8 +446,8 @@ class Server(SharedServerCase):
         self.assertEqual(
             message.splitlines(),
             [
-                'varve: standard input: line 2: the member "tll" is unknown',
-                'varve: standard input: line 3: "by" is not a member of "get"',
+                'varve: standard input: line 2: the field "tll" is unknown',
+                'varve: standard input: line 3: "by" is not a field of "get"',
             ],
         )
         self.varve("batch", given=b"{}", code=VarveExit.USAGE)
@@ -633,7 +633,7 @@ class Damaged(FolderCase):
 
         item, last_line = parse_json_lines(done.stdout)
         self.assertEqual((item["key"], last_line["count"]), ("c", 1))
-        self.assertIn(b"left out: %d" % last_line["damaged"], done.stderr)
+        self.assertIn(b"skipped: %d" % last_line["damaged"], done.stderr)
         self.varve("import", given=done.stdout, url="./new")
 
     def check_that_discard_damaged_only_lists_the_loss(self):

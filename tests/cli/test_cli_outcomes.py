@@ -126,7 +126,7 @@ class Messages(SharedServerCase):
 
         done, _ = run_on_scripted_server([head_without_body], "export")
 
-        self.assertIn(b"see its /health", done.stderr)
+        self.assertIn(b"see /health", done.stderr)
 
     def test_restore_points_to_varve_tool(self):
         for args in (["restore", "monday"], ["help", "restore"], ["shell"]):

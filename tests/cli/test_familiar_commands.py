@@ -250,7 +250,7 @@ class Suggestions(FolderCase):
             self.assertNotIn("did you mean", self.usage_error_of(word))
 
     def test_an_unknown_command_gets_the_list_of_commands(self):
-        self.assertRegex(self.usage_error_of("scan"), "describes these: get, .* ls, ")
+        self.assertRegex(self.usage_error_of("scan"), "for these commands: get, .* ls, ")
 
     def test_an_option_of_another_command_gets_the_list_of_this_ones_options(self):
         self.assertRegex(

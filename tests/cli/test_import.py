@@ -165,7 +165,7 @@ class BadInput(ImportCase):
             (b"404: Not Found", 'line 1: the field "id" is missing; the header has "404: Not'),
             (b"a,b\n1\n", 'the field "id" is missing; the header has "a", "b"'),
             (b"a,id\n1,\n", 'line 2: the key field "id" is empty'),
-            (b"id\n\xe9\n", "line 2: this is not UTF-8 text; convert the file, as with iconv"),
+            (b"id\n\xe9\n", "line 2: this is not UTF-8 text; convert the file, for example with iconv"),
             (b'id\n"1\n2\n', "line 2: a quote is not closed"),
             (b'id\n"1"2\n', "line 2: column 1 continues after its closing quote"),
             (b"id\n" + b"k" * (KEY_BYTES_MAX + 1), "line 2: the key is longer"),
@@ -208,18 +208,18 @@ class BadInput(ImportCase):
 
     def test_the_object_around_named_records_is_checked_to_its_end(self):
         for text, message in (
-            (b'{"error":"not found"}', 'the field "a.b" of --records is missing'),
-            (b'{"a":[{"b":[]}]}', 'the field "a.b" of --records is missing'),
+            (b'{"error":"not found"}', 'the --records field "a.b" is missing'),
+            (b'{"a":[{"b":[]}]}', 'the --records field "a.b" is missing'),
             (b"404: Not Found", "expected a JSON object"),
             (b'{"a":{"b":{}}}', "expected an array"),
             (b'{"n":01,"a":{"b":[]}}', "invalid JSON"),
             (b'{"a":{"b":[]},"n":1', "is not closed"),
             (b'{"a":{"b":[]}', "the input ends too early"),
-            (b'{"a":{"b":[]},}', "expected the name of a member"),
-            (b'{"a":{"b":[],"b":[]}}', "a second field has the name"),
-            (b'{"a":{"b":[]},"a":{"b":[]}}', "a second field has the name"),
-            (b'{"a":{"b":[]},"a.b":[]}', "a second field has the name"),
-            (b'{"a":{"b":[]}}{}', 'the field "a.b" of --records is missing'),
+            (b'{"a":{"b":[]},}', "expected a field name"),
+            (b'{"a":{"b":[],"b":[]}}', "more than one field matches"),
+            (b'{"a":{"b":[]},"a":{"b":[]}}', "more than one field matches"),
+            (b'{"a":{"b":[]},"a.b":[]}', "more than one field matches"),
+            (b'{"a":{"b":[]}}{}', 'the --records field "a.b" is missing'),
             (b'{"a":{"b":[]}}[]', "expected a JSON object"),
         ):
             with self.subTest(text):
@@ -360,12 +360,12 @@ class BadInput(ImportCase):
             ("jq without -c", json.dumps(item, indent=2).encode()),
         ):
             with self.subTest(name):
-                self.assertIn("an export needs one valid item on each line", self.refusal_of(text))
+                self.assertIn("an export must have one valid item per line", self.refusal_of(text))
 
     def test_an_item_with_a_count_is_not_taken_for_the_last_line(self):
         lines = json_lines({"key": "a", "value": ""}, {"count": 1, "key": "b", "value": ""})
 
-        self.assertIn('line 2: the member "count" is unknown', self.refusal_of(lines))
+        self.assertIn('line 2: an item cannot have a "count" field', self.refusal_of(lines))
 
     def test_a_page_of_a_listing_is_not_taken_for_the_last_line(self):
         page = {"items": [{"key": "a", "value": ""}], "count": 1, "truncated": False}

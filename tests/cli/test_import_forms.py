@@ -248,7 +248,7 @@ class Json(ImportCase):
             (b'// users\n[{"id":1}]', "delete the titles or comments"),
             (b'[{"id":1}][{"id":2},{}]', "record 3, line 1"),
             (b'[{"id":1}]{"message":"rate limit"}', "or another array"),
-            (b'{"all":[{"id":1}]}{"all":[{"id":2}]}', "name their array with --records"),
+            (b'{"all":[{"id":1}]}{"all":[{"id":2}]}', "specify their array with --records"),
             (b'{"a":{"id":1},"b":{"id":2}}', "use --by-id"),
             (b'{"id":1}\n{"id":2,"a":"cut\n{"id":3}\n', "line 2: a quote or bracket"),
             (b'{"id":1}\n{"id":2,\n{"id":3}\n', "line 2: a quote or bracket"),

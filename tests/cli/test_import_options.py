@@ -266,7 +266,7 @@ class Rejects(ImportCase):
 
         message = self.refusal_of(b"", path, "--key", "id", "--rejects", "rejects")
 
-        self.assertIn("3 columns, but line 2 has 4 and the header 3", message)
+        self.assertIn("3 columns, but line 2 has 4 and the header has 3", message)
         self.assertEqual(self.stored_values(), {})
 
     def test_record_without_clear_end_stops_import(self):

@@ -116,7 +116,7 @@ class Rejections(FolderCase):
         )
 
     def test_import_rejects_a_large_value_before_building_it(self) -> None:
-        too_large = VarveExit.USAGE, "the store takes at most %d bytes" % VALUE_BYTES_MAX
+        too_large = VarveExit.USAGE, "the store accepts at most %d bytes" % VALUE_BYTES_MAX
         item = b'{"key":"k","encoding":"utf8","value":"'
         self.assert_rejects(
             ["import"],

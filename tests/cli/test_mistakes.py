@@ -472,12 +472,12 @@ class ImportAndExport(FolderCase):
 
     def test_import_refuses_what_it_does_not_understand(self):
         for line, says in (
-            (b'{"key":"a","value":"","tll":5}', 'the member "tll" is unknown'),
-            (b'{"key":"a","value":"","count":0}', 'the member "count" is unknown'),
+            (b'{"key":"a","value":"","tll":5}', 'the field "tll" is unknown'),
+            (b'{"key":"a","value":"","count":0}', 'an item cannot have a "count" field'),
             (b'{"key":"a","value":"","ttl":0}', '"ttl" must be'),
-            (b'{"op":"delete","key":"a","value":""}', '"value" is not a member'),
-            (b'{"op":"delete","key":"a"}', "import takes only puts"),
-            (b'{"count":0,"more":true}', 'the member "more" is unknown'),
+            (b'{"op":"delete","key":"a","value":""}', '"value" is not a field'),
+            (b'{"op":"delete","key":"a"}', "import accepts only puts"),
+            (b'{"count":0,"more":true}', 'the field "more" is unknown'),
         ):
             self.assert_usage_error(
                 "varve",
@@ -554,7 +554,7 @@ class ImportAndExport(FolderCase):
         for spelling in ("site", "site/", "./site//"):
             message = self.varve_stderr("import", spelling, "--add", "w/")
 
-            self.assertIn("link: left out", message)
+            self.assertIn("link: skipped", message)
             self.assertEqual(self.stored_values(), {"w/" + name: files[name] for name in files})
 
     def test_batch_refuses_an_export_that_lacks_an_item(self):

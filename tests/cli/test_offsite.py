@@ -100,7 +100,7 @@ class WrongDelete(SharedBackupCase):
     def test_a_restore_of_one_group_is_refused_if_the_bucket_names_no_groups(self):
         message = self.assert_restore_fails("--group=east", code=ToolExit.USAGE)
 
-        self.assertIn("leave out --group", message)
+        self.assertIn("omit --group", message)
 
     def test_backup_ls_prints_one_period_from_the_base_to_the_last_write(self):
         listed = self.backup_ls(self.bucket).stdout.decode()

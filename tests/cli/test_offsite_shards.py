@@ -354,7 +354,7 @@ class WholeStore(ShardedCase):
         sender = self.start_backup([self.east])
         self.wait_until_backed_up(sender, self.east)
 
-        self.assertIn("group west is left out", self.run_tool("drill"))
+        self.assertIn("group west is omitted", self.run_tool("drill"))
         self.assertEqual(self.restored_content(), export(self.east))
         self.assertEqual(self.restored_content("--until", moment), content)
 

@@ -264,7 +264,7 @@ class Restores(StoreCase):
         varve(a, "cluster", "add", a.url, b.url)
 
         until(lambda: "unconfirmed" not in read_map(a) | read_map(b), "both confirm their slots")
-        self.assertIn("no group has the", varve(a, "cluster", "status", code=VarveExit.REFUSED))
+        self.assertIn("no group owns slots", varve(a, "cluster", "status", code=VarveExit.REFUSED))
         varve(a, "cluster", "assign", str(slot_of(KEY_OF_B)), "--to=a")
         until(lambda: self.put(b, KEY_OF_B).status == 200, "a serves the slot")
         self.wait_until_all_keys_are_served(a, b)

@@ -406,7 +406,7 @@ class Life(unittest.TestCase):
         message = self.refusal_of("move", slots, "--to=b", "--timeout=1s")
         self.assertIn("varve cluster assign %s --to a" % slots, message)
         self.assertNotIn("--abort", message)
-        self.assertIn("no group has the slots " + slots, self.refusal_of("status"))
+        self.assertIn("no group owns slots " + slots, self.refusal_of("status"))
         until(lambda: slots + " have no owner" in slots_problem(self.b), "the slots are named")
 
         # Only the group that has the keys can get the slots.

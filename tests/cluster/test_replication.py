@@ -913,10 +913,10 @@ class PeerToken(ClusterCase):
                 url, "import", given=items + b'{"count":20}\n', launcher=self.site.client_launcher
             ).stderr.decode()
 
-        self.assertIn("does not continue unencrypted", errors_of_import(node.url))
+        self.assertIn("does not switch to an unencrypted connection", errors_of_import(node.url))
         with LossyProxy(node.port, node.tls) as plain_http:
             self.assertIn(
-                "group far: the token would go to another machine unencrypted",
+                "group far: the token would be sent to another machine unencrypted",
                 errors_of_import(plain_http.url),
             )
         node.stop()

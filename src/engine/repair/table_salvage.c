@@ -198,7 +198,7 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
                                sstable_search_identify(buf_slice(&content), &identity);
     if (is_identified && identity.file_id != found.id)
         status = doubt_report(salvage->job, salvage->meta,
-                              "the table id in the file does not match the file name");
+                              "the table ID in the file does not match the file name");
 
     /* Without the salt, a block cannot be told from a value that imitates one. The search then gets
      * no content, so the whole table is reported as lost. */

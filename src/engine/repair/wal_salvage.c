@@ -256,7 +256,7 @@ static enum varve_status dropped_report(const struct log_repair *log)
 {
     char text[100];
     struct finding dropped = log->dropped;
-    snprintf(text, sizeof text, "%" PRIu64 " intact batches after the damage are dropped too",
+    snprintf(text, sizeof text, "%" PRIu64 " intact batches after the corruption are dropped too",
              log->dropped_batches);
     dropped.text = text;
     return repair_report(log->job, &dropped);

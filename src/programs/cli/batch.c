@@ -41,10 +41,10 @@ static enum cli_exit check_size(struct batch_size *size, const char *name, struc
         size_gauge_add(&size->line, varve_slice_of(part.data, bytes));
         part = slice_skip(part, bytes);
         if (size_gauge_bytes(&size->line) > size->limits.value_bytes)
-            return cli_fail(CLI_REFUSED,
-                            "%s: line %zu: the value is too large: the store takes at most %zu "
-                            "bytes",
-                            name, size->lines + 1, size->limits.value_bytes);
+            return cli_fail(
+                CLI_REFUSED,
+                "%s: line %zu: the value is too large: the store accepts at most %zu bytes", name,
+                size->lines + 1, size->limits.value_bytes);
         if (feed != NULL) {
             size->line = (struct size_gauge){0};
             size->lines++;
@@ -55,8 +55,8 @@ static enum cli_exit check_size(struct batch_size *size, const char *name, struc
                         name, LIMIT_BATCH_OPS);
     if (size_gauge_bytes(&size->all) > size->limits.batch_bytes)
         return cli_fail(CLI_REFUSED,
-                        "%s: the batch is too large: the store takes at most %zu bytes of keys and "
-                        "values; for more, use import",
+                        "%s: the batch is too large: the store accepts at most %zu bytes of keys "
+                        "and values; for more, use import",
                         name, size->limits.batch_bytes);
     return CLI_OK;
 }

@@ -222,8 +222,8 @@ enum cli_exit cli_fail_unknown_command(const struct cli *cli, const char *name)
     char names[PRINT_LINE_BYTES] = "";
     for (size_t i = 0; cli->commands[i] != NULL; i++)
         append_to_list(names, cli->commands[i]->name);
-    return cli_fail(CLI_USAGE, "there is no command \"%s\"; varve help describes these: %s", name,
-                    names);
+    return cli_fail(CLI_USAGE, "there is no command \"%s\"; see varve help for these commands: %s",
+                    name, names);
 }
 
 /* Returns the exit status for the result of a call. `http_status` is that of the response, or 0 if
@@ -486,7 +486,7 @@ bool cli_read_range(struct cli *cli, int count, char **operands,
     if (prefix != NULL && prefix[0] == '\0')
         problem = "--prefix: it is empty";
     else if (count > 0 && GIVEN(cli, prefix))
-        problem = "give the prefix as an argument or as --prefix, but not both";
+        problem = "pass the prefix as an argument or with --prefix, but not both";
     else if (GIVEN(cli, group) && cli->store->client == NULL)
         problem = "--group: a directory has no groups";
     if (problem != NULL) {
@@ -524,7 +524,7 @@ void cli_warn_of_wildcard(struct cli *cli, struct varve_slice prefix)
 {
     if (!GIVEN(cli, key64) && prefix.size > 0 && memchr(prefix.data, '*', prefix.size) != NULL &&
         cli_first_key_size(cli, prefix) == 0)
-        cli_note_key(prefix, "no key has this prefix; * is not a wildcard, so leave it out");
+        cli_note_key(prefix, "no key has this prefix; * is not a wildcard, so omit it");
 }
 
 bool cli_confirm(const char *question)

@@ -180,11 +180,12 @@ static enum cli_exit print_export(struct cli *cli, int count, char **operands,
         status = print_last_line(&export->line, &end);
 
     if (status == VARVE_OK && export->is_mixed)
-        return cli_fail(CLI_OTHER,
-                        "the export is complete, but not a consistent snapshot: its reader paused "
-                        "or was too slow, and the store changed meanwhile; export to a file first");
+        return cli_fail(
+            CLI_OTHER,
+            "the export is complete, but not a consistent snapshot: its reader paused or was too "
+            "slow, and the store changed in the meantime; export to a file first");
     if (status == VARVE_OK && end.damaged > 0)
-        cli_note("damaged keys, blocks and files left out: %" PRIu64, end.damaged);
+        cli_note("damaged keys, blocks, and files skipped: %" PRIu64, end.damaged);
     return cli_report(cli, status);
 }
 

@@ -74,7 +74,7 @@ enum varve_status value_lines_set_columns(struct value_lines *lines, const char 
     struct csv_row row = {0};
     enum varve_status status = csv_read_row(&input, dialect, &row);
     if (status != VARVE_NO_MEMORY && (status != VARVE_OK || input.unread.size > 0))
-        status = FAIL(lines, "expected names with commas between them, quoted as in CSV");
+        status = FAIL(lines, "expected comma-separated names, quoted as in CSV");
 
     lines->columns = json_object();
     for (size_t i = 0; status == VARVE_OK && i < row.count; i++)
@@ -145,7 +145,7 @@ enum varve_status value_lines_append(struct value_lines *lines, struct varve_sli
 {
     if (value.size == 0 || scanner_find_grammar_error(value) != NULL)
         return FAIL(lines,
-                    "the value is not JSON, or has a field twice; export it without --format");
+                    "the value is not JSON, or has a duplicate field; export it without --format");
     if (lines->is_csv)
         return append_row(lines, value, out);
 

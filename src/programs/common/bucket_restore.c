@@ -310,7 +310,7 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
     RETURN_UNLESS_OK(bucket_restore_check_choice(job, job->folders, ret_error));
     job->joins_groups = job->folders[0].timeline.group != NULL && job->group == NULL;
     if (job->folder_count > 1 && job->request.until_revision != RESTORE_NO_LIMIT) {
-        SAY(job, "each group has revisions of its own, so give %s a time, or add --group",
+        SAY(job, "each group has its own revisions, so pass a time to %s, or add --group",
             job->until_option);
         return bucket_restore_fail_usage(job, ret_error);
     }
@@ -356,7 +356,7 @@ static bool check_unlabeled(const struct bucket_restore *job, const struct resto
     if (group == NULL || (job->may_be_unsharded && !folder->result.has_own_map))
         return true;
     if (!folder->result.has_own_map) {
-        SAY(job, "the backup in %s names no group; leave out --group", job->address);
+        SAY(job, "the backup in %s does not specify a group; omit --group", job->address);
         return false;
     }
 
@@ -388,10 +388,10 @@ enum varve_status bucket_restore_folder(struct bucket_restore *job, struct resto
 
     if (folder->result.passed_future)
         SAY(job, "warning: a clock was ahead, and was set back before that time. The restore "
-                 "includes the commits of that period; to stop before them, give a revision");
+                 "includes the commits of that period; to stop before them, specify a revision");
     if (folder->result.is_ambiguous)
-        SAY(job, "warning: a clock was set back, so that time has occurred twice. "
-                 "The restore stops at the first; for the second, give a revision");
+        SAY(job, "warning: a clock was set back, so that time occurred twice. The restore stops at "
+                 "the first; for the second, specify a revision");
     return VARVE_OK;
 }
 
@@ -412,7 +412,7 @@ static enum varve_status restore_only_folder(struct bucket_restore *job,
 /* Leaves a folder's keys out of the store, and says why. Its damage then does not count either. */
 static void leave_out(struct bucket_restore *job, struct restored_folder *folder, const char *why)
 {
-    SAY(job, "group %s is left out: %s", folder->timeline.group, why);
+    SAY(job, "group %s is omitted: %s", folder->timeline.group, why);
     folder->is_left_out = true;
     folder->slots = (struct slot_set){0};
     folder->result = (struct restore_result){0};
@@ -564,7 +564,7 @@ static enum varve_status visit_group(struct bucket_restore *job, const struct vi
 
     /* No sender follows a removed group, so its folder may keep its slots for ever. */
     if (status == VARVE_OK && groups_supersede(job->folders, index, folder))
-        leave_out(job, folder, "other groups have taken all its slots since");
+        leave_out(job, folder, "other groups have since taken over all its slots");
     return use_and_remove(visitor, folder, slot_set_count(&folder->slots) > 0, status, ret_error);
 }
 
@@ -588,7 +588,7 @@ enum varve_status bucket_restore_each(struct bucket_restore *job, const char *pa
         if (folder->is_left_out || slot_set_count(&folder->slots) > 0)
             continue;
         if (groups_suffice(job->folders, job->folder_count, folder)) {
-            leave_out(job, folder, "other groups have all slots");
+            leave_out(job, folder, "other groups own all slots");
         } else if (folder->damage.status != VARVE_OK) {
             *ret_error = folder->damage;
             return ret_error->status;

@@ -192,7 +192,7 @@ static enum varve_status choose_access(struct local *local, struct varve_client_
         const enum varve_status status = read_secret(local, &error);
         if (status != VARVE_OK && !has_ca && own_ca(local) == NULL)
             return error_set_path(ret_error, VARVE_INVALID, local->config.secret_file,
-                                  "%s; try sudo, or give --url, --cacert and --token-file",
+                                  "%s; try sudo, or pass --url, --cacert, and --token-file",
                                   error.text);
     }
 

@@ -32,7 +32,7 @@ static enum varve_status load_config_from(char *command, char *environment,
     if (flag == NULL)
         return error_set(ret_error, VARVE_INVALID,
                          UNIT " is not installed, or has no " CONFIG_FLAG
-                              "; without systemd, give varved's settings with --config");
+                              "; without systemd, specify varved's settings file with --config");
     flag[strcspn(flag, " ")] = '\0';
 
     char *variables[VARIABLES_MAX] = {0}, *rest = NULL;

@@ -92,7 +92,7 @@ static const char *hint_for_many_keys(enum request_method method)
         return "; DELETE /kv?prefix=PREFIX deletes all keys with a prefix";
     if (method == METHOD_GET || method == METHOD_HEAD)
         return "; " PROBLEM_LIST_HINT;
-    return "; POST /kv/batch writes many keys at once";
+    return "; POST /kv/batch writes many keys in one request";
 }
 
 static enum varve_status check_key(const struct target *target, struct problem *ret_problem)

@@ -355,7 +355,7 @@ static void add_quotas(struct text *text, const struct quota_report *report)
         {"varve_token_requests_in_line", GAUGE, "Requests of a token that wait for a resource.",
          offsetof(struct quota_figures, waiting)},
         {"varve_token_requests_refused_total", COUNTER,
-         "Requests of a token that did not get a resource, at once or in time.",
+         "A token's requests that were denied a resource, immediately or after waiting.",
          offsetof(struct quota_figures, refused)},
     };
     char labels[64 + TOKEN_NAME_BYTES];
@@ -434,7 +434,7 @@ static void add_prefix_sample(struct text *text, const char *name, struct varve_
 static void add_caches(struct text *text, const struct cache_report *report)
 {
     static const char limit[] = "varve_eviction_limit_bytes", used[] = "varve_eviction_used_bytes";
-    begin_metric(text, limit, GAUGE, "The size that the setting cache gives to a prefix.");
+    begin_metric(text, limit, GAUGE, "A prefix's size limit, from the cache setting.");
     for (unsigned i = 0; i < report->count; i++)
         add_prefix_sample(text, limit, report->rules[i].prefix, report->rules[i].size_bytes);
 

@@ -52,7 +52,7 @@ class Trees(ProcessCase):
         wide = json.dumps({str(number): 0 for number in range(1000)}).encode()
         for name, last_element, put_status, encoding in (
             ("escaped name, large number", rb'{"\u0061":1e300}', 200, b"json"),
-            ("many members", wide, 200, b"json"),
+            ("many fields", wide, 200, b"json"),
             ("syntax error", b"oops", 400, b"utf8"),
             ("name repeated by an escape", rb'{"\u0061":0,"a":0}', 400, b"utf8"),
             ("number out of range", b"1e999", 400, b"utf8"),

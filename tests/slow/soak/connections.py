@@ -35,7 +35,7 @@ CODES_OF_MESSAGES = {
     "is shutting down|the store is closed": "draining",
     "being moved": "slot_moving",
     "^TRYAGAIN|the cluster cannot be reached": "no_quorum",
-    "^WRONGPASS|^ERR the command was cancelled": "invalid_token",
+    "^WRONGPASS|^ERR the command was canceled": "invalid_token",
     "^ERR the write may or may not": "outcome_unknown",
     "may be missing later writes": "backup is behind",
     "An earlier time works": "backup has a handover",

@@ -38,7 +38,7 @@ RESP_REFUSALS = (
     "ERR no space",
     "ERR damaged data",
     "ERR the store is closed",
-    "ERR the command was cancelled",
+    "ERR the command was canceled",
     "ERR input/output",
     "ERR out of file descriptors",
 )

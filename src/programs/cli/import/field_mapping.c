@@ -76,7 +76,7 @@ enum varve_status record_fail_with_fields(struct records *records, struct varve_
     if (records->format == RECORDS_JSON_LINES && has_records)
         advice = "; if one of them is the array of records, use --records FIELD";
     else if (records->format == RECORDS_JSON_LINES && has_only_objects)
-        advice = "; if those are records, named by their IDs, use --by-id --key '{#id}'";
+        advice = "; if those are records keyed by ID, use --by-id --key '{#id}'";
     return input_fail(records->input, "%s; the record has %s%s", problem,
                       list[0] != '\0' ? list : "no fields", advice);
 }

@@ -81,12 +81,12 @@ static enum varve_status ask_for_key(struct import_pass *pass)
         advice = "use --csv for rows of key and value, or choose the key with --key FIELD";
     /* --key would store the whole item of an export as the value. */
     if (has_member(record, "key") && has_member(record, "value") && has_member(record, "revision"))
-        advice = "an export needs one valid item on each line, as from jq -c; "
-                 "for other records use --key FIELD";
+        advice = "an export must have one valid item per line, as jq -c prints them; for other "
+                 "records, use --key FIELD";
     /* These two write base64, which --key and --value would not decode. */
     if (has_member(record, "kvs") || has_member(record, "create_revision") ||
         (has_member(record, "key") && has_member(record, "flags")))
-        advice = "for data of Consul or etcd see migration.md; otherwise use --key FIELD";
+        advice = "for Consul or etcd data, see migration.md; otherwise use --key FIELD";
     if (pass->records.has_ids)
         advice = "choose the key with --key, in which {#id} is the record's ID";
     pass->input.record = (struct varve_slice){0}; /* this concerns all records */
@@ -112,7 +112,7 @@ static enum varve_status import_pair(struct import_pass *pass)
     table->row = unused;
     pass->input.record = (struct varve_slice){0};
     return record_fail_with_fields(&pass->records, (struct varve_slice){0},
-                                   "expected two columns, or else --key FIELD");
+                                   "expected two columns; for other tables, use --key FIELD");
 }
 
 /* Exports */
@@ -135,8 +135,8 @@ static enum varve_status check_last_line(struct import_pass *pass, const struct 
                           "the export is incomplete: it was cut short by pagination or a limit");
     if (end->count != pass->items)
         return input_fail(&pass->input,
-                          "the export is incomplete: this count does not match its keys. If you "
-                          "filtered it, replace this line with {\"count\":%" PRIu64 "}",
+                          "the export is incomplete: this count does not match the number of keys. "
+                          "If you filtered it, replace this line with {\"count\":%" PRIu64 "}",
                           pass->items);
     pass->has_count = true;
     pass->items = 0;
@@ -166,7 +166,7 @@ static enum varve_status import_other_line(struct import_pass *pass, struct varv
     const char *detail = refusal->error_count > 0 ? refusal->errors[0].detail : refusal->detail;
     /* The parser would advise to leave the count out, which only a batch allows. */
     if (refusal->error_count > 0 && strcmp(refusal->errors[0].pointer, "/ops/0/count") == 0)
-        detail = "the member \"count\" is unknown in an item, and the last line is {\"count\":N}";
+        detail = "an item cannot have a \"count\" field; the last line looks like {\"count\":N}";
     if (!is_json)
         detail = "expected an export item, such as "
                  "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}";
@@ -218,7 +218,7 @@ static enum varve_status import_line(struct import_pass *pass, struct varve_slic
     } else if (parsed.ops[0].kind == VARVE_CLIENT_PUT) {
         status = add_decoded_item(pass, parsed.ops[0]);
     } else {
-        status = fail_item(pass, "import takes only puts; for other operations use varve batch");
+        status = fail_item(pass, "import accepts only puts; for other operations, use varve batch");
     }
     body_refusal_deinit(&refusal);
     batch_ops_deinit(&parsed);
@@ -388,7 +388,7 @@ static enum varve_status import_entry(struct import_pass *pass, FTS *walk)
 
     /* FTS_DP is the end of a directory. Report other entries in the first pass only. */
     if (entry->fts_info != FTS_DP && !pass->import->loading.writes)
-        cli_note("%s: left out: not a regular file", pass->name);
+        cli_note("%s: skipped: not a regular file", pass->name);
     return VARVE_OK;
 }
 
@@ -488,7 +488,7 @@ static enum cli_exit check_input(struct import *import)
     /* Go on without what cannot be learned: the server checks each write in any case. */
     const bool is_dry = GIVEN(import->cli, dry_run);
     if (is_dry)
-        cli_note("the sizes of values are not checked, because the server's /stats cannot be read");
+        cli_note("value sizes are not checked, because the server's /stats cannot be read");
     if (ask_for_token_prefix(store->client, &import->token_prefix))
         import->loading.token_prefix = buf_slice(&import->token_prefix);
     else if (is_dry)
@@ -630,7 +630,7 @@ static void print_formats(void)
 const struct cli_command command_import = {
     .name = "import",
     .operands = "[FILE | DIRECTORY]",
-    .summary = "import CSV, JSON, an export, or the files of a directory",
+    .summary = "import CSV, JSON, an export, or the files in a directory",
     .options = WITH(key) | WITH(value) | WITH(delimiter) | WITH(quoting) | WITH(last_wins) |
                WITH(strip) | WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) |
                WITH(no_sync) | WITH(records) | WITH(allow_short_rows) | WITH(by_id) |

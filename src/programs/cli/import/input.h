@@ -18,7 +18,7 @@
 #include "base/slice.h"
 
 #define INPUT_RECORD_BYTES_MAX VARVE_VALUE_BYTES_MAX
-#define VALUE_TOO_LARGE "the value is too large: the store takes at most %zu bytes"
+#define VALUE_TOO_LARGE "the value is too large: the store accepts at most %zu bytes"
 
 /* To initialize, zero it and set the first two members. */
 struct input {

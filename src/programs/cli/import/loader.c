@@ -274,7 +274,7 @@ static enum varve_status check_put(const struct loader_options *options, struct 
                                    const struct varve_client_op *put)
 {
     if (!slice_begins(put->key, options->strip))
-        return input_fail(input, "the key does not begin with the prefix of --strip");
+        return input_fail(input, "the key does not begin with the --strip prefix");
     const size_t key_size = put->key.size - options->strip.size + options->add.size;
     if (key_size == 0)
         return input_fail(input, "the key is empty after --strip removes its prefix");
@@ -437,8 +437,8 @@ struct summary loader_summarize(const struct loader *loader)
 {
     const struct batch_sender *sender = &loader->sender;
     if (loader->seen.has_overflowed)
-        cli_note("the table that finds duplicates was full after %u keys; duplicates among the "
-                 "later keys were not detected",
+        cli_note("the duplicate detection table was full after %u keys; duplicates among the later "
+                 "keys were not detected",
                  HASHES_MAX);
     if (!loader->options.writes)
         return summarize_plan(loader);

@@ -151,7 +151,7 @@ static enum varve_status fail_syntax(struct records *records, struct varve_slice
     const bool has_byte = at > text.data && at < text.data + text.size;
     if (has_byte && (*at == '\n' || *at == '\r' || (*at == '{' && at[-1] == '\n'))) {
         records->cut_at = (size_t)(at - text.data);
-        return input_fail(input, "a quote or bracket of this record is not closed, a comma is "
+        return input_fail(input, "a quote or bracket in this record is not closed, a comma is "
                                  "missing, or a string contains a raw line break");
     }
 
@@ -210,12 +210,13 @@ static enum varve_status find_value(struct records *records, struct varve_slice 
         }
 
         if (input->has_ended)
-            return input_fail(input, "a quote or bracket of this record is not closed");
+            return input_fail(input, "a quote or bracket in this record is not closed");
         if (input->unread.size > INPUT_RECORD_BYTES_MAX)
-            return input_fail(input,
-                              "the record exceeds %u MiB, or a quote or bracket is not closed; if "
-                              "it holds an array of records, name that with --records FIELD",
-                              INPUT_RECORD_BYTES_MAX >> 20);
+            return input_fail(
+                input,
+                "the record exceeds %u MiB, or a quote or bracket is not closed; if it holds an "
+                "array of records, specify the array with --records FIELD",
+                INPUT_RECORD_BYTES_MAX >> 20);
         RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
     }
 }
@@ -300,7 +301,7 @@ static enum varve_status skip_to_field(struct records *records, const char *path
     struct input *input = records->input;
     const struct varve_slice outer = varve_slice_of(path, strcspn(path, "."));
     for (;; needs_comma = true) {
-        RETURN_UNLESS_OK(expect(input, needs_comma ? ",}" : "\"}", "a member of the object, or }"));
+        RETURN_UNLESS_OK(expect(input, needs_comma ? ",}" : "\"}", "a field or }"));
         if (input->unread.data[0] == '}') {
             input_consume(input, 1);
             *ret_is_found = false;
@@ -310,7 +311,7 @@ static enum varve_status skip_to_field(struct records *records, const char *path
             input_consume(input, 1);
 
         struct varve_slice text;
-        RETURN_UNLESS_OK(expect(input, "\"", "the name of a member"));
+        RETURN_UNLESS_OK(expect(input, "\"", "a field name"));
         RETURN_UNLESS_OK(read_value(records, &text));
         *ret_is_found = scanner_string_is(text, varve_slice_str(path));
         const bool is_outer = !is_exact && scanner_string_is(text, outer);
@@ -340,20 +341,21 @@ static enum varve_status begin_page(struct records *records)
     records->needs_comma = false;
     records->array_depth = 0;
     if (records->array_field == NULL && records->has_ids)
-        return skip_expected(input, "{", "a JSON object with the records of --by-id");
+        return skip_expected(input, "{",
+                             "a JSON object that maps IDs to records, as --by-id requires");
     if (records->array_field == NULL)
         return skip_expected(input, "[", "the end of the input, or another array");
 
-    RETURN_UNLESS_OK(skip_expected(input, "{", "a JSON object, which has the field of --records"));
+    RETURN_UNLESS_OK(skip_expected(input, "{", "a JSON object that contains the --records field"));
     bool is_found = false;
     RETURN_UNLESS_OK(skip_to_field(records, records->array_field, /* needs_comma */ false,
                                    /* is_exact */ false, &is_found));
     if (!is_found)
-        return input_fail(input, "the field \"%s\" of --records is missing", records->array_field);
+        return input_fail(input, "the --records field \"%s\" is missing", records->array_field);
     if (records->has_ids)
-        return skip_expected(input, "{", "an object in the field of --records, as --by-id needs");
+        return skip_expected(input, "{", "an object in the --records field, as --by-id requires");
     return skip_expected(input, "[",
-                         "an array in the field of --records; for an array inside an object, use a "
+                         "an array in the --records field; for an array inside an object, use a "
                          "path such as data.items, and for an object of records, add --by-id");
 }
 
@@ -369,7 +371,7 @@ static enum varve_status finish_object(struct records *records, const char *path
     RETURN_UNLESS_OK(
         skip_to_field(records, path, /* needs_comma */ true, /* is_exact */ depth == 0, &is_found));
     if (is_found) /* its records would be lost */
-        return input_fail(records->input, "a second field has the name that --records gives");
+        return input_fail(records->input, "more than one field matches --records");
     return VARVE_OK;
 }
 
@@ -384,11 +386,12 @@ static enum varve_status turn_page(struct records *records)
         RETURN_UNLESS_OK(finish_object(records, records->array_field, records->array_depth));
     } else if (records->format == RECORDS_WRAPPED_ARRAY) {
         RETURN_UNLESS_OK(skip_expected(
-            input, "}", "}; if the object has other members, name the array with --records FIELD"));
+            input, "}",
+            "}; if the object has other fields, specify the array with --records FIELD"));
     }
     RETURN_UNLESS_OK(input_find_record(input, JSON_BLANKS));
     if (records->array_field == NULL && records->format == RECORDS_WRAPPED_ARRAY)
-        return input_fail(input, "expected the end of the input; if more objects follow, name "
+        return input_fail(input, "expected the end of the input; if more objects follow, specify "
                                  "their array with --records FIELD");
     return begin_page(records);
 }
@@ -415,7 +418,7 @@ static enum varve_status read_element(struct records *records, struct varve_slic
     records->needs_comma = true;
     input->element = ++records->number;
     if (records->has_ids) {
-        RETURN_UNLESS_OK(expect(input, "\"", "the ID of a record"));
+        RETURN_UNLESS_OK(expect(input, "\"", "a record ID"));
         RETURN_UNLESS_OK(read_value(records, ret_record));
         RETURN_UNLESS_OK(buf_assign(&records->id, *ret_record));
         RETURN_UNLESS_OK(skip_expected(input, ":", "a colon"));

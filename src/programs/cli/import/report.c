@@ -28,10 +28,10 @@ static void note_problem(struct import_pass *pass)
     /* A NUL is no error in itself, because a cell may contain one. It only selects the advice. */
     const char *advice = "";
     if (pass->input.record_line > 0 && pass->seems_binary)
-        advice = "; the input seems to be binary: unpack it first, as with unzip -p, xz -dc or "
-                 "bzip2 -dc, or save it as CSV";
+        advice = "; the input seems to be binary: unpack it first, for example with unzip -p, xz "
+                 "-dc, or bzip2 -dc, or save it as CSV";
     else if (pass->input.is_not_utf8)
-        advice = "; convert the file, as with iconv -f windows-1252 -t utf-8";
+        advice = "; convert the file, for example with iconv -f windows-1252 -t utf-8";
     report_note(pass, pass->input.problem, advice);
 }
 

@@ -46,11 +46,11 @@ static void print_text(const struct cli *cli, const struct summary *summary, enu
     if (GIVEN(cli, if_absent) && (summary->is_looked_up || !GIVEN(cli, dry_run)))
         print_count(summary->kept, "existing one", "kept");
     if (summary->expired > 0)
-        print_count(summary->expired, "expired one", "left out");
+        print_count(summary->expired, "expired one", "skipped");
     if (summary->duplicates > 0)
         print_count(summary->duplicates, "duplicate", "replaced");
     if (summary->bad > 0)
-        print_count(summary->bad, "bad record", GIVEN(cli, rejects) ? "left out" : "found");
+        print_count(summary->bad, "bad record", GIVEN(cli, rejects) ? "skipped" : "found");
 
     const bool has_stopped = result != CLI_OK && result != CLI_CONDITION;
     const char *good = summary->bad > 0 ? "other " : "";

@@ -382,8 +382,9 @@ enum varve_status table_next_row(struct csv_table *table)
     if (row->count == header->count) /* the earlier rows may be the bad ones */
         table->input->record = (struct varve_slice){0};
     return input_fail(table->input,
-                      "the row has %zu columns, but line %" PRIu64 " has %zu and the header %zu; "
-                      "look for a missing separator, or one inside a cell without quotes",
+                      "the row has %zu columns, but line %" PRIu64
+                      " has %zu and the header has %zu; look for a missing separator, or one "
+                      "inside an unquoted cell",
                       row->count, table->width_line, table->width, header->count);
 }
 
