@@ -101,6 +101,7 @@ struct http_attempt {
     struct http_request *request;
     struct curl_slist *headers, connect_to;
     bool was_sent;             /* the server may have received the request */
+    bool has_whole_header;     /* the empty line after the final response's fields has arrived */
     curl_off_t transferred;    /* bytes, in both directions */
     uint64_t last_progress_ms; /* when `transferred` last changed */
     char own_error[64];        /* why a callback has ended the request */
@@ -158,6 +159,14 @@ static int on_progress(void *context, curl_off_t down_total, curl_off_t down, cu
     return 1;
 }
 
+/* Returns the HTTP status that has arrived so far, or 0. */
+static int status_so_far(const struct http *http)
+{
+    long status = 0;
+    curl_easy_getinfo(http->curl, CURLINFO_RESPONSE_CODE, &status);
+    return (int)status;
+}
+
 /* Appends a line of the response's header to its header_lines, without trailing white space.
  * Returning 0 makes libcurl abort. libcurl keeps the header itself only since version 7.84. */
 static size_t on_header(char *data, size_t one, size_t size, void *context)
@@ -177,6 +186,7 @@ static size_t on_header(char *data, size_t one, size_t size, void *context)
 
     while (line.size > 0 && strchr(" \t\r\n", line.data[line.size - 1]) != NULL)
         line.size--;
+    attempt->has_whole_header |= line.size == 0 && status_so_far(attempt->http) >= 200;
     if (buf_reserve(lines, line.size + 1) != VARVE_OK) {
         snprintf(attempt->own_error, sizeof attempt->own_error, "out of memory");
         return 0;
@@ -184,14 +194,6 @@ static size_t on_header(char *data, size_t one, size_t size, void *context)
     *slice_copy(lines->data + lines->size, line) = '\0';
     lines->size += line.size + 1;
     return size;
-}
-
-/* Returns the HTTP status that has arrived so far, or 0. */
-static int status_so_far(const struct http *http)
-{
-    long status = 0;
-    curl_easy_getinfo(http->curl, CURLINFO_RESPONSE_CODE, &status);
-    return (int)status;
 }
 
 /* Receives a part of the response's body from libcurl. The body of a 200 is streamed to
@@ -353,7 +355,7 @@ static enum varve_status report_failed_transfer(struct http_attempt *attempt, CU
         return fail(http, request->part_status, "%s", varve_status_text(request->part_status));
     if (result == CURLE_OUT_OF_MEMORY)
         return fail(http, VARVE_NO_MEMORY, "out of memory");
-    if (result == CURLE_URL_MALFORMAT)
+    if (result == CURLE_URL_MALFORMAT || result == CURLE_UNSUPPORTED_PROTOCOL)
         return fail(http, VARVE_INVALID, "%s: %s", url, reason);
 
     /* Once a write may have reached the server, its outcome is unknown, whatever the reason. */
@@ -410,6 +412,10 @@ enum varve_status http_send(struct http *http, const struct url *url, const char
     curl_slist_free_all(attempt.headers);
     if (result != CURLE_OK)
         return report_failed_transfer(&attempt, result);
+
+    /* libcurl takes a response that ends before its Content-Length field for an empty one. */
+    if (!attempt.has_whole_header)
+        return report_failed_transfer(&attempt, CURLE_PARTIAL_FILE);
     response->status = status_so_far(http);
     return VARVE_OK;
 }

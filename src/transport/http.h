@@ -89,7 +89,7 @@ bool http_may_send_to(const struct http *http, const struct url *url);
  *   VARVE_OUTCOME_UNKNOWN  the request writes, and the server may have received it
  *   VARVE_UNREACHABLE      there is no response, and the request doesn't write or wasn't sent
  *   VARVE_CANCELLED        the same, because a stop was requested
- *   VARVE_INVALID          libcurl rejects the URL, or the authorization must not go there
+ *   VARVE_INVALID          the URL isn't an HTTP server's, or the authorization must not go there
  *   VARVE_NO_MEMORY, or the failure of the request's `part`
  */
 MUST_CHECK enum varve_status http_send(struct http *http, const struct url *url, const char *target,

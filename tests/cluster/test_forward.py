@@ -317,6 +317,19 @@ class Forwarding(Store):
         self.assertEqual(answer.json()["code"], "outcome_unknown")
         self.assertEqual(len(received), 2)  # each of the two once
 
+    def test_response_cut_off_in_its_header_is_an_outage(self):
+        """libcurl reports success for it."""
+        target = "/raw/" + key_in_group("b")
+
+        with self.fake_b(b"HTTP/1.1 200 OK\r\nServer: fake\r\n") as targets:
+            until(
+                lambda: (
+                    self.expect(503, self.a, "GET", target)
+                    and any(seen.startswith(target) for seen in targets)
+                ),
+                "a has forwarded the request",
+            )
+
     def test_a_node_that_is_down_is_passed_over_wherever_the_map_lists_it(self):
         dead = self.a.machine.free_url()
         for name, urls in ("first", [dead, self.b.url]), ("last", [self.b.url, dead]):

@@ -155,6 +155,9 @@ static void finish_call(CURL *curl, CURLcode result)
     if (result == CURLE_ABORTED_BY_CALLBACK) {
         /* on_before_request has refused to send a write again on a new connection. */
         peer_call_give_up(call, "the connection was closed");
+    } else if (result == CURLE_OK && call->http_status == 0) {
+        /* libcurl takes a response that ends before its Content-Length field for an empty one. */
+        peer_call_give_up(call, "the response was cut off");
     } else if (result != CURLE_OK && call->failure[0] == '\0') {
         peer_call_give_up(call, curl_easy_strerror(result));
     } else {

@@ -58,6 +58,9 @@ static const struct {
     {"silent read", "", false, VARVE_UNREACHABLE, 0, false},
     {"silent write", "", true, VARVE_OUTCOME_UNKNOWN, 0, false},
     {"cut-off read", CUT_OFF, false, VARVE_UNREACHABLE, 0, true},
+    {"cut-off header", "HTTP/1.1 200 OK\r\nDate: x\r\n", false, VARVE_UNREACHABLE, 0, true},
+    {"cut-off header after an interim response", "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n",
+     true, VARVE_OUTCOME_UNKNOWN, 0, false},
     {"cut-off write", CUT_OFF, true, VARVE_OUTCOME_UNKNOWN, 0, false},
 };
 
