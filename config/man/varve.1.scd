@@ -22,7 +22,8 @@ Only values may be empty. An empty key, prefix, bound, option, or variable is a 
 shell variable that you forgot to set never means "all keys" or "the default".
 
 *--url* _URL_
-	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_.
+	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_, of at most 1,023
+	bytes.
 
 	Without this option, *varve* looks up the local server's address in that server's settings, and
 	falls back to http://127.0.0.1:7070. If you can read the server's secret, *varve* derives the CA

@@ -43,7 +43,7 @@ add_documents_and_clients() {
     tar -C "$top" -c --exclude=node_modules --exclude=__pycache__ README.md CHANGELOG.md LICENSE \
         .github/SECURITY.md api src/cluster/README.md src/cluster/replication/README.md \
         src/cluster/etcd/README.md src/format/FORMAT.md \
-        tests/bench/RESULTS.md tests/bench/figures.svg |
+        tests/bench/RESULTS.md tests/bench/secondary.txt tests/bench/figures.svg |
         tar -C "$docs" -x --no-same-permissions
 
     # pip cannot build a package in a folder that it may not write to.

@@ -225,6 +225,11 @@ class UnreliableServer(SharedBackupCase):
 
         self.assertEqual(self.restored_keys(), [b"a"])
 
+    def test_spaces_around_endpoint_are_ignored(self):
+        self.env["AWS_ENDPOINT_URL"] = " %s/ " % self.env["AWS_ENDPOINT_URL"]
+
+        self.assertEqual(self.restored_keys(), [b"a"])
+
     def test_foreign_keys_do_not_break_listing(self):
         """XML can't represent the control character. Each key also ends a page."""
         self.s3.page_size = 1

@@ -67,6 +67,7 @@ bool grpc_address_parse(struct varve_slice text, struct url *ret_address)
                                   "-._:[]";
     return url_parse(text, ret_address, NULL) == VARVE_OK && ret_address->port != 0 &&
            url_path(ret_address)[0] == '\0' &&
+           text.size <= strlen(ret_address->text) + strlen("/") &&
            ret_address->authority[strspn(ret_address->authority, allowed)] == '\0';
 }
 

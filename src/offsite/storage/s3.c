@@ -143,7 +143,9 @@ static enum varve_status locate(struct s3 *s3, const char *place, const char *re
     }
     if (!is_bucket_in_host)
         snprintf(s3->root, sizeof s3->root, "/%.*s", bucket_size, place);
-    return url_parse(varve_slice_str(url), &s3->endpoint, ret_error);
+    if (strchr(url, ',') != NULL)
+        return error_set(ret_error, VARVE_INVALID, "the S3 endpoint must be one URL, not a list");
+    return url_parse(slice_trim(varve_slice_str(url)), &s3->endpoint, ret_error);
 }
 
 /* Reads the credentials, and plans to do so again after half of the time that they have left. */

@@ -281,7 +281,7 @@ TEST(an_address_must_have_exactly_an_http_scheme_a_host_and_a_valid_port)
     static const char *const refused[] = {
         "",           "etcd:2379",      "http://etcd",  "http://:2379",
         "http://e:0", "http://e:65536", "http://e:1/x", "http://u:p@e:1",
-        "ftp://e:1",  "http://[::1:1"};
+        "ftp://e:1",  "http://[::1:1",  "http://e:1//"};
     struct url address;
 
     for (size_t i = 0; i < COUNT_OF(refused); i++)

@@ -381,7 +381,7 @@ class Mirror(MirrorBase):
                 except asyncio.CancelledError as error:
                     if _may_be_cancelling():
                         raise
-                    raise RuntimeError("on_change awaited a task that was cancelled") from error
+                    raise RuntimeError("on_change awaited a task that was canceled") from error
 
 
 def _may_be_cancelling() -> bool:
