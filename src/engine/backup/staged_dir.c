@@ -209,12 +209,24 @@ static void partial_release(struct staged_dir *dir)
     dir->env = NULL;
 }
 
+/* Syncs the directory that holds `path`. */
+static enum varve_status parent_sync(struct env *env, const char *path)
+{
+    char parent[FILENAME_BYTES_MAX];
+    filename_parent(parent, path);
+    return env_sync_dir(env, parent);
+}
+
 /* Removes the unfinished directory `dir->partial` with the store files in it. VARVE_LOCKED: it is
  * still being created or read. VARVE_EXISTS: it is not ours, or it also has foreign files, which
  * stay. */
 static enum varve_status leftover_remove(struct staged_dir *dir)
 {
     enum varve_status status = partial_lock(dir);
+    /* The directory may have been renamed from its final name. That must be durable first, or a
+     * crash could leave a part of it under that name. */
+    if (status == VARVE_OK)
+        status = parent_sync(dir->outer, dir->partial);
     if (status == VARVE_OK)
         status = files_remove(dir->env, dir->partial);
     if (status == VARVE_OK)
@@ -331,14 +343,6 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
                                                     : status_reason(status));
 }
 
-/* Syncs the directory that holds `path`. */
-static enum varve_status parent_sync(struct env *env, const char *path)
-{
-    char parent[FILENAME_BYTES_MAX];
-    filename_parent(parent, path);
-    return env_sync_dir(env, parent);
-}
-
 enum varve_status staged_dir_remove(struct env *env, const char *path)
 {
     struct staged_dir dir = {.outer = env};
@@ -353,8 +357,6 @@ enum varve_status staged_dir_remove(struct env *env, const char *path)
     RETURN_UNLESS_OK(status);
     RETURN_UNLESS_OK(env_rename(env, dir.path, dir.partial));
 
-    /* The rename must be durable first, or a crash could leave a part under the final name. */
-    RETURN_UNLESS_OK(parent_sync(env, dir.path));
     status = leftover_remove(&dir);
     if (status != VARVE_LOCKED)
         return status;
@@ -384,10 +386,13 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
         if (status == VARVE_OK)
             status = marker_file_remove(dir->outer, dir->path);
         if (status != VARVE_OK) {
-            /* Undo the rename, so that staged_dir_end removes the directory. If that fails too, a
-             * complete directory stays under the final name. */
-            enum varve_status back = env_rename(dir->outer, dir->path, dir->partial);
-            (void)back;
+            /* Undo the rename, so that staged_dir_end removes the directory. Unless that succeeds
+             * and is durable, the directory must stay complete, because it has the final name or
+             * may get it back in a crash. */
+            enum varve_status undone = env_rename(dir->outer, dir->path, dir->partial);
+            if (undone == VARVE_OK)
+                undone = parent_sync(dir->outer, dir->path);
+            dir->needs_cleanup = undone == VARVE_OK;
         }
     }
     if (status != VARVE_OK)

@@ -146,6 +146,62 @@ TEST(checkpoint_removes_abandoned_copies_beside_it_and_nothing_else)
     fixture_deinit(&f);
 }
 
+static const struct failed_commit {
+    const char *name;
+    unsigned failing_call; /* the next call of this kind fails too, while the rename is undone */
+} failed_commits[] = {
+    {"the rename is undone", 0},
+    {"the rename cannot be undone", FAULT_RENAME},
+    {"undoing the rename cannot be synced", FAULT_SYNC_DIR},
+};
+
+struct second_failure {
+    struct fault_env *fault;
+    unsigned call;
+};
+
+static void arrange_second_failure(void *context)
+{
+    const struct second_failure *second = context;
+    const struct fault_rule rule = {.operations = second->call, .nth_call = 1, .status = VARVE_IO};
+    fault_env_set_rule(second->fault, &rule);
+}
+
+/* Removing the marker is the last step of a commit, so by then the final name is durable. A part of
+ * a copy under that name would pass for a backup, or open as an empty store. */
+TEST_EACH(failed_commit_never_leaves_partial_copy_under_final_name, failure, failed_commits)
+{
+    enum { POWER_CUTS = 32 }; /* each loses a random part of the unsynced changes */
+    struct fixture f;
+    struct staged_dir dir = {0};
+    fixture_open_with_faults(&f);
+    must_ok(staged_dir_begin(&dir, f.env, CHECKPOINT_DIR, NULL));
+    make_empty_file(&f, CHECKPOINT_DIR ".partial/CURRENT");
+    must_ok(env_sync_dir(f.env, CHECKPOINT_DIR ".partial"));
+    struct second_failure second = {f.fault, failure->failing_call};
+    const struct fault_rule marker_stays = {.operations = FAULT_REMOVE,
+                                            .pattern = STAGED_DIR_MARKER,
+                                            .nth_call = 1,
+                                            .status = VARVE_IO,
+                                            .hook = arrange_second_failure,
+                                            .context = &second};
+    fault_env_set_rule(f.fault, &marker_stays);
+
+    ck_status(staged_dir_commit(&dir, NULL), VARVE_IO);
+    staged_dir_end(&dir);
+    (void)staged_dir_sweep_beside(f.env, CHECKPOINT_DIR); /* as the next copy would */
+
+    ck_assert(!rig_path_exists(f.env, CHECKPOINT_DIR ".partial"));
+    for (uint64_t seed = 0; seed < POWER_CUTS; seed++) {
+        struct crash_env *disk =
+            crash_env_copy_after_power_cut(f.crash, seed, CRASH_LOSE_SOME_UNSYNCED);
+        ck_assert(!rig_path_exists(crash_env_env(disk), CHECKPOINT_DIR) ||
+                  rig_path_exists(crash_env_env(disk), CHECKPOINT_DIR "/CURRENT"));
+        crash_env_free(disk);
+    }
+    fixture_deinit(&f);
+}
+
 static void interrupt_the_running_copy(void *context)
 {
     struct fixture *f = context;
