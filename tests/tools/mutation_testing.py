@@ -162,8 +162,9 @@ def run_test(build, test, programs, timeout=None):
             environment.pop(name, None)
         if test.startswith("simulation/") and programs:
             # Any change of the code shifts the seeds, so the simulation gets as many as it needs.
-            # It stops at the first that fails, and reports a hang by itself.
-            environment["VARVE_BUDGET"], timeout = "long", None
+            # One failed seed is enough, and the simulation reports a hang by itself.
+            environment |= {"VARVE_BUDGET": "long", "VARVE_FAILURES": "1"}
+            timeout = None
         if not is_in_python(test):
             return run([program("tests/" + test)], folder, env=environment, timeout=timeout)
 

@@ -57,7 +57,8 @@ static void wake_sleepers(struct lock_state *state)
 
 static void acquire(struct lock_state *state)
 {
-    CHECK(state->owner != scheduler_current(), "a thread takes a lock that it holds");
+    if (state->owner == scheduler_current())
+        scheduler_fail_hang("deadlock: a thread takes a lock that it holds");
     state->waiting_writers++;
     while (state->owner != NULL || state->readers > 0)
         sleep_until_released(state);

@@ -1,8 +1,9 @@
 /*
  * Runs a scenario for many seeds, or replays one.
  *
- *   PROGRAM        Runs seeds until one fails, each in a child process. VARVE_SEED selects another
- *                  series of seeds, and VARVE_SEEDS their number.
+ *   PROGRAM        Runs a series of seeds, each in a child process, and lists those that failed.
+ *                  VARVE_SEED selects another series, and VARVE_SEEDS its length. VARVE_FAILURES
+ *                  is the number of failed seeds after which it gives up.
  *   PROGRAM SEED   Replays that seed, and prints its trace. It does not fork, which suits gdb.
  */
 #include <stdarg.h>
@@ -12,11 +13,13 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/buf.h"
 #include "budget.h"
 #include "must.h"
 #include "scheduler.h"
 
 #define SEEDS_IN_A_SERIES 1000000
+#define FAILURES_MAX 100 /* by default; a bug that fails more seeds is easy to reproduce */
 #define EVENTS_MAX 256
 /* Ends a loop without a scheduling point. A healthy seed takes a few seconds at worst. */
 #define PROCESSOR_SECONDS_MAX 300
@@ -63,6 +66,15 @@ void sim_trace(const char *format, ...)
 }
 
 void sim_fail(const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    print_line("FAILURE: ", format, arguments);
+    va_end(arguments);
+    _exit(EXIT_FAILURE);
+}
+
+void scheduler_fail_hang(const char *format, ...)
 {
     va_list arguments;
     va_start(arguments, format);
@@ -122,20 +134,30 @@ static bool series_passes(const struct scenario *scenario, const char *program)
 {
     const uint64_t first = number_from_environment("VARVE_SEED", 0) * SEEDS_IN_A_SERIES;
     const uint64_t count = number_from_environment("VARVE_SEEDS", scenario->seeds);
-    for (uint64_t seed = first; seed < first + count; seed++) {
-        if (!seed_passes(scenario, seed)) {
-            printf("To replay it with a trace: '%s' %" PRIu64 "\n", program, seed);
-            return false;
-        }
+    const uint64_t failures_max = number_from_environment("VARVE_FAILURES", FAILURES_MAX);
+    struct buf failed_seeds = {0};
+    uint64_t ran = 0, failures = 0;
+    for (; ran < count && failures < failures_max; ran++) {
+        if (seed_passes(scenario, first + ran))
+            continue;
+        printf("To replay it with a trace: '%s' %" PRIu64 "\n", program, first + ran);
+        must_ok(buf_append_format(&failed_seeds, " %" PRIu64, first + ran));
+        failures++;
     }
 
     for (const struct event *event = events; event->name != NULL; event++)
         printf("%12" PRIu64 " %s\n", event->count, event->name);
-    printf("%12" PRIu64 " seeds from %" PRIu64 " on have passed\n", count, first);
+    printf("%12" PRIu64 " seeds from %" PRIu64 " on have passed\n", ran - failures, first);
+    if (failures > 0) {
+        printf("%12" PRIu64 " have FAILED:%.*s\n", failures, (int)failed_seeds.size,
+               (const char *)failed_seeds.data);
+        buf_deinit(&failed_seeds);
+        return false;
+    }
 
     /* A short series may miss an event by chance. */
     const bool is_short = count < scenario->seeds || budget_choose(true, false, false);
-    return is_short ? count > 0 : has_required_events(scenario);
+    return is_short ? ran > 0 : has_required_events(scenario);
 }
 
 int sim_main(int argc, char **argv, const struct scenario *scenario)

@@ -176,7 +176,8 @@ static struct sim_thread *choose_thread(void)
     policy.next_choice_at = NEVER;
     for (size_t i = 0; i < thread_count; i++) {
         struct sim_thread *thread = threads[i];
-        CHECK(now < thread->deadline, "%s hangs in: %s", thread->name, thread->activity);
+        if (now >= thread->deadline)
+            scheduler_fail_hang("%s hangs in: %s", thread->name, thread->activity);
         policy.next_choice_at = min_u64(policy.next_choice_at, thread->deadline);
 
         uint64_t ready_at = thread->wakes_at;
@@ -198,10 +199,12 @@ static struct sim_thread *choose_thread(void)
 /* Runs the next thread, which may be this one. While none can run, the time jumps ahead. */
 static void reschedule(void)
 {
-    CHECK(steps < STEPS_MAX, "livelock: the threads have taken %d steps", STEPS_MAX);
+    if (steps >= STEPS_MAX)
+        scheduler_fail_hang("livelock: the threads have taken %d steps", STEPS_MAX);
     struct sim_thread *next = choose_thread();
     while (next == NULL) {
-        CHECK(policy.next_choice_at != NEVER, "deadlock: all threads wait without a timeout");
+        if (policy.next_choice_at == NEVER)
+            scheduler_fail_hang("deadlock: all threads wait without a timeout");
         now_ns = policy.next_choice_at * 1000;
         next = choose_thread();
     }

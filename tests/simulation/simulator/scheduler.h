@@ -25,5 +25,7 @@ void scheduler_kill(const struct machine *machine);
 
 /* Prints the stack of each thread. Afterwards the run cannot continue. */
 void scheduler_print_stacks(void);
+/* Like sim_fail, for a hang. A replay also prints the stacks, which show who waits for whom. */
+[[noreturn]] void scheduler_fail_hang(const char *format, ...) PRINTF_LIKE(1, 2);
 
 #endif
