@@ -55,24 +55,36 @@ static enum varve_status add_put(struct write *write, int key)
     return varve_batch_put_with(write->batch, key_bytes(key), value_bytes(write), &attributes);
 }
 
-static enum varve_status add_mutation(struct request *request)
+static enum varve_status add_delete(struct write *write, int key)
 {
-    struct write *write = request->write;
-    if (one_in(workload.range_delete_one_in)) {
-        const struct key_span keys = random_range();
-        sim_trace("write %u: delete keys %d to %d", write->id, keys.start, keys.end - 1);
-        request->deletes_range = true;
-        write->mutations[write->mutation_count++] = (struct mutation){DELETE_RANGE, keys};
-        const struct varve_slice start = bound_bytes(keys.start);
-        return varve_batch_delete_range(write->batch, start, bound_bytes(keys.end));
-    }
-
-    const int key = write->condition.is_set && one_in(2) ? write->condition.key : random_key();
-    if (!one_in(workload.delete_one_in))
-        return add_put(write, key);
     sim_trace("write %u: delete key %d", write->id, key);
     write->mutations[write->mutation_count++] = (struct mutation){DELETE, {key, key + 1}};
     return varve_batch_delete(write->batch, key_bytes(key));
+}
+
+static enum varve_status add_range_delete(struct request *request, struct key_span keys)
+{
+    struct write *write = request->write;
+    sim_trace("write %u: delete keys %d to %d", write->id, keys.start, keys.end - 1);
+    request->deletes_range = true;
+    write->mutations[write->mutation_count++] = (struct mutation){DELETE_RANGE, keys};
+    const struct varve_slice start = bound_bytes(keys.start);
+    return varve_batch_delete_range(write->batch, start, bound_bytes(keys.end));
+}
+
+static enum varve_status add_mutation(struct request *request)
+{
+    struct write *write = request->write;
+    if (one_in(workload.range_delete_one_in))
+        return add_range_delete(request, random_range());
+
+    const int key = write->condition.is_set && one_in(2) ? write->condition.key : random_key();
+    return one_in(workload.delete_one_in) ? add_delete(write, key) : add_put(write, key);
+}
+
+static void set_time_to_live(struct write *write, uint64_t ms)
+{
+    write->expires_ms = expiry_to_store(varve_expiry_after_ms(db, ms), /* clock offset */ 0);
 }
 
 static void deliver(struct varve_write_receiver *receiver, struct varve_write_request *list)
@@ -96,10 +108,8 @@ static enum varve_status begin_request(struct request *request)
     write->value_bytes = one_in(workload.large_value_one_in)
                              ? random_magnitude(LARGE_VALUE_BYTES_MIN, VALUE_BYTES_MAX)
                              : random_magnitude(1, workload.value_bytes_max) - 1;
-    if (one_in(workload.expiry_one_in)) {
-        const uint64_t ms = random_magnitude(1, workload.time_to_live_ms_max);
-        write->expires_ms = expiry_to_store(varve_expiry_after_ms(db, ms), /* clock offset */ 0);
-    }
+    if (one_in(workload.expiry_one_in))
+        set_time_to_live(write, random_magnitude(1, workload.time_to_live_ms_max));
 
     const enum varve_status status = varve_batch_new(&write->batch);
     *request = (struct request){
@@ -183,6 +193,24 @@ enum varve_status put_one_key(void)
     CHECK_OK(add_put(request.write, random_key()));
     commit_and_wait(&request);
     return request.base.status;
+}
+
+void remove_key(int key, enum removal removal)
+{
+    struct request request;
+    do { /* the limit on range tombstones may reject a range deletion */
+        CHECK_OK(begin_request(&request));
+        if (removal == BY_EXPIRY) {
+            set_time_to_live(request.write, random_magnitude(1, SECOND / MILLISECOND));
+            CHECK_OK(add_put(request.write, key));
+        } else if (removal == BY_RANGE_DELETE) {
+            CHECK_OK(add_range_delete(&request, (struct key_span){key, key + 1}));
+        } else {
+            CHECK_OK(add_delete(request.write, key));
+        }
+        commit_and_wait(&request);
+        removal = BY_DELETE;
+    } while (request.base.status == VARVE_BUSY);
 }
 
 /*
