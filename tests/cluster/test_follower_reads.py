@@ -137,6 +137,24 @@ class Three(unittest.TestCase):
         until(writes_and_syncs_rarely, "the cluster is quiet")
 
 
+class Election(unittest.TestCase):
+    def test_read_writes_log_entry_after_its_follower_is_elected(self):
+        """A leader may be deposed without knowing it, so a read through it could be stale."""
+        group = open_site(self).group("e", nodes=3, **LONG_TIMEOUTS).start()
+        leader = next(machine for machine in group.machines if machine.member.is_leader())
+        follower = next(machine for machine in group.machines if machine is not leader)
+        node = follower.node
+        until(lambda: reads_without_log_entry(node), "the node reads through its own member")
+
+        # The node reads nothing in the meantime, so only the check after its next read can notice.
+        leader.member.transfer_leadership(follower.member)
+
+        self.assertFalse(reads_without_log_entry(node))
+
+        follower.member.transfer_leadership(leader.member)
+        until(lambda: reads_without_log_entry(node), "the node uses its member again")
+
+
 class Growing(unittest.TestCase):
     def test_reads_write_log_entries_only_while_there_is_a_fourth_voter(self):
         """A follower and its leader are a majority only of up to three voters. With more, a read

@@ -9,10 +9,12 @@
 
 #include <varve/varve.h>
 
+#include "base/slice.h"
 #include "cluster/transfer/peer_checkpoints.h"
 #include "cluster/transfer/snapshot_transfer.h"
 #include "engine/core/options.h"
 #include "engine/replica/api.h"
+#include "format/filename.h"
 #include "must.h"
 #include "os/env.h"
 #include "os/thread.h"
@@ -257,11 +259,14 @@ TEST_EACH(a_failed_fetch_leaves_no_store_and_the_next_one_continues_it, failure,
 /* The linker replaces fsync, with which directories are synced. Each call by this thread takes the
  * next bit of `failing_syncs`, and fails if it is set. The peer's thread is not affected. */
 static thread_local unsigned failing_syncs;
+static thread_local void (*before_sync)(void); /* may be NULL */
 
 int __real_fsync(int fd);
 int __wrap_fsync(int fd);
 int __wrap_fsync(int fd)
 {
+    if (before_sync != NULL)
+        before_sync();
     const bool fails = (failing_syncs & 1) != 0;
     failing_syncs >>= 1;
     if (!fails)
@@ -289,6 +294,33 @@ TEST(fetch_is_retried_after_any_failed_directory_syncs)
         ck_ok(varve_close(db));
         ck_ok(snapshot_transfer_discard_store(peer.new_dir, NULL));
     }
+}
+
+/* How much had been downloaded at the last directory sync before CURRENT was installed. */
+static uint64_t bytes_with_synced_names;
+
+static void note_sync_of_unfinished_store(void)
+{
+    struct buf current = {0};
+    const char *path = tmpdir_path(&peer.dir, "new/CURRENT");
+    if (env_read_file(env_posix(), path, CURRENT_BYTES_MAX, &current) == VARVE_OK &&
+        slice_is(buf_slice(&current), CURRENT_IN_TRANSFER))
+        bytes_with_synced_names = peer.downloaded_bytes;
+    buf_deinit(&current);
+}
+
+/* Otherwise a power failure could keep the new CURRENT and lose a table, and the node would find a
+ * damaged store instead of an unfinished transfer. */
+TEST(fetch_syncs_all_file_names_before_installing_current)
+{
+    before_sync = note_sync_of_unfinished_store;
+
+    const enum varve_status status = snapshot_transfer_run(&peer.transfer, NULL);
+    before_sync = NULL;
+
+    ck_ok(status);
+    ck_assert(table_was_downloaded());
+    ck_assert_uint_eq(bytes_with_synced_names, peer.downloaded_bytes);
 }
 
 /* After the first round only: damages the fetched table, advances the peer to version 2, and says
