@@ -1,10 +1,11 @@
 # Plain `meson test` runs the default suite: the tests in C with small budgets, and the tests in
 # Python that are marked as quick. It leaves the longest ones to the gate: the suites lengthy, fuzz,
-# simulation and forced, and the marker lengthy. `meson test --setup full` runs all. Time limits
-# only end a hang. Those of the default suite also allow for a sandbox, which may be twenty times as
-# slow.
+# simulation-extra and forced, and the marker lengthy. `meson test --setup full` runs all. Time
+# limits only end a hang. Those of the default suite also allow for a sandbox, which may be twenty
+# times as slow.
 add_test_setup('quick', is_default: true,
-  exclude_suites: ['python', 'mutants', 'smoke', 'lengthy', 'fuzz', 'simulation', 'forced'],
+  exclude_suites: ['python', 'mutants', 'smoke', 'lengthy', 'fuzz', 'simulation-extra',
+    'forced'],
   env: {'VARVE_BUDGET': 'small'}, timeout_multiplier: 30)
 add_test_setup('full', exclude_suites: ['python-quick'], timeout_multiplier: 4)
 

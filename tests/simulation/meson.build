@@ -19,11 +19,12 @@ endforeach
 
 simulator_inc = [lib_inc, include_directories('simulator', '../support/c')]
 simulator_lib = static_library('simulator', 'simulator/atomics.c', 'simulator/locks.c',
-  'simulator/machine.c', 'simulator/runner.c', 'simulator/scheduler.c', simulated_disk_sources,
+  'simulator/machine.c', 'simulator/runner.c', 'simulator/scheduler.c',
+  objects: testlib_lib.extract_objects(simulated_disk_sources),
   c_args: [unchecked_locks_args, '-Wno-missing-prototypes'], include_directories: simulator_inc,
   dependencies: xxhash_dep)
 simulator_dep = declare_dependency(link_whole: simulator_lib, include_directories: simulator_inc,
-  compile_args: unchecked_locks_args,
+  compile_args: unchecked_locks_args + get_option('test_args'),
   link_args: [get_option('test_link_args'), '-Wl,--wrap=' + ',--wrap='.join(redirected)])
 
 # Each scenario has two programs. One is linked with the very libraries that varved has. For the
@@ -43,8 +44,10 @@ scenario_exes = []
 subdir('engine')
 subdir('cluster')
 
+# The default suite leaves out simulation-extra, to avoid compiling the engine twice.
 foreach program : scenario_exes
-  test(program.name(), program, suite: 'simulation', env: test_env, timeout: 300, priority: 2)
+  suites = ['simulation'] + (program.name().endswith('_tiny') ? ['simulation-extra'] : [])
+  test(program.name(), program, suite: suites, env: test_env, timeout: 300, priority: 2)
 endforeach
 test('simulation-replays', find_program('replays_equally.sh'), args: ['2', scenario_exes],
-  suite: 'simulation', timeout: 300)
+  suite: ['simulation', 'simulation-extra'], timeout: 300)

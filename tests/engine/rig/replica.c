@@ -15,8 +15,7 @@ static void wake(void *context)
 static void read_range(struct replica *replica, const struct varve_snapshot *snapshot,
                        struct model *model)
 {
-    const struct varve_iterator_options options = {
-        .snapshot = snapshot, .start = replica->start, .end = replica->end};
+    const struct varve_iterator_options options = {.snapshot = snapshot, .start = replica->start};
     struct varve_iterator *it = NULL;
 
     must_ok(varve_iterator_new(replica->db, &options, &it));
@@ -31,15 +30,11 @@ static void read_range(struct replica *replica, const struct varve_snapshot *sna
 static enum varve_status open_subscriber(struct replica *replica, bool resumes)
 {
     const struct varve_changes_options options = {
-        .interest = {.start = replica->start,
-                     .end = replica->end,
-                     .wake = wake,
-                     .context = replica},
+        .interest = {.start = replica->start, .wake = wake, .context = replica},
         .has_since = resumes,
         .since = replica->position,
         .history = resumes ? replica->history : 0,
     };
-    replica->is_armed = false;
     return varve_changes_open(replica->db, &options, &replica->changes);
 }
 
@@ -84,22 +79,15 @@ void replica_deinit(struct replica *replica)
 
 void replica_clone(const struct replica *replica, struct replica *ret_copy)
 {
-    *ret_copy = (struct replica){.start = replica->start,
-                                 .end = replica->end,
-                                 .history = replica->history,
-                                 .position = replica->position};
+    *ret_copy = (struct replica){
+        .start = replica->start, .history = replica->history, .position = replica->position};
     model_clone(&replica->model, &ret_copy->model);
 }
 
 static void check_and_apply_change(struct replica *replica, const struct varve_change *change)
 {
-    const bool is_range = change->kind == VARVE_CHANGE_DELETE_RANGE;
-
     must(varve_slice_compare(change->key, replica->start) >= 0);
-    must(replica->end.size == 0 || varve_slice_compare(change->key, replica->end) < 0);
-    must(!is_range || replica->end.size == 0 ||
-         (change->end.size > 0 && varve_slice_compare(change->end, replica->end) <= 0));
-    if (is_range)
+    if (change->kind == VARVE_CHANGE_DELETE_RANGE)
         model_delete_range(&replica->model, change->key, change->end);
     else if (change->kind == VARVE_CHANGE_DELETE)
         (void)model_delete(&replica->model, change->key);
@@ -113,7 +101,6 @@ static enum varve_status follow(struct replica *replica, uint64_t commits, bool 
 {
     struct varve_change change = {0};
 
-    replica->is_armed = false;
     replica->is_woken = false;
     while (commits > 0) {
         /* The revision of a commit of which only a part has been read, or 0. */
@@ -129,7 +116,6 @@ static enum varve_status follow(struct replica *replica, uint64_t commits, bool 
         if (status == VARVE_END && open_commit == 0) {
             must(varve_changes_position(replica->changes) >= replica->position);
             replica->position = varve_changes_position(replica->changes);
-            replica->is_armed = true;
             return status;
         }
         if (status != VARVE_OK)

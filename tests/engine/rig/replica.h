@@ -11,14 +11,13 @@
 
 /* A zeroed struct is empty, and follows all keys. */
 struct replica {
-    struct varve_slice start, end; /* borrowed */
+    struct varve_slice start; /* borrowed; it follows the keys from here on */
     struct model model;
     uint64_t history, position; /* 0: it has not begun */
 
     struct varve_db *db; /* NULL: detached */
     struct varve_changes *changes;
-    bool is_armed;        /* the last call returned VARVE_END */
-    atomic_bool is_woken; /* since then */
+    atomic_bool is_woken; /* true if the store has woken it since it last began to follow */
     uint64_t commits, resets;
 };
 
