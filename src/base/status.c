@@ -52,6 +52,11 @@ enum varve_status status_of_errno(int error)
     }
 }
 
+int status_io_errno(void)
+{
+    return io_errno;
+}
+
 int status_errno_needs_user(unsigned uid)
 {
     snprintf(needs_user_reason, sizeof needs_user_reason,

@@ -45,6 +45,9 @@ enum varve_status status_raise_errno(enum varve_status status, int error);
  * VARVE_NO_MEMORY for a limit, and VARVE_IO for everything else. */
 enum varve_status status_of_errno(int error);
 
+/* Returns the errno of this thread's last VARVE_IO, or 0 if that didn't come from a system call. */
+int status_io_errno(void);
+
 /* Returns the errno for a call that root has refused to make, because it cannot act as the user
  * `uid`, who owns the directory. For that errno, status_reason says as whom to run the command. */
 int status_errno_needs_user(unsigned uid);

@@ -239,6 +239,8 @@ MUTANTS = [
      "dir->needs_cleanup = undone == VARVE_OK;", "", "engine/test_backup_copying"),
     ("leftover-removed-before-its-name-is-synced", "engine/backup/staged_dir.c",
      "status = parent_sync(dir->outer, dir->partial);", ";", "engine/test_backup_copying"),
+    ("failed-parent-sync-ignored-on-retry", "engine/core/store_dir.c",
+     "!made && cannot_be_synced ?", "!made ?", "engine/test_core_store_dir"),
     ("new-store-not-named", "engine/core/store_dir.c",
      "        filename_parent(path, dir->path);", "        filename_parent(path, \"/store/x\");",
      "engine/test_core_store_dir"),

@@ -4,6 +4,7 @@
  */
 #include "engine/core/store_dir.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -218,8 +219,13 @@ static enum varve_status parent_dir_sync(const struct store_dir *dir, struct env
     enum varve_status status = VARVE_TOO_LARGE;
     if ((size_t)size < sizeof path)
         status = env_sync_dir(dir->env, path);
-    /* If somebody else has created the directory, we may have no access to its parent. */
-    return made ? status : VARVE_OK;
+
+    /* If somebody else has created the directory, we may have no access to its parent, or that may
+     * be on a file system that cannot be synced. But a disk error always counts, because the
+     * directory may be left from our own earlier attempt, whose sync failed too. */
+    const int error = status == VARVE_IO ? status_io_errno() : 0;
+    const bool cannot_be_synced = error != 0 && error != EIO;
+    return !made && cannot_be_synced ? VARVE_OK : status;
 }
 
 /* Checks that the store's path is a directory. With `create`, creates it if it is missing, and sets

@@ -728,6 +728,44 @@ TEST_EACH(first_synced_write_to_a_new_store_survives_a_power_cut, store, new_sto
     fixture_deinit(&f);
 }
 
+static int parent_sync_errno;
+static enum varve_status (*sync_any_dir)(struct env *env, const char *path);
+
+static enum varve_status sync_dir_except_root(struct env *env, const char *path)
+{
+    return strcmp(path, "/") == 0 ? status_of_errno(parent_sync_errno) : sync_any_dir(env, path);
+}
+
+static const struct parent_failure {
+    const char *name;
+    int error;
+    enum varve_status status;
+} parent_failures[] = {
+    {"the disk fails", EIO, VARVE_IO},
+    {"no descriptor is free", EMFILE, VARVE_NO_FILES},
+    {"the parent belongs to another user", EACCES, VARVE_OK},
+    {"the parent is on a read-only file system", EROFS, VARVE_OK},
+};
+
+/* The empty directory may be left from an open that failed to sync the parent. If the retry ignored
+ * the same failure, a power cut could take the whole store away. */
+TEST_EACH(new_store_in_empty_directory_requires_parent_sync_if_possible, failure, parent_failures)
+{
+    struct fixture f;
+    fixture_prepare(&f);
+    fixture_add_clock(&f); /* makes `f.ops` available */
+    must_ok(env_make_dir(f.env, RIG_STORE));
+    parent_sync_errno = failure->error;
+    sync_any_dir = f.ops->sync_dir;
+    f.ops->sync_dir = sync_dir_except_root;
+
+    const enum varve_status status =
+        db_open(RIG_STORE, &f.options, f.env, /* stepped */ true, &f.db, NULL);
+
+    ck_status(status, failure->status);
+    fixture_deinit(&f);
+}
+
 /* Failures are negative. Positive statuses are normal outcomes, such as VARVE_NOT_FOUND. */
 static void expect_success_failure_or_busy(enum varve_status status, uint64_t nth_call)
 {
