@@ -148,7 +148,9 @@ static void switch_to(struct sim_thread *next)
     getcontext(&current->registers); /* returns a second time when this thread continues */
     if (!is_back) {
         is_back = true;
-        jump_to(next, current->has_ended ? NULL : &fake_stack);
+        /* A thread may notice a hang as it ends, and then comes back after each printed stack. */
+        const bool comes_back = !current->has_ended || current == stack_printer;
+        jump_to(next, comes_back ? &fake_stack : NULL);
     }
     finish_jump(fake_stack);
     errno = own_errno;
