@@ -190,9 +190,10 @@ _PREFIX_.
 	after a server restart or on another node. If the server no longer has the required changes, the
 	exit status is 4.
 
-	*--exec* runs _COMMAND_ with *sh*(1) instead of printing the lines: once for the current keys,
-	and once per commit. _COMMAND_ receives the lines on standard input, and the position after them
-	in *$1*. If it fails, *watch* prints the position to retry from and exits with status 7.
+	*--exec* runs _COMMAND_ with *sh*(1) instead of printing the lines: once per commit and, with
+	*--initial*, once for the current keys. _COMMAND_ receives the lines on standard input, and the
+	position after them in *$1*. If it fails, *watch* prints the position to retry from and exits
+	with status 7.
 
 	*--expirations* adds an {"op":"expire","key":...} line for each key that expires while *watch*
 	is running, including keys that existed before it started. *--exec* runs once for each such
@@ -253,7 +254,7 @@ _PREFIX_.
 	last key, except with *--skip-damaged*. If the store has changed in the meantime, the export is complete
 	but no longer a consistent snapshot, and the exit status is 7.
 
-	*--skip-damaged* leaves out what cannot be read, instead of failing. It says how much that is, on
+	*--skip-damaged* skips what cannot be read, instead of failing. It reports how much it skipped on
 	standard error and in the last line.
 
 	*--stale* is for a node whose cluster has lost its quorum. It reads that node's own data, which
