@@ -32,8 +32,8 @@ table() {
 }
 
 table rates "Durable PUTs per second at 32 connections." --ratio "vs. etcd=varved/etcd"
-table shares "The same, in percent of the rate without subscribers in the same round."
-table costs "Processor time of the server for one PUT, microseconds." --less-is-better \
+table shares "PUT rate as a percentage of the rate without subscribers in the same round."
+table costs "CPU time of the server for one PUT, microseconds." --less-is-better \
     --ratio "vs. etcd=varved/etcd"
 table memory "Resident memory per idle subscriber, KiB."
 table delays "Delays, milliseconds."

@@ -33,7 +33,7 @@ if [ -e "$work/rates" ]; then
     python3 "$root/tests/bench/table.py" --title what --ratio "vs. etcd=varved/etcd" "$work/rates"
 fi
 if [ -e "$work/costs" ]; then
-    printf '\nProcessor time of all servers for one request, microseconds.\n\n'
+    printf '\nCPU time of all servers for one request, microseconds.\n\n'
     python3 "$root/tests/bench/table.py" --title what --less-is-better \
         --ratio "vs. etcd=varved/etcd" "$work/costs"
     echo

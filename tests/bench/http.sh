@@ -8,7 +8,7 @@
 # and runs each server in a directory of this run. wrk sends prepared requests from one thread for
 # KEYS (20,000) keys and values of VALUE_BYTES (100), with each of CONNECTIONS (1 32 256 1024) for
 # SECONDS_EACH (5). In each of ROUNDS (5) rounds the servers take turns. Prints Markdown tables of
-# medians: requests per second, 99th percentile, processor time per request. Takes 20 minutes.
+# medians: requests per second, 99th percentile, CPU time per request. Takes 20 minutes.
 title="http"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
@@ -34,7 +34,7 @@ start_etcd() {
 }
 
 # load COLUMN ROW KIND PORT CONNECTIONS PID...: runs wrk with a KIND of requests.lua, and notes its
-# figures and the processor time of these processes.
+# figures and the CPU time of these processes.
 load() {
     column=$1 row=$2 kind=$3 to=$4 clients=$5
     shift 5
@@ -75,7 +75,7 @@ one_round() {
     used=$(($(processor_ticks "$daemon") - before))
     end=$(date +%s%N)
     note scans "items per second" varved "$((items * 1000000 / ((end - begin) / 1000)))"
-    note scans "items per second of the server's processor time" varved \
+    note scans "items per second of the server's CPU time" varved \
         "$((items * ticks_per_s / (used > 0 ? used : 1)))"
 }
 
@@ -129,7 +129,7 @@ echo
 python3 "$root/tests/bench/table.py" --title "what, connections" --less-is-better \
     --ratio "$peers" "$work/tails"
 echo
-echo "Processor time of the servers per request, microseconds."
+echo "CPU time of the servers per request, microseconds."
 echo
 python3 "$root/tests/bench/table.py" --title "what, connections" --less-is-better \
     --ratio "$peers" --ratio "vs. empty handler=varved/empty" "$work/costs"

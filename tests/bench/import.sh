@@ -29,8 +29,8 @@ measure() {
     [ "$("$build/src/programs/varve" --url "http://$address" count)" = "$keys" ] ||
         fail "$column: keys are missing"
     note rates "keys per second" "$column" "$((keys * 1000000 / ((end - begin) / 1000)))"
-    note rates "client's processor time, ms" "$column" "$client_ms"
-    note rates "server's processor time, ms" "$column" "$server_ms"
+    note rates "client's CPU time, ms" "$column" "$client_ms"
+    note rates "server's CPU time, ms" "$column" "$server_ms"
     kill_varved
     rm -rf "$work/data"
 }

@@ -36,7 +36,7 @@ trap 'kill $nginx; wait $nginx; clean_up' EXIT
 start_varved
 
 # load ROW KIND COLUMN PORT PID...: runs wrk with a KIND of requests.lua, and notes its rate and the
-# processor time of these processes.
+# CPU time of these processes.
 load() {
     row=$1 kind=$2 column=$3 to=$4
     shift 4
@@ -79,6 +79,6 @@ stop_varved
 printf 'Requests per second.\n\n'
 python3 "$root/tests/bench/table.py" --title request --paired --ratio "vs. nginx=varved/nginx" \
     "$work/rates"
-printf '\nProcessor time of the server for a request, microseconds.\n\n'
+printf '\nCPU time of the server for a request, microseconds.\n\n'
 python3 "$root/tests/bench/table.py" --title request --paired --less-is-better \
     --ratio "vs. nginx=varved/nginx" "$work/costs"

@@ -6,7 +6,7 @@
 # Installs Debian's package redis-server if necessary, stops its service and runs each server in a
 # directory of this run. redis-benchmark sends REQUESTS (100,000) commands, ten times as many in
 # pipelines of 16, from 50 connections, for KEYS (100,000) keys. In each of ROUNDS (5) rounds the
-# servers take turns. Prints Markdown tables of medians: commands per second, processor time per
+# servers take turns. Prints Markdown tables of medians: commands per second, CPU time per
 # command. Takes 3 minutes.
 title="resp"
 . "$(dirname "$0")/../support/script.sh"
@@ -18,7 +18,7 @@ requests=${REQUESTS:-100000}
 keys=${KEYS:-100000}
 resp_port=$((port + 3))
 
-# load COLUMN PORT PID COMMAND PIPELINE: runs redis-benchmark, and notes rate and processor time.
+# load COLUMN PORT PID COMMAND PIPELINE: runs redis-benchmark, and notes rate and CPU time.
 load() {
     count=$requests
     [ "$5" -eq 1 ] || count=$((requests * 10))
@@ -56,7 +56,7 @@ echo
 python3 "$root/tests/bench/table.py" --title "command" --ratio "varved/Redis=varved/Redis" \
     "$work/rates"
 echo
-echo "Processor time of the servers per command, microseconds."
+echo "CPU time of the servers per command, microseconds."
 echo
 python3 "$root/tests/bench/table.py" --title "command" --less-is-better \
     --ratio "Redis/varved=varved/Redis" "$work/costs"

@@ -37,15 +37,15 @@ STORES = {
 }
 # A table goes into secondary.txt if its caption starts with one of these.
 SECONDARY_CAPTIONS = (
-    "Processor time of ",
-    "Seconds of processor time",
+    "CPU time of ",
+    "Seconds of CPU time",
     "99th percentile",
     "The 99.9th percentile",
     "KB that one operation reads",
     "Requests over HTTP that were refused",
     "Successful requests for each sync",
     "How long the background work takes",
-    "The same, in percent",
+    "PUT rate as a percentage",
 )
 
 

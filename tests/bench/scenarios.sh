@@ -1,6 +1,6 @@
 #!/bin/sh
 # Compares what long-lived workloads cost the engine, with both compaction styles, and Debian's
-# RocksDB: bytes written to tables, size of the tables, and processor time.
+# RocksDB: bytes written to tables, size of the tables, and CPU time.
 #
 #   sh tests/bench/scenarios.sh [SCENARIO]...
 #
@@ -51,4 +51,4 @@ print_table write_amplification "write amplification" \
     "Bytes written to tables for each byte that the client wrote."
 print_table space_amplification "space amplification" \
     "Size of the tables for each byte of live data."
-print_table cpu_seconds "processor time" "Seconds of processor time."
+print_table cpu_seconds "CPU time" "Seconds of CPU time."

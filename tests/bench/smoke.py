@@ -226,7 +226,7 @@ TABLES = {
     "scenarios": {
         "write amplification": SCENARIOS,
         "space amplification": SCENARIOS,
-        "processor time": SCENARIOS,
+        "CPU time": SCENARIOS,
     },
     "counter": {
         "HTTP, loops": ["8"],

@@ -21,5 +21,5 @@ printf 'Requests per second.\n\n'
 python3 "$root/tests/bench/table.py" --title workload "$work/rates"
 printf '\n99th percentile, microseconds.\n\n'
 python3 "$root/tests/bench/table.py" --title workload --less-is-better "$work/tails"
-printf '\nProcessor time of the servers for one request, microseconds.\n\n'
+printf '\nCPU time of the servers for one request, microseconds.\n\n'
 python3 "$root/tests/bench/table.py" --title workload --less-is-better "$work/costs"
