@@ -163,7 +163,7 @@ enum varve_client_op_kind {
     /* Gives the key the time to live `ttl_ms`, or none if that is 0, and a new revision. Its value
      * and its modification time stay. If the key is absent, it fails like a check. It costs as much
      * as a put: the server writes the value again, and subscribers get it again. All values that
-     * one batch touches must together fit into the server's `max_value_bytes`. */
+     * one batch touches must together fit into the server's `max_value_bytes` plus 1 MiB. */
     VARVE_CLIENT_TOUCH,
     /* Requires that the key has `value` before the batch. Use it to check that you still hold a
      * lock, whose revision changes with each renewal while its value stays. If it fails, it is the
