@@ -165,7 +165,10 @@ class BadInput(ImportCase):
             (b"404: Not Found", 'line 1: the field "id" is missing; the header has "404: Not'),
             (b"a,b\n1\n", 'the field "id" is missing; the header has "a", "b"'),
             (b"a,id\n1,\n", 'line 2: the key field "id" is empty'),
-            (b"id\n\xe9\n", "line 2: this is not UTF-8 text; convert the file, for example with iconv"),
+            (
+                b"id\n\xe9\n",
+                "line 2: this is not UTF-8 text; convert the file, for example with iconv",
+            ),
             (b'id\n"1\n2\n', "line 2: a quote is not closed"),
             (b'id\n"1"2\n', "line 2: column 1 continues after its closing quote"),
             (b"id\n" + b"k" * (KEY_BYTES_MAX + 1), "line 2: the key is longer"),
