@@ -504,7 +504,8 @@ See _backup.md_.
 	_WHEN_ is a duration such as 1h (that long ago by the server's clock), a time with a time zone,
 	or a revision. The command shows how many keys are missing, changed, and new, and asks for
 	confirmation unless you pass *--yes*. It restores the missing keys and, with *--overwrite*, the
-	changed ones. The exit status is 1 if no key matches _PREFIX_, either at _WHEN_ or now.
+	changed ones. The exit status is 1 if no key matches _PREFIX_, either at _WHEN_ or now, and also
+	if the backup doesn't exist or begins after _WHEN_.
 
 	A missing key gets its old modification time back. An overwritten key gets a new one, so that
 	clients such as *curl -z* download it again.
@@ -605,7 +606,7 @@ tag. *cp* works between any slots, and reads one snapshot per group.
 # EXIT STATUS
 
 *0*	success++
-*1*	the key doesn't exist++
+*1*	the key, or the requested backup, token, or node, doesn't exist++
 *2*	usage error++
 *3*	the server is unreachable, or another process has the directory open++
 *4*	the server rejected the token or the request, or is temporarily rejecting writes++
