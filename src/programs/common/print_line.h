@@ -14,18 +14,27 @@
 
 #define PRINT_LINE_BYTES 8192 /* room for paths; longer lines are truncated */
 
+/* The second half of print_line. Its buffer must stay out of that function's stack frame: with
+ * -fstack-clash-protection, clang 19 loses the floating-point arguments of a variadic function
+ * whose frame exceeds 32 KiB. */
+[[gnu::noinline, maybe_unused]] static void print_escaped_line(FILE *file, const char *text)
+{
+    char line[4 * PRINT_LINE_BYTES];
+    size_t size = escape_write(line, sizeof line - 1, varve_slice_str(text), ESCAPE_TEXT);
+    line[size++] = '\n';
+    fwrite(line, 1, size, file);
+}
+
 /* Prints the text escaped, and adds a line feed. The format must not contain one. */
 static inline void print_line(FILE *file, const char *format, ...) PRINTF_LIKE(2, 3);
 static inline void print_line(FILE *file, const char *format, ...)
 {
-    char text[PRINT_LINE_BYTES], line[4 * PRINT_LINE_BYTES];
+    char text[PRINT_LINE_BYTES];
     va_list args;
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    size_t size = escape_write(line, sizeof line - 1, varve_slice_str(text), ESCAPE_TEXT);
-    line[size++] = '\n';
-    fwrite(line, 1, size, file);
+    print_escaped_line(file, text);
 }
 
 /* Prints JSON text so that it cannot control a terminal. JSON allows some control characters, such
