@@ -98,19 +98,14 @@ class Rejections(FolderCase):
 
     def test_shell_stops_reading_at_the_limits(self) -> None:
         too_long = VarveExit.REFUSED, "line is too long"
+        too_large = VarveExit.REFUSED, "the limit is %d" % VALUE_BYTES_MAX
         self.assert_rejects(
             ["shell"],
             {
                 "one word": (*too_long, b"put k ", repeated(b"v", 400), b"\nput next v\n"),
                 "many words": (*too_long, b"del ", repeated(b"k ", 60)),
-                "JSON of quotes": (*too_long, b'put k ["', repeated(b"'", 60), b'"]'),
-                "JSON": (
-                    VarveExit.REFUSED,
-                    "the limit is",
-                    b"put k [",
-                    repeated(b"{},", 40),
-                    b"{}]",
-                ),
+                "JSON of quotes": (*too_large, b'put k ["', repeated(b"'", 60), b'"]'),
+                "JSON": (*too_large, b"put k [", repeated(b"{},", 40), b"{}]"),
                 "open JSON": (VarveExit.USAGE, "not valid JSON", b"put k [", repeated(b"{},", 40)),
             },
         )

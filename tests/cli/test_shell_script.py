@@ -49,6 +49,23 @@ class Script(FolderCase):
         self.assertEqual(self.varve("shell", given=script), b"#fff\n0\n")
 
     @pytest.mark.quick
+    def test_words_lose_their_quotes_unless_they_are_json(self):
+        rows = [  # as typed, and as stored
+            (b"''", b""),
+            (b"""a'b c'"d e"f""", b"ab cd ef"),
+            (rb"a\ b\'\\", b"a b'\\"),
+            (rb"'a\\b\'", b"a\\\\b\\"),
+            (rb'"C:\temp \"a\" \\"', b'C:\\temp "a" \\'),
+            (rb"""{"it's": "a \"b\""}""", rb"""{"it's": "a \"b\""}"""),
+            (b"{user1}/name", b"{user1}/name"),
+        ]
+        script = b"".join(b" put\tk  %s \nget k\n" % typed for typed, _ in rows)
+
+        output = self.varve("shell", given=script)
+
+        self.assertEqual(output.splitlines(), [stored for _, stored in rows])
+
+    @pytest.mark.quick
     def test_script_rejects_backslash_at_its_end(self):
         self.varve("shell", given=b"put a 1\ndel a\\", code=VarveExit.USAGE)
 

@@ -30,7 +30,6 @@
 
 struct shell {
     struct cli *cli;
-    Tokenizer *tokens;
     size_t line_bytes_max; /* 0 until a line is large enough to ask the store */
     /* At the prompt, that of the last command; otherwise that of the last failure. */
     enum cli_exit result;
@@ -174,94 +173,105 @@ static enum varve_status measure_large_json_word(struct varve_slice text, size_t
     return VARVE_OK;
 }
 
-/* Appends the text in single quotes, so that the tokenizer takes it as one word, and as it is. */
-static enum varve_status append_quoted(struct shell *shell, struct buf *out, const char *text,
-                                       size_t size)
+static enum cli_exit fail_invalid_json(void)
 {
-    RETURN_UNLESS_OK(buf_append_byte(out, '\''));
-    for (size_t i = 0; i < size; i++) {
-        if (is_too_long(shell, out->size))
-            return status_raise(VARVE_TOO_LARGE);
-        const struct varve_slice letter = varve_slice_of(text + i, 1);
-        RETURN_UNLESS_OK(
-            buf_append_slice(out, text[i] == '\'' ? varve_slice_str("'\\''") : letter));
-    }
-    return buf_append_byte(out, '\'');
+    return cli_fail(CLI_USAGE, "not valid JSON on one line; to pass it as text, quote it");
 }
 
-/* Copies the line to `out` with a NUL, and quotes each word that is JSON, such as {"on": true}.
- * Sets shell->has_sh_syntax. VARVE_INVALID: a word like {'on':True} is no JSON, and would silently
- * lose its quotes. VARVE_TOO_LARGE: the line has too many words, or the copy is too long. */
-static enum varve_status quote_json_words(struct shell *shell, const char *line, struct buf *out)
+static enum cli_exit fail_unfinished_word(void)
 {
-    const struct varve_slice whole = varve_slice_str(line);
-    shell->has_sh_syntax = false;
-    size_t words = 0;
+    return cli_fail(CLI_USAGE, "the closing quote is missing, or the line ends with a backslash");
+}
+
+/* Appends the word that `text` begins with to `out`, without its quotes, and sets `ret_size` to its
+ * size in `text`. `out` must have room for it. May set shell->has_sh_syntax. Prints a failure. */
+static enum cli_exit unquote_word(struct shell *shell, const char *text, struct buf *out,
+                                  size_t *ret_size)
+{
     char quote = '\0';       /* the quote that is open, if any */
-    bool in_word = false;    /* a word has begun */
-    bool in_bracket = false; /* that word has had an unquoted { or [ */
-    for (const char *at = line; *at != '\0';) {
-        words += !in_word && strchr(" \t\n", *at) == NULL;
-        if (words > WORDS_MAX)
-            return status_raise(VARVE_TOO_LARGE);
-
-        size_t json_size = 0;
-        const bool may_be_json = !in_word && strchr("{[", *at) != NULL;
-        if (may_be_json && whole.size <= SMALL_INPUT_BYTES)
-            RETURN_UNLESS_OK(measure_json_word(at, &json_size));
-        else if (may_be_json)
-            RETURN_UNLESS_OK(
-                measure_large_json_word(slice_skip(whole, (size_t)(at - line)), &json_size));
-        if (json_size > 0) {
-            RETURN_UNLESS_OK(append_quoted(shell, out, at, json_size));
-            at += json_size;
+    bool in_bracket = false; /* the word has had an unquoted { or [ */
+    const char *at = text;
+    shell->has_sh_syntax |= strchr("#;&|<>", *at) != NULL;
+    for (; *at != '\0' && (quote != '\0' || strchr(" \t\n", *at) == NULL); at++) {
+        if (*at == '\\' && quote != '\'') {
+            at++;
+            if (*at == '\0' || *at == '\n')
+                return fail_unfinished_word();
+            if (quote == '"' && strchr("\"'\\", *at) == NULL) /* "C:\temp" keeps its backslash */
+                out->data[out->size++] = '\\';
+        } else if (*at == quote) {
+            quote = '\0';
             continue;
-        }
-
-        const bool ends_command = *at == ';' && (at[1] == ' ' || at[1] == '\t');
-        if (quote == '\0' && (ends_command || (!in_word && strchr("#;&|<>", *at) != NULL)))
-            shell->has_sh_syntax = true;
-
-        const bool is_quote = *at == '"' || *at == '\'';
-        const bool is_escape = *at == '\\' && quote != '\'' && at[1] != '\0';
-        if (quote != '\0')
-            quote = *at == quote ? '\0' : quote;
-        else if (is_quote && in_bracket)
-            return status_raise(VARVE_INVALID);
-        else if (is_quote)
+        } else if (quote == '\0' && (*at == '"' || *at == '\'')) {
+            if (in_bracket) /* a word like {'on':True} would silently lose its quotes */
+                return fail_invalid_json();
             quote = *at;
-        in_word = quote != '\0' || (*at != ' ' && *at != '\t');
-        in_bracket = in_word && (in_bracket || (quote == '\0' && strchr("{[", *at) != NULL));
-
-        const size_t size = is_escape ? 2 : 1; /* an escaped character has no meaning */
-        RETURN_UNLESS_OK(buf_append(out, at, size));
-        at += size;
+            continue;
+        } else if (quote == '\0') {
+            in_bracket |= *at == '{' || *at == '[';
+            shell->has_sh_syntax |= *at == ';' && (at[1] == ' ' || at[1] == '\t');
+        }
+        out->data[out->size++] = (uint8_t)*at;
     }
-
-    /* The tokenizer rejects a backslash before a line feed, but would drop one before the NUL. */
-    if (strchr(line, '\n') == NULL)
-        RETURN_UNLESS_OK(buf_append_byte(out, '\n'));
-    return buf_append_byte(out, '\0');
+    *ret_size = (size_t)(at - text);
+    return quote == '\0' ? CLI_OK : fail_unfinished_word();
 }
 
-/* Splits the line into words, which stay valid until the next line. Prints a failure. */
-static enum cli_exit split_line(struct shell *shell, const char *line, int *ret_count,
-                                const char ***ret_words)
+/* Puts the words of the line into the empty buffer `out`, each followed by a NUL. A word that is
+ * JSON, such as {"on": true}, keeps its quotes. Sets shell->has_sh_syntax. Prints a failure.
+ * libedit's tokenizer would take quadratic time, because it grows its buffer in fixed steps. */
+static enum cli_exit split_line(struct shell *shell, const char *line, struct buf *out,
+                                size_t *ret_count)
 {
-    struct buf quoted = {0};
-    enum cli_exit result = CLI_OK;
-    const enum varve_status status = quote_json_words(shell, line, &quoted);
-    tok_reset(shell->tokens);
-    if (status == VARVE_INVALID)
-        result = cli_fail(CLI_USAGE, "not valid JSON on one line; to pass it as text, quote it");
-    else if (status == VARVE_TOO_LARGE)
-        result = fail_too_long(shell);
-    else if (status != VARVE_OK)
-        result = cli_fail(CLI_OTHER, "out of memory");
-    else if (tok_str(shell->tokens, (const char *)quoted.data, ret_count, ret_words) != 0)
-        result =
-            cli_fail(CLI_USAGE, "the closing quote is missing, or the line ends with a backslash");
-    buf_deinit(&quoted);
+    /* No word grows, and its NUL takes the place of the character that ends it. */
+    const struct varve_slice whole = varve_slice_str(line);
+    if (buf_reserve(out, whole.size + 1) != VARVE_OK)
+        return cli_fail(CLI_OTHER, "out of memory");
+
+    shell->has_sh_syntax = false;
+    *ret_count = 0;
+    for (const char *at = line + strspn(line, " \t"); *at != '\0' && *at != '\n';) {
+        if (*ret_count == WORDS_MAX)
+            return fail_too_long(shell);
+
+        size_t size = 0;
+        enum varve_status status = VARVE_OK;
+        const bool may_be_json = *at == '{' || *at == '[';
+        if (may_be_json && whole.size <= SMALL_INPUT_BYTES)
+            status = measure_json_word(at, &size);
+        else if (may_be_json)
+            status = measure_large_json_word(slice_skip(whole, (size_t)(at - line)), &size);
+        if (status != VARVE_OK)
+            return fail_invalid_json();
+
+        if (size > 0) {
+            memcpy(out->data + out->size, at, size);
+            out->size += size;
+        } else {
+            const enum cli_exit result = unquote_word(shell, at, out, &size);
+            if (result != CLI_OK)
+                return result;
+        }
+        out->data[out->size++] = '\0';
+        ++*ret_count;
+        at += size + strspn(at + size, " \t");
+    }
+    return CLI_OK;
+}
+
+/* Runs the `count` words that split_line has put into `text`. */
+static enum cli_exit run_split_line(struct shell *shell, char *text, size_t count)
+{
+    char **words = calloc(count + 1, sizeof *words);
+    if (words == NULL)
+        return cli_fail(CLI_OTHER, "out of memory");
+    for (size_t i = 0; i < count; i++) {
+        words[i] = text;
+        text += strlen(text) + 1;
+    }
+
+    const enum cli_exit result = run_words(shell, (int)count, words);
+    free(words);
     return result;
 }
 
@@ -271,21 +281,12 @@ static enum cli_exit run_line(struct shell *shell, const char *line)
     if (line[strspn(line, " \t")] == '#') /* a comment */
         return CLI_OK;
 
-    int count = 0;
-    const char **words = NULL;
-    enum cli_exit result = split_line(shell, line, &count, &words);
-    if (result != CLI_OK)
-        return result;
-
-    /* Copy the array, because the parser of options reorders it. */
-    char **own = calloc((size_t)count + 1, sizeof *own);
-    if (own == NULL)
-        return cli_fail(CLI_OTHER, "out of memory");
-    for (int i = 0; i < count; i++)
-        own[i] = (char *)(uintptr_t)words[i]; /* valid until the next line */
-    if (count > 0)
-        result = run_words(shell, count, own);
-    free(own);
+    struct buf text = {0};
+    size_t count = 0;
+    enum cli_exit result = split_line(shell, line, &text, &count);
+    if (result == CLI_OK && count > 0)
+        result = run_split_line(shell, (char *)text.data, count);
+    buf_deinit(&text);
 
     const enum cli_exit flushed = output_end(CLI_OK);
     if (flushed == CLI_OK)
@@ -558,15 +559,12 @@ static void run_script(struct shell *shell)
 
 static enum cli_exit run_shell(struct cli *cli, int count, char **operands)
 {
-    struct shell shell = {.cli = cli, .tokens = tok_init(NULL)};
-    if (shell.tokens == NULL)
-        return cli_fail(CLI_OTHER, "out of memory");
+    struct shell shell = {.cli = cli};
     cli->in_shell = true;
     if (isatty(STDIN_FILENO) == 1 && output_is_terminal() && select_utf8_locale())
         run_interactively(&shell);
     else
         run_script(&shell);
-    tok_end(shell.tokens);
     return shell.result;
 }
 
