@@ -10,6 +10,7 @@ import unittest
 import pytest
 
 from cluster import LONG_TIMEOUTS, SLOTS, open_site, shard, slot_of, start_groups, varve
+from constants import KIB
 from harness import require
 from http_client import make_request
 from membership import SHORT_TIMEOUT, MembersCase, get, health_reason, put
@@ -45,22 +46,24 @@ class SlowLeader(ThreeMachines):
         # Headers and heartbeats come on top. A watch at the leader would be a third copy.
         self.assertLess(leader.sent_bytes() - before, 2.8 * sum(map(len, values)))
 
-    def test_small_puts_succeed_beside_large_values(self):
-        """Two entries of 256 KiB would take four of the five seconds of cluster_timeout."""
+    def test_small_puts_succeed_beside_a_large_value_which_is_sent_in_small_entries(self):
+        """A put can wait for several entries, and one of 256 KiB would take two of the five seconds
+        of cluster_timeout. Large entries need not cause a timeout, though: they can also delay the
+        leader's heartbeats until etcd elects a machine with a fast link. So they are counted."""
         *followers, leader = self.start_three(etcd_entry_bytes="256KiB")
+        writer, uploader = (machine.node for machine in followers)
+        entries_before = uploader.cluster_stats()["entries_proposed"]
 
         with leader.slow_link(bits_per_s=2_000_000, queue_ms=100):
             with concurrent.futures.ThreadPoolExecutor() as clients:
-                uploads = [
-                    clients.submit(put, machine.node, "large", random.randbytes(MEGABYTE))
-                    for machine in followers
-                ]
-                while not all(upload.done() for upload in uploads):
-                    put(followers[0].node, "small")
+                upload = clients.submit(put, uploader, "large", random.randbytes(MEGABYTE))
+                while not upload.done():
+                    put(writer, "small")
 
-        for upload in uploads:
-            upload.result()
-        self.assertEqual([one.node.cluster_stats()["timeouts"] for one in followers], [0, 0])
+        upload.result()
+        self.assertEqual([node.cluster_stats()["timeouts"] for node in (writer, uploader)], [0, 0])
+        entries = uploader.cluster_stats()["entries_proposed"] - entries_before
+        self.assertGreater(entries, MEGABYTE // (64 * KIB))
 
 
 class ReturningMachine(ThreeMachines):
