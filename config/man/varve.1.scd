@@ -562,6 +562,9 @@ See _backup.md_.
 	in *sh*(1). A JSON object or array doesn't need quotes and is used exactly as typed, as in
 	*PUT user:1 {"name": "Alice"}*. Lines may end with CR LF. To exit, type *quit* or press Ctrl-D.
 
+	Inside double quotes, a backslash escapes only a single quote, a double quote, or another
+	backslash. Before any other character, the backslash is kept.
+
 	A line can contain up to 1,000,000 words. A line from a pipe or file can be up to four times the
 	store's maximum value size plus 1 MiB, which comes to 65 MiB by default. In a line longer than 1
 	MiB, JSON must be quoted if it has duplicate names or more than 64 levels of nesting.
