@@ -46,10 +46,10 @@ class SlowLeader(ThreeMachines):
         # Headers and heartbeats come on top. A watch at the leader would be a third copy.
         self.assertLess(leader.sent_bytes() - before, 2.8 * sum(map(len, values)))
 
-    def test_small_puts_succeed_beside_a_large_value_which_is_sent_in_small_entries(self):
-        """A put can wait for several entries, and one of 256 KiB would take two of the five seconds
-        of cluster_timeout. Large entries need not cause a timeout, though: they can also delay the
-        leader's heartbeats until etcd elects a machine with a fast link. So they are counted."""
+    def test_small_puts_succeed_while_a_large_value_is_sent_in_small_entries(self):
+        """A 256 KiB entry would use up two of cluster_timeout's five seconds, and a put can wait
+        behind several. The test also counts entries, because large ones don't always cause a
+        timeout: they can delay heartbeats until etcd elects a leader with a fast link."""
         *followers, leader = self.start_three(etcd_entry_bytes="256KiB")
         writer, uploader = (machine.node for machine in followers)
         entries_before = uploader.cluster_stats()["entries_proposed"]

@@ -219,7 +219,7 @@ static enum cli_exit unquote_word(struct shell *shell, const char *text, struct 
 
 /* Puts the words of the line into the empty buffer `out`, each followed by a NUL. A word that is
  * JSON, such as {"on": true}, keeps its quotes. Sets shell->has_sh_syntax. Prints a failure.
- * libedit's tokenizer would take quadratic time, because it grows its buffer in fixed steps. */
+ * libedit's tokenizer grows its buffer in fixed steps, which is quadratic if realloc copies. */
 static enum cli_exit split_line(struct shell *shell, const char *line, struct buf *out,
                                 size_t *ret_count)
 {
