@@ -292,6 +292,16 @@ def is_request_to(route, method, url):
     return re.fullmatch(path_pattern, "%s %s" % (method, urlsplit(url).path)) is not None
 
 
+def write_header_file(token, folder):
+    """Runs the page's command that writes the Authorization header to a file. Returns its path."""
+    (block,) = read_blocks(SECTIONS["Tokens"])
+    return subprocess.check_output(
+        ["sh", "-ec", block.text.removeprefix("$ ") + 'printf %s "$AUTH"'],
+        env=clean_env({"TOKEN": token, "TMPDIR": folder}),
+        text=True,
+    )
+
+
 def run_command(command, folder, variables):
     """Repeats the command after `no_quorum`, as a user would. etcd refuses to remove a member in
     the first seconds after it has joined. Returns the last process, and the number of attempts."""
@@ -315,12 +325,14 @@ def run_command(command, folder, variables):
 
 
 class Examples(unittest.TestCase):
-    def run_examples(self, chapters, url, **variables):
+    def run_examples(self, chapters, url, token=None, **variables):
         """Runs the examples in the page's order. Each must send a request to a route of its section
         and print the response that the page shows, and each of those routes must get a request."""
         require_program("curl")
         folder = self.enterContext(tempfile.TemporaryDirectory())
         replacements = {DEFAULT_URL: url}
+        if token:
+            variables["AUTH"] = write_header_file(token, folder)
 
         sections = [
             section
@@ -380,7 +392,7 @@ class Examples(unittest.TestCase):
         self.run_examples(
             ["Tokens"],
             "https://127.0.0.1:%d" % daemon.port,
-            TOKEN=TOKENS["root"][1],
+            token=TOKENS["root"][1],
             CURL_CA_BUNDLE=daemon.certificate,
         )
 
@@ -389,7 +401,7 @@ class Examples(unittest.TestCase):
         first_node = site.group("example", nodes=3, **LONG_TIMEOUTS).start().nodes[0]
 
         self.run_examples(
-            ["Clusters"], first_node.address_url, TOKEN=site.token, CURL_CA_BUNDLE=site.ca_file
+            ["Clusters"], first_node.address_url, token=site.token, CURL_CA_BUNDLE=site.ca_file
         )
 
         def names():
