@@ -7,6 +7,7 @@
 
 #include "base/crc32c.h"
 #include "os/env.h"
+#include "json/jansson_load.h"
 
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-:+"
 
@@ -73,8 +74,11 @@ static enum varve_status decode_list(json_t *json, struct download_list *list)
 
 enum varve_status download_list_decode(struct varve_slice text, struct download_list *ret_list)
 {
-    json_t *json = json_loadb((const char *)text.data, text.size, JSON_REJECT_DUPLICATES, NULL);
+    json_error_t error;
+    json_t *json = tree_load(text, JSON_REJECT_DUPLICATES, &error);
     *ret_list = (struct download_list){0};
+    if (json == NULL && tree_ran_out_of_memory(&error))
+        return status_raise(VARVE_NO_MEMORY);
     enum varve_status status = decode_list(json, ret_list);
     json_decref(json);
     if (status != VARVE_OK)

@@ -11,6 +11,7 @@
 #include "base/slice.h"
 #include "client/client_impl.h"
 #include "os/clock.h"
+#include "json/jansson_load.h"
 
 enum varve_status request_fail(struct varve_client *client, enum varve_status status,
                                const char *format, ...)
@@ -41,8 +42,7 @@ const struct http_response *request_response(const struct varve_client *client)
 
 json_t *request_parse_response(const struct varve_client *client, size_t flags)
 {
-    const struct varve_slice body = request_response_body(client);
-    return json_loadb((const char *)body.data, body.size, flags, NULL);
+    return tree_load(request_response_body(client), flags, NULL);
 }
 
 /* Maps an error response to a status: by varved's error `code` if that has a status of its own, and

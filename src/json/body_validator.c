@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "json/base64.h"
+#include "json/jansson_load.h"
 #include "json/limits.h"
 
 #define POINTER_BYTES sizeof(((struct validation_error *)0)->pointer)
@@ -212,8 +213,7 @@ bool validator_blame_unknown(struct validator *validator, const char *parent,
             return false;
     } while (error->at >= (includes_value ? scanner.at : value.data));
 
-    json_t *name =
-        json_loadb((const char *)quoted.data, quoted.size, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
+    json_t *name = tree_load(quoted, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
     const bool is_unknown = json_is_string(name) && !is_known(tree_slice(name));
     if (is_unknown)
         validator_report_unknown(validator, parent, json_string_value(name), "");

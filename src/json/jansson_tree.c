@@ -26,23 +26,9 @@ struct parser_input {
     struct varve_slice parts[3];
 };
 
-static size_t input_read(void *buffer, size_t capacity, void *context)
-{
-    struct parser_input *input = context;
-    for (size_t i = 0; i < ARRAY_COUNT(input->parts); i++) {
-        const size_t size = (size_t)min_u64(input->parts[i].size, capacity);
-        if (size > 0) {
-            memcpy(buffer, input->parts[i].data, size);
-            input->parts[i] = slice_skip(input->parts[i], size);
-            return size;
-        }
-    }
-    return 0;
-}
-
 static json_t *input_load(struct parser_input input, size_t flags, json_error_t *ret_error)
 {
-    return json_load_callback(input_read, &input, flags, ret_error);
+    return tree_load_parts(input.parts, ARRAY_COUNT(input.parts), flags, ret_error);
 }
 
 /* Truncates the input after LIMIT_TREE_VALUES values, which bounds the memory of its tree. Returns
@@ -83,8 +69,8 @@ static enum varve_status refuse_large(struct varve_slice text, struct syntax_err
 
 /* Repairs an object that was parsed with all integers as reals, because one has overflowed. Parses
  * each real member again from `text`, so that those that fit into 64 bits are integers again.
- * jansson keeps the members in the order of `text`. */
-static void restore_integers(json_t *object, struct varve_slice text)
+ * jansson keeps the members in the order of `text`. Returns false if memory runs out. */
+static bool restore_integers(json_t *object, struct varve_slice text)
 {
     struct scanner scanner = scanner_of(text);
     struct varve_slice name, value;
@@ -93,10 +79,14 @@ static void restore_integers(json_t *object, struct varve_slice text)
          at = json_object_iter_next(object, at)) {
         if (!json_is_real(json_object_iter_value(at)))
             continue;
-        json_t *exact = json_loadb((const char *)value.data, value.size, PARSE_FLAGS, NULL);
+        json_error_t error;
+        json_t *exact = tree_load(value, PARSE_FLAGS, &error);
         if (exact != NULL)
             json_object_iter_set_new(object, at, exact);
+        else if (tree_ran_out_of_memory(&error))
+            return false;
     }
+    return true;
 }
 
 enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, json_t **ret_tree,
@@ -129,7 +119,11 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
     /* An integer beyond 64 bits is valid JSON, but jansson accepts it only as a real. */
     if (*ret_tree == NULL && json_error_code(&error) == json_error_numeric_overflow) {
         *ret_tree = input_load(bounded, PARSE_FLAGS | JSON_DECODE_INT_AS_REAL, &error);
-        restore_integers(*ret_tree, text);
+        if (!restore_integers(*ret_tree, text)) {
+            json_decref(*ret_tree);
+            *ret_tree = NULL;
+            return status_raise(VARVE_NO_MEMORY);
+        }
     }
 
     /* jansson has found no error before the truncation, so the text is refused for its size. */
@@ -142,8 +136,7 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
     if (*ret_tree != NULL)
         return VARVE_OK;
 
-    /* Most failed allocations leave the error without a text. */
-    if (error.text[0] == '\0' || json_error_code(&error) == json_error_out_of_memory)
+    if (tree_ran_out_of_memory(&error))
         return status_raise(VARVE_NO_MEMORY);
 
     /* Convert jansson's position to one in `text`. If it lies after the hole, jansson has counted

@@ -18,6 +18,7 @@
 #include "base/buf.h"
 #include "base/slice.h"
 #include "base/status.h"
+#include "json/jansson_load.h"
 
 /* Why a text is not JSON. */
 struct syntax_error {

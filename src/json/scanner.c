@@ -1,7 +1,6 @@
 /* tests/fuzz/fuzz_scanner.c checks that this scanner agrees with jansson. */
 #include "json/scanner.h"
 
-#include <jansson.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -10,6 +9,7 @@
 #include "base/slice.h"
 #include "base/text/hex.h"
 #include "base/text/utf8.h"
+#include "json/jansson_load.h"
 #include "json/limits.h"
 
 /* Up to this many names of an object are compared with each other. More are sorted first. */
@@ -87,23 +87,31 @@ bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text)
     return true;
 }
 
+static bool skip_escape(struct scanner *scanner, int *ret_code);
+
 bool scanner_string_is(struct varve_slice quoted, struct varve_slice text)
 {
     const struct varve_slice content = scanner_string_content(quoted);
     if (content.size < text.size) /* an escape is longer than its character */
         return false;
 
-    /* Compare directly if there are no escapes, or if even escapes cannot make `text` that long. */
-    if (content.size > text.size * strlen("\\uNNNN") ||
-        memchr(content.data, '\\', content.size) == NULL)
-        return content.size == text.size && slice_begins(content, text);
+    /* This must not allocate, because a failure would make a field look absent. */
+    for (struct scanner rest = scanner_of(content); rest.at < rest.end;) {
+        uint8_t bytes[4] = {*rest.at}; /* one byte, or the UTF-8 that an escape stands for */
+        struct varve_slice piece = varve_slice_of(bytes, 1);
+        int code = 0;
+        if (bytes[0] != '\\')
+            rest.at++;
+        else if (skip_escape(&rest, &code))
+            piece.size = utf8_char_write((uint32_t)code, bytes);
+        else
+            return false;
 
-    json_t *string = json_loadb((const char *)quoted.data, quoted.size, JSON_DECODE_ANY, NULL);
-    const bool is_equal =
-        string != NULL &&
-        varve_slice_compare(varve_slice_str(json_string_value(string)), text) == 0;
-    json_decref(string);
-    return is_equal;
+        if (!slice_begins(text, piece))
+            return false;
+        text = slice_skip(text, piece.size);
+    }
+    return text.size == 0;
 }
 
 static struct varve_slice find_member(struct varve_slice object, struct varve_slice name)
@@ -246,8 +254,8 @@ static bool skip_number(struct scanner *scanner)
     if (scanner->at == from)
         return false;
     scanner->at = scalar_end(from, scanner->end);
-    json_t *number = json_loadb((const char *)from, (size_t)(scanner->at - from),
-                                JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, NULL);
+    json_t *number = tree_load(varve_slice_of(from, (size_t)(scanner->at - from)),
+                               JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, NULL);
     const bool is_number = number != NULL;
     json_decref(number);
     return is_number;
@@ -327,7 +335,7 @@ static bool skip_name(struct scanner *scanner, struct buf *hashes)
     struct varve_slice name = scanner_string_content(quoted);
     json_t *unescaped = NULL;
     if (memchr(name.data, '\\', name.size) != NULL) {
-        unescaped = json_loadb((const char *)quoted.data, quoted.size, JSON_DECODE_ANY, NULL);
+        unescaped = tree_load(quoted, JSON_DECODE_ANY, NULL);
         if (unescaped == NULL)
             return false;
         name = varve_slice_of(json_string_value(unescaped), json_string_length(unescaped));

@@ -20,6 +20,7 @@
 #include "service/log/logger.h"
 #include "service/net/listener.h"
 #include "service/server.h"
+#include "json/jansson_load.h"
 
 #define LOG_TIMEOUT_MS 1000 /* how long shutdown waits for a stalled log reader */
 #define OWN_PROGRAM "/proc/self/exe"
@@ -113,6 +114,7 @@ int main(int count, char **arguments)
     static struct service_config config;
     struct varve_error error = {0};
     enum config_action action = CONFIG_RUN;
+    tree_guard_allocations();
     server_defer_reloads();
     process_open_stdio();
     if (config_load(&config, count, arguments, environ, &action, &error) != VARVE_OK)

@@ -8,6 +8,7 @@
 #include "base/slice.h"
 #include "base/text/decimal.h"
 #include "json/base64.h"
+#include "json/jansson_load.h"
 
 #define NUMBER_END (INT64_C(1) << 53) /* revisions stay below it */
 #define NAME(text) {(const uint8_t *)(text), sizeof(text) - 1}
@@ -88,8 +89,7 @@ static int64_t parse_real(struct varve_slice text)
 {
     if (text.data[0] > '9' || text.data[0] == '"') /* don't build the tree of another type */
         return -1;
-    json_t *real = json_loadb((const char *)text.data, text.size,
-                              JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, NULL);
+    json_t *real = tree_load(text, JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, NULL);
     const double number = real != NULL ? json_real_value(real) : -1;
     json_decref(real);
     const bool is_in_range = number >= 0 && number < (double)NUMBER_END;

@@ -19,6 +19,7 @@
 #include "os/clock.h"
 #include "os/libc_compat.h"
 #include "os/thread.h"
+#include "json/jansson_load.h"
 
 #define VARIABLES_MAX 40u
 #define QUOTA_FACTOR 16u /* of keep_bytes; four times as much as at which puts are refused */
@@ -159,14 +160,14 @@ static json_t *parse_line(const char *line)
     /* etcd's numbers may exceed a signed 64-bit integer, and its texts quote keys, which may have
      * NULs. */
     const size_t flags = JSON_DECODE_INT_AS_REAL | JSON_ALLOW_NUL;
-    json_t *object = json_loads(line, flags, NULL);
+    json_t *object = tree_load(varve_slice_str(line), flags, NULL);
 
     /* A long line has been truncated, mostly within a string. Level and message come first, so find
      * the longest beginning that is valid once its string and the object are closed. */
     for (int size = (int)strlen(line); object == NULL && line[0] == '{' && size > 0; size--) {
         char closed[LINE_BYTES + 2];
         snprintf(closed, sizeof closed, "%.*s\"}", size, line);
-        object = json_loads(closed, flags, NULL);
+        object = tree_load(varve_slice_str(closed), flags, NULL);
     }
     return object;
 }

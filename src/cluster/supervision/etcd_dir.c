@@ -17,6 +17,7 @@
 #include "cluster/supervision/hosts.h"
 #include "os/env.h"
 #include "os/secret_file.h"
+#include "json/jansson_load.h"
 
 #define MEMBERS_FILE "members.json"
 #define FILE_BYTES_MAX (64u << 10)
@@ -147,8 +148,11 @@ enum varve_status etcd_dir_read(const struct etcd_dir *dir, struct membership *r
     enum varve_status status = secret_file_read(path_of(dir, MEMBERS_FILE, path), SECRET_FILE_ANY,
                                                 FILE_BYTES_MAX, &text, ret_error);
     if (status == VARVE_OK) {
-        json_t *root = json_loadb((const char *)text.data, text.size, 0, NULL);
-        if (!decode_membership(root, ret_membership))
+        json_error_t failure;
+        json_t *root = tree_load(buf_slice(&text), 0, &failure);
+        if (root == NULL && tree_ran_out_of_memory(&failure))
+            status = error_no_memory(ret_error);
+        else if (!decode_membership(root, ret_membership))
             status = error_set_path(ret_error, VARVE_CORRUPT, path, "is damaged");
         json_decref(root);
     }

@@ -165,7 +165,7 @@ static enum varve_status credential_process_run(struct search *search)
     char *const arguments[] = {"/bin/sh", "-c", search->command, NULL};
     const bool has_run = subprocess_run(arguments, PROCESS_TIMEOUT_MS, &output, &error) == VARVE_OK;
     const char *problem = has_run ? NULL : error.text;
-    json_t *json = has_run ? json_loads((const char *)output.data, 0, NULL) : NULL;
+    json_t *json = has_run ? tree_load(varve_slice_str((const char *)output.data), 0, NULL) : NULL;
     const char *key_id = json_string_value(json_object_get(json, "AccessKeyId"));
     const char *secret = json_string_value(json_object_get(json, "SecretAccessKey"));
     const char *expiry = json_string_value(json_object_get(json, "Expiration"));

@@ -4,9 +4,11 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "json/jansson_load.h"
+
 json_t *api_parse(struct varve_slice text)
 {
-    return json_loadb((const char *)text.data, text.size, 0, NULL);
+    return tree_load(text, 0, NULL);
 }
 
 const char *member_text(json_t *object, const char *name)

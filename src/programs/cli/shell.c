@@ -21,6 +21,7 @@
 #include "programs/cli/output.h"
 #include "programs/cli/store_limits.h"
 #include "programs/common/print_line.h"
+#include "json/jansson_load.h"
 #include "json/scanner.h"
 
 #define HISTORY_LINES 1000
@@ -140,17 +141,19 @@ static enum cli_exit fail_too_long(const struct shell *shell)
 
 /* Sets `ret_size` to the size of the JSON object or array that `text` begins with, if a word ends
  * with it, and otherwise to 0, as for the key {user1}/name. VARVE_INVALID: the line ends inside the
- * JSON, as when several lines of it are pasted. */
-static enum varve_status measure_json_word(const char *text, size_t *ret_size)
+ * JSON, as when several lines of it are pasted. Returns VARVE_NO_MEMORY if memory runs out. */
+static enum varve_status measure_json_word(struct varve_slice text, size_t *ret_size)
 {
     json_error_t parsed;
     const size_t flags = JSON_DISABLE_EOF_CHECK | JSON_DECODE_INT_AS_REAL | JSON_ALLOW_NUL;
-    json_t *tree = json_loads(text, flags, &parsed);
+    json_t *tree = tree_load(text, flags, &parsed);
+    if (tree == NULL && tree_ran_out_of_memory(&parsed))
+        return status_raise(VARVE_NO_MEMORY);
     if (tree == NULL && json_error_code(&parsed) == json_error_premature_end_of_input)
         return status_raise(VARVE_INVALID);
 
     /* strchr also finds the NUL at the end of the text. */
-    const bool is_word = tree != NULL && strchr(" \t\n", text[parsed.position]) != NULL;
+    const bool is_word = tree != NULL && strchr(" \t\n", text.data[parsed.position]) != NULL;
     *ret_size = is_word ? (size_t)parsed.position : 0;
     json_decref(tree);
     return VARVE_OK;
@@ -237,10 +240,13 @@ static enum cli_exit split_line(struct shell *shell, const char *line, struct bu
         size_t size = 0;
         enum varve_status status = VARVE_OK;
         const bool may_be_json = *at == '{' || *at == '[';
+        const struct varve_slice rest = slice_skip(whole, (size_t)(at - line));
         if (may_be_json && whole.size <= SMALL_INPUT_BYTES)
-            status = measure_json_word(at, &size);
+            status = measure_json_word(rest, &size);
         else if (may_be_json)
-            status = measure_large_json_word(slice_skip(whole, (size_t)(at - line)), &size);
+            status = measure_large_json_word(rest, &size);
+        if (status == VARVE_NO_MEMORY)
+            return cli_fail(CLI_OTHER, "out of memory");
         if (status != VARVE_OK)
             return fail_invalid_json();
 

@@ -410,8 +410,12 @@ static enum varve_status read_create(struct exchange *exchange, struct change_st
     if (state->change.added == NULL)
         return exchange_set_status(exchange, VARVE_NO_MEMORY);
 
+    json_error_t error;
+    json_t *body = tree_load(buf_slice(text), JSON_REJECT_DUPLICATES, &error);
+    if (body == NULL && tree_ran_out_of_memory(&error))
+        return exchange_set_status(exchange, VARVE_NO_MEMORY);
+
     struct buf decoded = {0};
-    json_t *body = json_loadb((const char *)text->data, text->size, JSON_REJECT_DUPLICATES, NULL);
     const char *mistake = generate_token(body, &decoded, state);
     json_decref(body);
     buf_deinit(&decoded);

@@ -4,3 +4,9 @@ foreach name : ['base64', 'value_envelope', 'item_writer', 'slot_map', 'jansson_
       include_directories: '../service', dependencies: [service_dep, testlib_dep]),
     suite: 'unit', env: test_env)
 endforeach
+
+test('unit-json-jansson_load',
+  executable('test_json_jansson_load', 'test_jansson_load.c', link_with: service_support,
+    link_args: ['-Wl,--wrap=malloc,--wrap=realloc'], include_directories: '../service',
+    dependencies: [service_dep, testlib_dep]),
+  suite: 'unit', env: test_env)

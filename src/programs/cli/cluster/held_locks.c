@@ -8,6 +8,7 @@
 #include "base/slice.h"
 #include "base/text/log_escape.h"
 #include "client/raw_request.h"
+#include "json/jansson_load.h"
 
 #define LOCK_SUFFIX ".lock"
 
@@ -32,7 +33,10 @@ static enum varve_status check_candidate(struct varve_client *client, struct var
     if (status != VARVE_OK)
         return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 
-    json_t *lock = json_loadb((const char *)value.data, value.size, 0, NULL);
+    json_error_t error;
+    json_t *lock = tree_load(value, 0, &error);
+    if (lock == NULL && tree_ran_out_of_memory(&error))
+        return request_no_memory(client);
     const bool is_held = json_is_string(json_object_get(lock, "ID"));
     json_decref(lock);
     if (!is_held)
