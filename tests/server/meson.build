@@ -16,7 +16,7 @@ wrapped_calls = {
     'varve_iterator_prev', 'varve_changes_next', 'varve_changes_next_cached',
     'varve_write_async_list'],
 }
-foreach name : ['loop', 'commit_wait', 'leave', 'prefetch', 'slowdown', 'work']
+foreach name : ['loop', 'abandoned', 'commit_wait', 'leave', 'prefetch', 'slowdown', 'work']
   sources = ['loop/test_' + name + '.c'] + (name == 'work' ? ['loop/work_counts.c'] : [])
   wrap_args = []
   foreach call : wrapped_calls.get(name, [])

@@ -15,6 +15,8 @@ MUTANTS = [
     ("commit-thread-sleeps-through-its-lead", "engine/write/commit.c",
      "thread_must_lead = true;\n        cond_broadcast(&commit->queue.wake);",
      "thread_must_lead = true;", ENGINE),
+    ("reread-is-no-hold", "engine/write/commit_group.c",
+     "batch_hold_back(batch, state->last_sequence + 1);", "", ENGINE),
     ("feed-looks-before-it-clears", "engine/changes/feed.c",
      "    (void)atomic_exchange(&feed->is_queued, false);\n"
      "    if (feed->mu.armed != NULL && log_end(feed).revision > feed->mu.read.revision)",

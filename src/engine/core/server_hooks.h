@@ -52,8 +52,8 @@ struct varve_sender {
     /* Returns whether the client may have given up. It may run on any thread, must be quick and
      * must not call the store. */
     bool (*may_have_left)(struct varve_sender *sender);
-    /* varve_next_revision at the time when the write was first held back, or 0 if it wasn't. The
-     * store sets it when it delays the write, and the caller for its own waits. */
+    /* The first revision that may have overtaken the write, or 0 if it wasn't held back. The store
+     * sets it when the write loses its place in the queue, and the caller for its own waits. */
     uint64_t held_at;
 };
 

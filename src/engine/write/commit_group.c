@@ -82,6 +82,7 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
     if (!conditions_are_covered(batch, state->read_state, state->last_sequence)) {
         if (batch->conditions.reads < CONDITION_READS_MAX) {
             pending->decision = COMMIT_AGAIN;
+            batch_hold_back(batch, state->last_sequence + 1); /* it loses its place in the queue */
             return VARVE_OK;
         }
 

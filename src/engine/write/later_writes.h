@@ -30,6 +30,13 @@ static inline bool batch_is_held_back(const struct varve_batch *batch)
     return batch->sender != NULL && batch->sender->held_at != 0;
 }
 
+/* Notes that commits from `revision` on may overtake the batch, unless earlier ones may already. */
+static inline void batch_hold_back(struct varve_batch *batch, uint64_t revision)
+{
+    if (batch->sender != NULL && batch->sender->held_at == 0)
+        batch->sender->held_at = revision;
+}
+
 /* Returns whether the batch's commit depends on the writes just before it. */
 static inline bool batch_needs_validation(const struct varve_batch *batch)
 {

@@ -91,6 +91,12 @@ static void skip_query(const char *target)
         mark[1] = '\0';
 }
 
+static void note_arrival(struct exchange *exchange)
+{
+    struct event_loop *loop = exchange->loop;
+    hold_note_arrival(&exchange->scheduler.hold, service_db(loop->service), loop->now_ms);
+}
+
 /* Begins a request, when libmicrohttpd has received its request line. Returns the new exchange,
  * which the library passes to the later callbacks. After NULL, on_request closes the connection. */
 static void *on_target(void *context, const char *target, struct MHD_Connection *connection)
@@ -107,6 +113,8 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
     exchange->client_fd = client->peer.fd;
     exchange->wait.connection = connection;
     exchange->started_us = precise_now_us(loop);
+    exchange->scheduler.hold.sender.held_at = client->next_held_at;
+    note_arrival(exchange);
     exchange->raw_target_at = target;
     if (buf_append(&exchange->raw_target, target, strlen(target)) != VARVE_OK) {
         exchange_put_back(exchange);
@@ -253,6 +261,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
             return MHD_YES;
         connection_enter(exchange->peer, CONNECTION_WORK, exchange->loop->now_ms);
         http_connection_of(exchange->peer)->request_read = true;
+        note_arrival(exchange);
         if (!exchange->has_problem && request_body_end(exchange) != VARVE_OK)
             exchange->has_problem = true;
         if (exchange->has_problem)
@@ -298,6 +307,15 @@ static void cancel_work(struct exchange *exchange)
         meter_add(&exchange->loop->meter.scans_cut[cancel_get(&exchange->work.cancel)], 1);
 }
 
+/* Notes for how long a pipelined request, if there is one, has been held back behind this one. */
+static void pass_on_hold(struct exchange *exchange)
+{
+    const uint64_t held_at = hold_of_next(&exchange->scheduler.hold, exchange->committed_revision,
+                                          exchange->loop->now_ms);
+    http_connection_of(exchange->peer)->next_held_at =
+        held_at != 0 && socket_input_has_ended(exchange->client_fd) ? held_at : 0;
+}
+
 /* Ends a request, when libmicrohttpd has sent its response or its connection has closed. Releases
  * the exchange, unless another thread still works for it. */
 static void on_completed(void *context, struct MHD_Connection *connection,
@@ -312,6 +330,8 @@ static void on_completed(void *context, struct MHD_Connection *connection,
     if (exchange_streams_scan(exchange)) /* other responses were recorded when they were queued */
         response_record(exchange);
     mhd_flush(exchange->peer);
+    if (reason == MHD_REQUEST_TERMINATED_COMPLETED_OK)
+        pass_on_hold(exchange);
 
     /* Detach the connection. Data that arrives after its idle phase begins counts as the next
      * request. */

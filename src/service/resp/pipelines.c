@@ -25,6 +25,7 @@
 #include "service/resp/command_log.h"
 #include "service/resp/dispatch.h"
 #include "service/state/node.h"
+#include "service/transaction/counter.h"
 
 /* In a cluster, one of this many attempts of a pipeline commits by itself, beginning with the
  * first. So a pipeline does not keep losing because of another one in its batch. */
@@ -33,21 +34,19 @@
 
 static bool any_member_may_have_left(struct varve_sender *sender)
 {
-    const struct command_part *part = container_of(sender, struct command_part, scheduler.sender);
+    const struct command_part *part =
+        container_of(sender, struct command_part, scheduler.hold.sender);
     struct session *session = part->first_member;
     for (size_t i = 0; i < part->member_count; i++, session = session->next_waiting)
-        if (session->scheduler.sender.may_have_left(&session->scheduler.sender))
+        if (session->scheduler.hold.sender.may_have_left(&session->scheduler.hold.sender))
             return true;
     return false;
 }
 
-/* Notes that the writes of `to` have been held back for as long as those of `from`, but not since
- * before the revision `received_at`. A commit that preceded a command cannot have overtaken it. */
-static void inherit_hold(struct scheduler *to, const struct scheduler *from, uint64_t received_at)
+/* Returns the earlier of two values of `held_at`, where 0 stands for "not held back". */
+static uint64_t earlier_hold(uint64_t a, uint64_t b)
 {
-    const uint64_t held_at = max_u64(from->sender.held_at, received_at);
-    if (from->sender.held_at != 0 && (to->sender.held_at == 0 || held_at < to->sender.held_at))
-        to->sender.held_at = held_at;
+    return a == 0 || b == 0 ? a + b : min_u64(a, b);
 }
 
 void pipelines_init(struct pipelines *pipelines, struct event_loop *loop,
@@ -80,6 +79,10 @@ static bool shares_transaction(const struct pipelines *pipelines, const struct s
 
 struct transaction *pipelines_transaction(struct pipelines *pipelines, struct session *session)
 {
+    /* A client that has hung up may be about to send a newer write on another connection. So its
+     * writes go to the store immediately, and never share a batch with that write. */
+    if (session->has_hung_up)
+        return &session->transaction;
     if (service_is_node(pipelines->loop->service) && !shares_transaction(pipelines, session))
         return &session->transaction;
 
@@ -99,6 +102,16 @@ void pipelines_wait(struct pipelines *pipelines, struct session *session)
     session_list_add_waiting(&pipelines->waiting, session);
 }
 
+void pipelines_wake(struct pipelines *pipelines)
+{
+    for (struct session *s = session_list_take(&pipelines->waiting), *next = NULL; s != NULL;
+         s = next) {
+        next = s->next_waiting;
+        s->is_waiting = false;
+        session_list_add_ready(pipelines->ready, s);
+    }
+}
+
 /* Empties the shared transaction after its commit, and wakes the sessions that have waited for
  * that. Batches are kept for the next commit unless they have grown large. */
 static void reset_transaction(struct pipelines *pipelines)
@@ -114,13 +127,7 @@ static void reset_transaction(struct pipelines *pipelines)
         }
     }
     pipelines->part_count = 0;
-
-    for (struct session *s = session_list_take(&pipelines->waiting), *next = NULL; s != NULL;
-         s = next) {
-        next = s->next_waiting;
-        s->is_waiting = false;
-        session_list_add_ready(pipelines->ready, s);
-    }
+    pipelines_wake(pipelines);
 }
 
 /* Ends one client's pipeline after its commit. After a failure, rewinds it so that its commands run
@@ -133,7 +140,7 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
     session_audit_deletion(session, status, commit->revision);
     work_end_commit(&session->work, status, commit->revision);
     if (status == VARVE_OK) {
-        session_finish_pipeline(session);
+        session_finish_pipeline(session, commit->revision);
         command_log_flush(session, commit->revision);
         return;
     }
@@ -230,8 +237,9 @@ void pipelines_add(struct pipelines *pipelines, struct session *session,
     pipelines->part_count++;
     part->first_member = session;
     part->member_count = 1;
-    part->scheduler.sender =
-        (struct varve_sender){any_member_may_have_left, session->scheduler.sender.held_at};
+    hold_begin_if_late(&session->scheduler.hold);
+    part->scheduler.hold.sender =
+        (struct varve_sender){any_member_may_have_left, session->scheduler.hold.sender.held_at};
     part->conflicts = session->scheduler.conflicts;
     part->scheduler.token_generation = session->scheduler.token_generation;
 
@@ -241,7 +249,8 @@ void pipelines_add(struct pipelines *pipelines, struct session *session,
          part--, pipelines->part_count--) {
         part[-1].end = part->end;
         part[-1].member_count += part->member_count;
-        inherit_hold(&part[-1].scheduler, &part->scheduler, /* received_at */ 0);
+        uint64_t *held_at = &part[-1].scheduler.hold.sender.held_at;
+        *held_at = earlier_hold(*held_at, part->scheduler.hold.sender.held_at);
         part[-1].conflicts = (unsigned)max_u64(part[-1].conflicts, part->conflicts);
     }
 }
@@ -257,10 +266,9 @@ static void end_all_pipelines(struct pipelines *pipelines)
 
     for (size_t i = 0; i < pipelines->part_count; i++) {
         const struct command_part *part = &pipelines->parts[i];
-        for (struct session *s = pipelines->waiting.first; s != NULL; s = s->next_waiting)
-            inherit_hold(&s->scheduler, &part->scheduler, s->received_at);
         for (size_t member = 0; member < part->member_count; member++) {
-            inherit_hold(&session->scheduler, &part->scheduler, session->received_at);
+            if (part->scheduler.hold.sender.held_at != 0)
+                hold_begin(&session->scheduler.hold);
             end_pipeline(pipelines, session, &part->scheduler.request.write,
                          part->member_count > 1);
             session_list_add_ready(pipelines->ready, session);
@@ -285,7 +293,8 @@ static void submit_part(struct pipelines *pipelines, struct command_part *part)
         transaction_fill(&pipelines->transaction, part->begin, part->end, &write->batch);
     if (write->status != VARVE_OK)
         return;
-    varve_batch_set_sender(write->batch, &part->scheduler.sender);
+    if (transaction_replaces_values(&pipelines->transaction, part->begin, part->end))
+        varve_batch_set_sender(write->batch, &part->scheduler.hold.sender);
 
     /* A cluster uses the tries to let a batch win that keeps losing conflicts. Only a batch with
      * conditions can lose one. */

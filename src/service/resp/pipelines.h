@@ -51,6 +51,8 @@ void pipelines_add(struct pipelines *pipelines, struct session *session,
                    struct transaction *transaction);
 /* Puts the session on the wait list until it can join a transaction. */
 void pipelines_wait(struct pipelines *pipelines, struct session *session);
+/* Makes all sessions on the wait list ready. */
+void pipelines_wake(struct pipelines *pipelines);
 
 /*
  * Starts to commit the transaction, unless it has no pipelines or a commit is in flight. Call this

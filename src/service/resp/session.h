@@ -115,7 +115,6 @@ struct session {
     /* input; unparsed commands begin at in_at */
     struct buf in;
     size_t in_at;
-    uint64_t received_at; /* varve_next_revision before any of `in` was read, or 0 if unknown */
     struct command_input input;
     struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
     bool is_readable;     /* the socket may have more data */
@@ -141,7 +140,6 @@ struct session {
     /* the current pipeline */
     bool in_pipeline;      /* a pipeline is open; its writes are in a transaction */
     bool pipeline_is_exec; /* the pipeline is an EXEC */
-    bool replaces_values;  /* true if an uncommitted command does more than add to a counter */
     /* The number of its range deletions, and the name of the command that has made them. */
     size_t deleted_ranges;
     const char *deleting_command;
@@ -229,6 +227,9 @@ static inline size_t session_unsent_bytes(const struct session *session)
  * client has closed its sending side, and `is_gone` if the connection is broken. Returns
  * VARVE_PAUSED if the session has to wait for memory, or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status session_receive(struct session *session);
+/* Notes for how long the next commands have been held back behind those that were served.
+ * `revision` is that of their commit, or 0 if they had none. */
+void session_pass_on_hold(struct session *session, uint64_t revision);
 /* Drops the input of the commands that have been served, and gives up its memory. No pipeline may
  * be open. */
 void session_compact_input(struct session *session);
@@ -251,8 +252,8 @@ void session_begin_pipeline(struct session *session);
 /* Abandons the pipeline: drops its replies and rewinds the input, so that its commands run
  * again. */
 void session_rewind_pipeline(struct session *session);
-/* Ends the pipeline after its writes were committed. */
-void session_finish_pipeline(struct session *session);
+/* Ends the pipeline after its writes were committed at `revision`. */
+void session_finish_pipeline(struct session *session, uint64_t revision);
 /* Like session_rewind_pipeline, but the pipeline's write commands then fail with `status`. */
 void session_refuse_pipeline(struct session *session, enum varve_status status);
 

@@ -8,6 +8,7 @@
 #include "os/clock.h"
 #include "service/config/limits.h"
 #include "service/state/node.h"
+#include "service/transaction/counter.h"
 
 /* An attempt with this much work, such as 120 adds, waits for its rerun among the long ones. */
 #define LONG_ATTEMPT_BYTES (WORK_TURN_BYTES / 16)
@@ -377,7 +378,10 @@ void scheduler_plan_commit(struct scheduler *scheduler, struct transaction *tran
 {
     scheduler->request.write.batch = transaction->batch;
     scheduler->request.write.sync = sync;
-    varve_batch_set_sender(transaction->batch, &scheduler->sender);
+    hold_begin_if_late(&scheduler->hold);
+    if (transaction_replaces_values(transaction, (struct transaction_mark){0},
+                                    transaction_mark(transaction)))
+        varve_batch_set_sender(transaction->batch, &scheduler->hold.sender);
     if (work_is_rerun(transaction->work)) { /* it is inside its commit already */
         scheduler->request.write.status = transaction_join_turn(transaction);
         return;
@@ -547,10 +551,9 @@ void scheduler_hand_over(struct scheduler *scheduler)
         work_release(scheduler->work, RESOURCE_WRITES);
 
     /* Later writes can pass a request during such a wait, or while it waits for a worker. */
-    struct varve_db *db = service_db(service);
-    if ((may_wait_long || scheduler->destination == SCHEDULER_TO_WORKER) && db != NULL &&
-        scheduler->sender.held_at == 0)
-        scheduler->sender.held_at = varve_next_revision(db);
+    if (may_wait_long || scheduler->destination == SCHEDULER_TO_WORKER ||
+        scheduler->destination == SCHEDULER_TO_STORE_BY_WORKER)
+        hold_begin(&scheduler->hold);
 
     switch (scheduler->destination) {
     case SCHEDULER_TO_NOBODY: /* the request sleeps until somebody calls scheduler_deliver */

@@ -23,8 +23,8 @@
 #include <varve/async.h>
 
 #include "cluster/replication/request.h"
-#include "engine/core/server_hooks.h"
 #include "os/thread_pool.h"
+#include "service/scheduler/hold.h"
 #include "service/scheduler/mailbox.h"
 #include "service/state/service.h"
 #include "service/transaction/transaction.h"
@@ -74,7 +74,7 @@ struct scheduler {
      * request's token is valid. */
     uint64_t token_generation;
 
-    struct varve_sender sender; /* the protocol sets `may_have_left` */
+    struct hold hold;
 
     enum retry_reason reason; /* of the last action */
     enum scheduler_destination destination;

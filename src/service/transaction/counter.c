@@ -44,7 +44,11 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
         ret_sum->expires_at_ms = varve_expiry_unix_ms(transaction->db, attributes.expires_at_ms);
     const size_t size = digits_write_signed(ret_sum->number, text);
     RETURN_UNLESS_OK(transaction_copy(transaction, varve_slice_of(text, size), &ret_sum->text));
-    return transaction_put(transaction, key, ret_sum->text, attributes);
+    RETURN_UNLESS_OK(transaction_put(transaction, key, ret_sum->text, attributes));
+
+    struct transaction_write *writes = (void *)transaction->writes.data;
+    writes[transaction_write_count(transaction) - 1].is_sum = true;
+    return VARVE_OK;
 }
 
 enum varve_status transaction_try_increment(struct transaction *transaction, struct varve_slice key,
@@ -61,4 +65,14 @@ enum varve_status transaction_try_increment(struct transaction *transaction, str
     *ret_outcome = parse_counter(old.data, amount, &number);
     varve_value_release(&old);
     return VARVE_OK;
+}
+
+bool transaction_replaces_values(const struct transaction *transaction,
+                                 struct transaction_mark begin, struct transaction_mark end)
+{
+    const struct transaction_write *writes = (const void *)transaction->writes.data;
+    for (size_t i = begin.writes; i < end.writes; i++)
+        if (!writes[i].is_sum && !writes[i].is_increment)
+            return true;
+    return false;
 }

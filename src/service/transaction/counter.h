@@ -29,4 +29,9 @@ MUST_CHECK enum varve_status transaction_try_increment(struct transaction *trans
                                                        struct varve_slice key, int64_t amount,
                                                        enum varve_increment_outcome *ret_outcome);
 
+/* Returns whether one of the writes between two savepoints does more than add to a counter. Only
+ * such a write can undo another one. */
+bool transaction_replaces_values(const struct transaction *transaction,
+                                 struct transaction_mark begin, struct transaction_mark end);
+
 #endif

@@ -76,6 +76,7 @@ struct transaction_write {
     struct varve_attributes attributes; /* of a put, as for varve_batch_put_with */
     bool is_delete, is_range;           /* a range deletion has both */
     bool is_increment;                  /* see transaction_increment */
+    bool is_sum;                        /* true if transaction_add computed the value */
     uint32_t batch_number; /* only in a turn's `earlier`: its batch in the turn, from 1 */
     int64_t amount;        /* what an increment adds */
 };

@@ -341,3 +341,19 @@ void run_jobs_until_readable(int fd)
         if (!try_run_any_job())
             sleep_us(POLL_US);
 }
+
+void send_like_netcat(struct http_client *client, const char *command)
+{
+    redis_client_open(client);
+    ck_assert(http_client_send(client, command, strlen(command)));
+    ck_assert_int_eq(shutdown(client->fd, SHUT_WR), 0);
+}
+
+void expect_last_reply(struct http_client *client, const char *start)
+{
+    char reply[200] = "";
+    run_jobs_until_readable(client->fd);
+    ck_assert_int_gt(recv(client->fd, reply, sizeof reply - 1, 0), 0);
+    ck_assert_msg(strncmp(reply, start, strlen(start)) == 0, "the reply is %s", reply);
+    http_client_close(client);
+}

@@ -95,6 +95,10 @@ int listen_anywhere(char ret_address[ADDRESS_BYTES]);
 void client_open(struct http_client *client, const char *address);
 /* Connects to a second loop, for the Redis protocol. The first call starts it. */
 void redis_client_open(struct http_client *client);
+/* Connects to that loop, sends an inline command, and closes the sending side, as `nc -N` does. */
+void send_like_netcat(struct http_client *client, const char *command);
+/* Checks that the Redis client's reply begins with `start`, and closes its connection. */
+void expect_last_reply(struct http_client *client, const char *start);
 /* Closes the client's connection with a TCP reset. */
 void reset_connection(struct http_client *client);
 

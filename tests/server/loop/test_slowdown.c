@@ -10,6 +10,7 @@
 #include "one_loop.h"
 #include "os/clock.h"
 #include "os/mutex.h"
+#include "service/scheduler/hold.h"
 #include "suite.h"
 
 /* 60 KB cost more than a millisecond, and the event loop still handles them itself. */
@@ -71,24 +72,6 @@ static void begin_set(struct http_client *client, const char *key)
                 LARGE_BYTES, large_value());
     redis_client_open(client);
     send_until_delayed(client, &command);
-}
-
-/* Sends an inline command and closes the sending side, as `printf ... | nc` does. */
-static void send_like_netcat(struct http_client *client, const char *command)
-{
-    redis_client_open(client);
-    ck_assert(http_client_send(client, command, strlen(command)));
-    ck_assert_int_eq(shutdown(client->fd, SHUT_WR), 0);
-}
-
-/* Checks that the Redis client's reply begins with `start`, and closes its connection. */
-static void expect_last_reply(struct http_client *client, const char *start)
-{
-    char reply[200] = "";
-    run_jobs_until_readable(client->fd);
-    ck_assert_int_gt(recv(client->fd, reply, sizeof reply - 1, 0), 0);
-    ck_assert_msg(strncmp(reply, start, strlen(start)) == 0, "the reply is %s", reply);
-    http_client_close(client);
 }
 
 static void end_delays(void)
@@ -205,26 +188,31 @@ TEST(delayed_set_of_half_closed_client_commits_if_key_is_untouched)
     ck_assert(is_stored("untouched", large_value()));
 }
 
-/* A loop's small writes wait for its delayed batch, and then share the next one. */
+/* A loop's small writes wait for its delayed batch until their clients hang up. */
 TEST(writes_behind_delayed_set_are_dropped_only_if_superseded)
 {
-    struct http_client uploader, superseded, untouched, counter;
+    const char *commands[] = {"SET file older\r\n", "SET untouched mine\r\n", "INCR n\r\n"};
+    struct http_client uploader, clients[ARRAY_COUNT(commands)], later;
     begin_set(&uploader, "upload");
-    send_like_netcat(&superseded, "SET file older\r\n");
-    send_like_netcat(&untouched, "SET untouched mine\r\n");
-    send_like_netcat(&counter, "INCR n\r\n");
-    struct http_client later;
+    for (size_t i = 0; i < ARRAY_COUNT(commands); i++) {
+        redis_client_open(&clients[i]);
+        ck_assert(http_client_send(&clients[i], commands[i], strlen(commands[i])));
+    }
     send_like_netcat(&later, "PING\r\n"); /* its reply shows that the loop has seen the others */
     expect_last_reply(&later, "+PONG");
 
     store_put("n", "41");
-    write_during_delay(&later_writes[0]);
+    store_put("file", "newer");
+    sleep_us((uint64_t)HOLD_MS * 1000);
+    for (size_t i = 0; i < ARRAY_COUNT(commands); i++)
+        ck_assert_int_eq(shutdown(clients[i].fd, SHUT_WR), 0);
 
-    expect_last_reply(&uploader, "+OK");
-    expect_last_reply(&superseded, "-");
-    expect_last_reply(&untouched, "+OK");
-    expect_last_reply(&counter, ":42");
+    expect_last_reply(&clients[0], "-");
+    expect_last_reply(&clients[1], "+OK");
+    expect_last_reply(&clients[2], ":42");
     ck_assert(is_stored("file", "newer"));
+    end_delays();
+    expect_last_reply(&uploader, "+OK");
 }
 
 /* A command that waits behind a delayed batch has waited only since its own arrival. */

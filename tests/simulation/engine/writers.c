@@ -14,6 +14,8 @@ struct request {
     struct varve_batch *batch;
     bool deletes_range, is_delivered;
     uint64_t revision_in_turn; /* which its turn has counted on; 0: it has none */
+    struct varve_sender sender;
+    bool is_abandoned;
 };
 
 /*
@@ -157,6 +159,8 @@ static void finish_request(struct request *request)
     } else if (status == VARVE_BUSY &&
                (request->deletes_range || options.memory_budget_bytes > 0)) {
         sim_count("writes beyond the limit on range tombstones or on the queue", 1);
+    } else if (status == VARVE_BUSY && request->is_abandoned && request->sender.held_at != 0) {
+        sim_count("abandoned writes that are superseded", 1);
     } else if (status == VARVE_PAUSED && request->revision_in_turn != 0) {
         sim_count("writes that follow a failure in their turn", 1);
     } else if (!write_has_failed(status, "a write") && request->revision_in_turn != 0) {
@@ -249,6 +253,42 @@ void write_asynchronously(void)
             submit_again(&requests[i]);
         finish_request(&requests[i]);
     }
+}
+
+static bool has_given_up(struct varve_sender *sender)
+{
+    return container_of(sender, struct request, sender)->is_abandoned;
+}
+
+void give_up_and_write_again(void)
+{
+    struct request old, newer;
+    if (!prepare_request(&old, /* has_condition */ one_in(2)))
+        return;
+    old.sender.may_have_left = has_given_up;
+    varve_batch_set_sender(old.batch, &old.sender);
+    varve_write_async_list(db, &old.base);
+    think();
+
+    old.is_abandoned = true;
+    enum varve_status status = begin_request(&newer);
+    if (status == VARVE_OK)
+        status = add_delete(newer.write, old.write->mutations[0].keys.start);
+    if (write_has_failed(status, "building a batch")) {
+        model_end_write(newer.write, status, 0);
+        varve_batch_free(newer.batch);
+    } else {
+        commit_and_wait(&newer);
+    }
+
+    await_delivery(&old);
+    if (old.base.status == VARVE_WOULD_BLOCK) { /* the service holds it back for a worker */
+        old.sender.held_at = old.write->began.oldest_revision + 1;
+        submit_again(&old);
+    }
+    finish_request(&old);
+    CHECK(newer.write->revision == 0 || old.write->revision < newer.write->revision,
+          "abandoned write %u has undone write %u", old.write->id, newer.write->id);
 }
 
 /*
