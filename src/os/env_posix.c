@@ -598,14 +598,14 @@ static int flock_retrying(int fd, int operation)
     return result;
 }
 
-/* Locks (F_WRLCK) or unlocks (F_UNLCK) a whole file without waiting. Returns 0, or -1 with errno.
+/* Locks (F_WRLCK) or unlocks (F_UNLCK) a lock file without waiting. Returns 0, or -1 with errno.
  * Falls back to flock if the kernel lacks open file description locks (EINVAL). */
 static int set_file_lock(int fd, short type)
 {
-    struct flock whole = {.l_type = type, .l_whence = SEEK_SET};
+    struct flock rest = {.l_type = type, .l_whence = SEEK_SET, .l_start = LOCK_LEASE_KERNEL_OFFSET};
     int result = -1;
     do
-        result = fcntl(fd, F_OFD_SETLK, &whole);
+        result = fcntl(fd, F_OFD_SETLK, &rest);
     while (result != 0 && errno == EINTR);
     if (result != 0 && errno == EINVAL)
         result = flock_retrying(fd, type == F_UNLCK ? LOCK_UN : LOCK_EX | LOCK_NB);

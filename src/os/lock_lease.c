@@ -6,11 +6,13 @@
  */
 #include "os/lock_lease.h"
 
+#include <dirent.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -25,6 +27,7 @@
 /* How long a contender waits for an answer. It must exceed LEASE_MS, and the rest is slack for a
  * holder on a busy machine. */
 #define ANSWER_WAIT_MS 3000
+#define OUTWAIT_MS 1100 /* LEASE_MS, even if the holder's clock is slower than ours */
 #define ANSWER_POLL_US 20000
 #define BOOT_ID_BYTES 36
 
@@ -134,28 +137,53 @@ static bool owner_is_gone(const struct lock_lease *lease, const struct lock_reco
 }
 
 /* Asks for the lock. Returns VARVE_OK if its owner is gone or doesn't answer. */
-static enum varve_status ask(const struct lock_lease *lease)
+static enum varve_status ask(const struct lock_lease *lease, struct lock_record *ret_record)
 {
-    struct lock_record record;
-    RETURN_UNLESS_OK(token_write(lease, WORD(asker), &record));
+    RETURN_UNLESS_OK(token_write(lease, WORD(asker), ret_record));
 
     const uint64_t deadline_ms = monotonic_ms() + ANSWER_WAIT_MS;
-    while (record.asker == lease->token) {
-        if (owner_is_gone(lease, &record) || monotonic_ms() >= deadline_ms)
+    while (ret_record->asker == lease->token) {
+        if (owner_is_gone(lease, ret_record) || monotonic_ms() >= deadline_ms)
             return VARVE_OK;
         sleep_us(ANSWER_POLL_US);
-        RETURN_UNLESS_OK(record_read(lease, &record));
+        RETURN_UNLESS_OK(record_read(lease, ret_record));
     }
     return status_raise(VARVE_LOCKED);
+}
+
+/* Returns whether the lock file is all that its directory holds, or false if that is unknown. */
+static bool directory_is_new(const struct lock_lease *lease)
+{
+    const int fd = openat(lease->dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
+    if (dir == NULL) {
+        close_if_open(fd);
+        return false;
+    }
+
+    bool is_new = true;
+    errno = 0;
+    for (const struct dirent *entry; is_new && (entry = readdir(dir)) != NULL;)
+        is_new = entry->d_name[0] == '.' || strcmp(entry->d_name, lease->name) == 0;
+    is_new = is_new && errno == 0;
+    closedir(dir);
+    return is_new;
 }
 
 static enum varve_status sign(const struct lock_lease *lease)
 {
     struct lock_record record;
-    RETURN_UNLESS_OK(ask(lease));
+    RETURN_UNLESS_OK(ask(lease, &record));
+    const bool was_blank = record.owner == 0;
     RETURN_UNLESS_OK(token_write(lease, WORD(owner), &record));
     if (record.asker != lease->token)
         return status_raise(VARVE_LOCKED);
+
+    /* Somebody may have removed the file of a running holder. That holder gives up when it reads
+     * our token, but until then it acknowledges writes, so its lease has to expire first. */
+    const bool is_opening = atomic_load(&lease->expires_at_ms) == 0;
+    if (was_blank && is_opening && !directory_is_new(lease))
+        sleep_us(OUTWAIT_MS * 1000);
     return word_write(lease, WORD(seal), lease->token ^ lease->scope);
 }
 
@@ -267,7 +295,7 @@ enum varve_status lock_lease_probe(int dir_fd, const char *name, int fd)
     struct lock_record record;
     RETURN_UNLESS_OK(contender_init(&contender, dir_fd, name, fd));
     RETURN_UNLESS_OK(record_read(&contender, &record));
-    return owner_is_gone(&contender, &record) ? VARVE_OK : ask(&contender);
+    return owner_is_gone(&contender, &record) ? VARVE_OK : ask(&contender, &record);
 }
 
 enum varve_status lock_lease_begin(int dir_fd, const char *name, int fd,

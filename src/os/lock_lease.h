@@ -9,6 +9,10 @@
 
 #include "os/env.h"
 
+/* Where the kernel's lock on the file must begin. On SMB, a lock denies access to its bytes through
+ * every other descriptor, so it has to spare the signature and the reads of tools such as cp. */
+#define LOCK_LEASE_KERNEL_OFFSET (1 << 30)
+
 struct lock_lease;
 
 /* Signs the lock file `fd`, which is `name` in the directory `dir_fd`. The caller must hold the

@@ -1,14 +1,18 @@
 """Two processes open one store. "File locks" in src/os/README.md has the rules."""
 
+import fcntl
 import os
 import pathlib
+import re
 import signal
+import struct
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import RAW, Daemon, clean_env, require_built
+from harness import RAW, TOP, Daemon, clean_env, require, require_built
 from nemesis import ALWAYS, Switches
 
 IN_USE = "another process has this store open"
@@ -86,6 +90,70 @@ class FrozenHolder(SecondOpenerCase):
         self.assertTrue(self.files() == files, "the old server has changed a file")
         self.new.start()
         self.assertEqual([self.get(self.new, key) for key in ("before", "after")], [200, 200])
+
+
+@pytest.mark.quick
+class LockFile(SecondOpenerCase):
+    def lock_path(self):
+        return pathlib.Path(self.old.data_dir, "LOCK")
+
+    def test_store_opens_where_locks_are_mandatory(self):
+        """On SMB, only the descriptor that holds a lock may read the locked bytes."""
+        self.switches.set("mandatory_locks", ALWAYS)
+
+        self.old.start()
+
+        self.assert_new_server_is_refused()
+        self.assertEqual(self.put(self.old, "k"), 200)
+
+    def test_lock_on_whole_file_is_refused(self):
+        """Earlier releases lock the whole file."""
+        self.old.start()
+
+        with self.lock_path().open("r+b") as file, self.assertRaises(OSError):
+            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def test_removing_lock_file_loses_no_acknowledged_write(self):
+        self.disable_locks()
+        self.old.start()
+
+        def write_until_rejected():
+            count = 0
+            while self.put(self.old, "k%d" % count, "?sync=false") == 200:
+                count += 1
+            return count
+
+        with ThreadPoolExecutor() as pool:
+            writer = pool.submit(write_until_rejected)
+            self.old.until(lambda: self.get(self.old, "k0") == 200)
+            self.lock_path().unlink()
+            try:
+                self.new.start()
+            except AssertionError:
+                self.old.kill()  # ends the writer
+                raise
+
+        self.assertEqual(self.get(self.new, "k%d" % (writer.result() - 1)), 200)
+
+
+@pytest.mark.gate
+class UnderUnit(SecondOpenerCase):
+    def scope_of_next_start(self):
+        self.old.start()
+        owner, seal, _ = struct.unpack("=3Q", pathlib.Path(self.old.data_dir, "LOCK").read_bytes())
+        self.old.kill()
+        return owner ^ seal
+
+    def test_restart_recognizes_crashed_holder(self):
+        """A process that has the scope of the last holder doesn't have to wait for its answer."""
+        unit = (TOP / "systemd/varved.service").read_text()
+        options = "subset=pid" if re.search(r"(?m)^ProcSubset=pid", unit) else "rw"
+        mount = 'mount -t proc -o %s proc /proc && exec "$@"' % options
+        self.old.launcher = ["unshare", "--mount", "sh", "-c", mount, "sh"]
+        can_mount = subprocess.run([*self.old.launcher, "true"], check=False).returncode == 0
+        require(can_mount, "cannot mount /proc")
+
+        self.assertEqual(self.scope_of_next_start(), self.scope_of_next_start())
 
 
 @pytest.mark.races_timer

@@ -58,6 +58,7 @@ enum kind {
     NO_TCP_COUNTERS, /* TCP_INFO shows only the state of a connection */
     FILE_SYNC_FAILS, /* like SYNC_FAILS, but syncs of directories succeed */
     NO_LOCKS,        /* flock and F_OFD_SETLK succeed without locking anything */
+    MANDATORY_LOCKS, /* pread fails with EACCES if another descriptor has locked the bytes */
     KINDS,
 };
 
@@ -188,9 +189,18 @@ static bool is_background_thread(void)
     return getpriority(PRIO_PROCESS, 0) > getpriority(PRIO_PROCESS, (id_t)getpid());
 }
 
+static bool is_locked_by_another(int fd, size_t size, off64_t offset)
+{
+    struct flock range = {
+        .l_type = F_RDLCK, .l_whence = SEEK_SET, .l_start = offset, .l_len = (off64_t)size};
+    return size > 0 && fcntl(fd, F_OFD_GETLK, &range) == 0 && range.l_type != F_UNLCK;
+}
+
 ssize_t pread64(int fd, void *data, size_t size, off64_t offset)
 {
     NEXT(pread64);
+    if (injects(MANDATORY_LOCKS, fd) && is_locked_by_another(fd, size, offset))
+        return fail(EACCES);
     delay(READ_SLOW, fd, READ_SLOW_NS);
     while (!is_background_thread() && injects(READ_HANGS, fd))
         nanosleep(&(struct timespec){.tv_nsec = HANG_POLL_NS}, NULL);

@@ -48,6 +48,7 @@ SWITCHES = (
     "no_tcp_counters",
     "file_sync_fails",
     "no_locks",
+    "mandatory_locks",
 )
 ALWAYS = 1000000  # a rate, in faults per million calls
 SPARE_FILES = 4  # free descriptors during a shortage
