@@ -274,7 +274,7 @@ _PREFIX_.
 	A value that doesn't fit the format, or a field without a column, stops the export with exit
 	status 7.
 
-*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--records* _FIELD_] [*--by-id*] [*--delimiter* _CHAR_] [*--quoting* csv|none] [*--allow-short-rows*] [*--unescape*] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--ttl* _TIME_] [*--rejects* _FILE_] [*--dry-run*] [*--no-sync*]
+*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--records* _FIELD_] [*--by-id*] [*--delimiter* _CHAR_] [*--quoting* csv|none] [*--allow-short-rows*] [*--allow-separators*] [*--unescape*] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--ttl* _TIME_] [*--rejects* _FILE_] [*--dry-run*] [*--no-sync*]
 	Store each record of _FILE_, or of standard input, as a JSON document. With *--value*, store only
 	that field. With *--ttl*, the keys expire after _TIME_. The guide _files.md_ has examples and the
 	rules for each format.
@@ -283,6 +283,9 @@ _PREFIX_.
 	pads a whole number to five digits, *{#record}* is the record's number, counted from 1, and *{{*
 	and *}}* are literal braces. In JSON, a dot selects a nested field, as in *properties.name*, unless
 	a field has that exact name.
+
+	A record is bad if a field contains the separator that follows it in the template, because its
+	key would fall under another record's prefix. *--allow-separators* accepts such records.
 
 	Input that begins with *{* or *[* is JSON: one object after another, one or more arrays of
 	objects, or an object whose only field is such an array. If the object has other fields, as in
@@ -306,8 +309,8 @@ _PREFIX_.
 	can have at most 100,000 columns.
 
 	A bad record stops the import with exit status 2. With *--rejects*, it is written to _FILE_
-	instead, and the import continues and exits with 5. _FILE_ must not exist, and is removed again if
-	no record was bad.
+	instead, and the import continues and exits with 5. _FILE_ must not exist. It is readable only by
+	its owner, and is removed again if no record was bad.
 
 	Every import checks a file or directory completely before it writes. From a pipe, it writes as it
 	reads, within a second if the pipe pauses, and after an error it says how far it got. It reports

@@ -1,6 +1,7 @@
 """The dry run of `varve import`, its key templates, --ttl, and --rejects."""
 
 import json
+import os
 import pathlib
 
 import pytest
@@ -151,14 +152,53 @@ class Templates(ImportCase):
 
         self.assertEqual(self.keys_of(text, "{#}{#id}{dc:title}{t:30}"), ["1234"])
 
-    def test_separator_in_field_is_pointed_out_once(self):
+    def test_separator_in_field_stops_import(self):
         path = self.file_with(b"customer,n\nBo,1/2\nFjord A/S,1\nNord A/S,1\n")
 
         for options in ["--dry-run"], []:
-            message = self.varve_stderr("import", path, "--key", "order/{customer}/{n}", *options)
+            message = self.refusal_of(b"", path, "--key", "order/{customer}/{n}", *options)
 
-            self.assertEqual(message.count("warning"), 1, message)
-            self.assertRegex(message, 'line 3: .*"Fjord A/S".* prefix "order/Fjord A/"')
+            self.assertRegex(
+                message, 'line 3: .*"Fjord A/S".* prefix "order/Fjord A/".*--allow-separators'
+            )
+            self.assertNotIn("line 2", message)  # no separator follows the last field
+        self.assertEqual(self.stored_values(), {})
+
+    def test_separator_is_next_literal_text_of_template(self):
+        for template, record in (
+            ("{a}:{b}", '{"a":"x:y","b":1}'),
+            ("{a}/{b}", '{"a":"x\\u002fy","b":1}'),
+            ("{a}→{b}", '{"a":"x→y","b":1}'),
+            ("{a}{b}/", '{"a":"x/y","b":1}'),
+            ("{a}s/{b}", '{"a":"cats/dog","b":1}'),
+            ("{{{a}}}/{b}", '{"a":"x}y","b":1}'),
+        ):
+            with self.subTest(template):
+                message = self.refusal_of(record.encode(), "--key", template)
+
+                self.assertIn("contains the separator", message)
+
+    def test_letter_is_no_separator(self):
+        self.assertEqual(self.keys_of(b"a,b\nbox,2\n", "{a}x{b}"), ["boxx2"])
+
+    def test_separator_in_field_can_be_allowed(self):
+        values = self.imported(b"dir,name\na/b,c\n", "--key", "{dir}/{name}", "--allow-separators")
+
+        self.assertEqual(list(values), ["a/b/c"])
+
+    def test_each_record_with_separator_goes_to_private_rejects_file(self):
+        self.addCleanup(os.umask, os.umask(0))
+        header, bad = b"customer,n\n", b"Fjord A/S,2\nNord A/S,3\n"
+        options = "--key", "{customer}/{n}", "--rejects", "rejects.csv"
+
+        self.varve(
+            "import", *options, given=header + b"Fjord A,1\n" + bad, code=VarveExit.CONDITION_FAILED
+        )
+
+        rejects = pathlib.Path(self.dir, "rejects.csv")
+        self.assertEqual(list(self.stored_values()), ["Fjord A/1"])
+        self.assertEqual(rejects.read_bytes(), header + bad)
+        self.assertEqual(rejects.stat().st_mode & 0o777, 0o600)
 
 
 @pytest.mark.quick

@@ -53,14 +53,13 @@ static enum varve_status log_record(struct records *records, struct key_template
                                     struct buf *key, struct buf *log)
 {
     struct varve_slice record;
-    char warning[KEY_WARNING_BYTES];
     const enum varve_status status = records_next(records, &record);
     if (status == VARVE_INVALID && records->input->record.size == 0)
         RETURN_UNLESS_OK(records_skip_malformed(records));
     RETURN_UNLESS_OK(status);
 
     must_be_json(record, JSON_REJECT_DUPLICATES);
-    RETURN_UNLESS_OK(record_make_key(records, record, template, key, warning));
+    RETURN_UNLESS_OK(record_make_key(records, record, template, key));
     must(key->size > 0);
     must_ok(buf_append_slice(log, record));
     return buf_append_slice(log, buf_slice(key));

@@ -210,42 +210,60 @@ static enum varve_status pad_field(struct input *input, const struct import_fiel
     return VARVE_OK;
 }
 
-/* Sets the warning if the end of the key, from the offset `from`, contains the separator that
- * follows the field in the template. */
-static void check_separator(struct import_field *field, struct varve_slice key, size_t from,
-                            char ret_warning[KEY_WARNING_BYTES])
+/* Returns the separator that follows the field at `index`: the template's next literal text, up to
+ * and including the first character that isn't a letter or digit. Returns an empty slice if there
+ * is no such character, as in {width}x{height}. */
+static struct varve_slice separator_after(const struct key_template *template, size_t index)
 {
-    if (field->suffix[0] == '\0' || isalnum((uint8_t)field->suffix[0]))
-        return;
-    const size_t size = max_u64(utf8_char_size(varve_slice_str(field->suffix)), 1);
+    while (index + 1 < template->count && template->fields[index].suffix[0] == '\0')
+        index++;
+    const char *suffix = template->fields[index].suffix;
+    size_t size = 0;
+    while (isalnum((uint8_t)suffix[size]))
+        size++;
+    if (suffix[size] == '\0')
+        return (struct varve_slice){0};
+    return varve_slice_of(suffix,
+                          size + max_u64(utf8_char_size(varve_slice_str(suffix + size)), 1));
+}
+
+/* Fails if the end of the key, from the offset `from`, contains `separator`. The record would then
+ * be stored under another record's prefix, where a token for that prefix could read it. */
+static enum varve_status check_separator(struct input *input, const struct import_field *field,
+                                         struct varve_slice separator, struct varve_slice key,
+                                         size_t from)
+{
+    if (separator.size == 0)
+        return VARVE_OK;
     const struct varve_slice text = slice_skip(key, from);
-    const uint8_t *at = memmem(text.data, text.size, field->suffix, size);
+    const uint8_t *at = memmem(text.data, text.size, separator.data, separator.size);
     if (at == NULL)
-        return;
+        return VARVE_OK;
 
     char shown[ESCAPE_SHORT_BYTES], prefix[ESCAPE_SHORT_BYTES];
-    field->has_clashed = true;
-    snprintf(ret_warning, KEY_WARNING_BYTES,
-             "warning: the field \"%.*s\" is \"%s\", which contains the separator \"%.*s\" of "
-             "--key, so the prefix \"%s\" also matches this record",
-             (int)NAME_BYTES, field->name, escape_short(text, shown), (int)size, field->suffix,
-             escape_short(varve_slice_of(key.data, (size_t)(at - key.data) + size), prefix));
+    return input_fail(
+        input,
+        "the key field \"%.*s\" is \"%s\", which contains the separator \"%.*s\", so "
+        "the prefix \"%s\" would also match this record; choose another separator in --key, "
+        "or pass --allow-separators",
+        (int)NAME_BYTES, field->name, escape_short(text, shown), shown_size(separator),
+        (const char *)separator.data,
+        escape_short(varve_slice_of(key.data, (size_t)(at - key.data) + separator.size), prefix));
 }
 
 enum varve_status record_make_key(struct records *records, struct varve_slice record,
-                                  struct key_template *template, struct buf *ret_key,
-                                  char ret_warning[KEY_WARNING_BYTES])
+                                  const struct key_template *template, struct buf *ret_key)
 {
-    ret_warning[0] = '\0';
     RETURN_UNLESS_OK(buf_assign(ret_key, varve_slice_str(template->prefix)));
     for (size_t i = 0; i < template->count; i++) {
-        struct import_field *field = &template->fields[i];
+        const struct import_field *field = &template->fields[i];
         const size_t from = ret_key->size;
         RETURN_UNLESS_OK(append_key_field(records, record, field, ret_key));
         if (field->width > 0)
             RETURN_UNLESS_OK(pad_field(records->input, field, from, ret_key));
-        if (!field->has_clashed && ret_warning[0] == '\0')
-            check_separator(field, buf_slice(ret_key), from, ret_warning);
+        if (!template->allows_separators)
+            RETURN_UNLESS_OK(check_separator(records->input, field, separator_after(template, i),
+                                             buf_slice(ret_key), from));
         RETURN_UNLESS_OK(buf_append_slice(ret_key, varve_slice_str(field->suffix)));
     }
     return VARVE_OK;

@@ -8,8 +8,6 @@
 
 #include "programs/cli/import/records.h"
 
-#define KEY_WARNING_BYTES 512u
-
 /* If the input is CSV, sets the columns of the template's fields and of `value`, whose name may be
  * NULL. Fails if one is missing. This also rejects input without any row, such as one line of
  * error text. */
@@ -18,11 +16,11 @@ MUST_CHECK enum varve_status records_check_header(struct records *records,
                                                   struct import_field *value);
 
 /* Replaces `ret_key` by the template with the record's fields in it. Each of them must be a number,
- * true, false, or a string that is not empty. The first time that a field contains the separator
- * that follows it, describes that in `ret_warning`, which is otherwise empty. */
+ * true, false, or a string that is not empty. Unless the template allows it, a field must not
+ * contain the separator that follows it. */
 MUST_CHECK enum varve_status record_make_key(struct records *records, struct varve_slice record,
-                                             struct key_template *template, struct buf *ret_key,
-                                             char ret_warning[KEY_WARNING_BYTES]);
+                                             const struct key_template *template,
+                                             struct buf *ret_key);
 
 /* Appends the field to `out`: the content of a string, or the JSON of any other value. Fails if the
  * record has no such field. */

@@ -47,11 +47,7 @@ static enum varve_status import_record(struct import_pass *pass)
         RETURN_UNLESS_OK(records_skip_malformed(&pass->records));
     RETURN_UNLESS_OK(status);
 
-    char warning[KEY_WARNING_BYTES];
-    status = record_make_key(&pass->records, record, &import->key_template, &pass->key, warning);
-    if (warning[0] != '\0')
-        report_note(pass, warning, "");
-    RETURN_UNLESS_OK(status);
+    RETURN_UNLESS_OK(record_make_key(&pass->records, record, &import->key_template, &pass->key));
     if (import->value_field.name == NULL)
         return add_pair(pass, buf_slice(&pass->key), record);
 
@@ -551,6 +547,8 @@ static enum cli_exit read_options(struct cli *cli, struct import *import)
         return cli_fail(CLI_USAGE, "--value needs --key");
     if (GIVEN(cli, allow_short_rows) && !GIVEN(cli, key))
         return cli_fail(CLI_USAGE, "--allow-short-rows needs --key");
+    if (GIVEN(cli, allow_separators) && !GIVEN(cli, key))
+        return cli_fail(CLI_USAGE, "--allow-separators needs --key");
     if ((GIVEN(cli, records) || GIVEN(cli, by_id)) && (GIVEN(cli, csv) || GIVEN(cli, delimiter)))
         return cli_fail(
             CLI_USAGE, "--records and --by-id are for JSON, but --csv and --delimiter are for CSV");
@@ -578,6 +576,7 @@ static enum cli_exit read_options(struct cli *cli, struct import *import)
         return CLI_OK;
     const enum varve_status status =
         key_template_parse(TEXT_OF(cli, key), GIVEN(cli, by_id), &import->key_template);
+    import->key_template.allows_separators = GIVEN(cli, allow_separators);
     if (status == VARVE_INVALID)
         return cli_fail(
             CLI_USAGE,
@@ -634,7 +633,7 @@ const struct cli_command command_import = {
     .options = WITH(key) | WITH(value) | WITH(delimiter) | WITH(quoting) | WITH(last_wins) |
                WITH(strip) | WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) |
                WITH(no_sync) | WITH(records) | WITH(allow_short_rows) | WITH(by_id) |
-               WITH(rejects) | WITH(unescape) | WITH(ttl),
+               WITH(rejects) | WITH(unescape) | WITH(ttl) | WITH(allow_separators),
     .operands_max = 1,
     .destroys_data = true,
     .needs = NEEDS_WRITER,

@@ -20,9 +20,8 @@ struct import_field {
     const char *name;
     const char *suffix; /* the literal text up to the next placeholder */
     enum field_source source;
-    size_t width;     /* the number of digits to pad to, or 0 for no padding */
-    size_t column;    /* the field's index in a table; records_check_header sets it */
-    bool has_clashed; /* true once a record had the suffix's separator in this field */
+    size_t width;  /* the number of digits to pad to, or 0 for no padding */
+    size_t column; /* the field's index in a table; records_check_header sets it */
 };
 
 /* A zeroed struct is a template without fields. */
@@ -31,6 +30,7 @@ struct key_template {
     const char *prefix; /* the literal text before the first placeholder */
     struct import_field *fields;
     size_t count;
+    bool allows_separators; /* true if a field may contain the separator that follows it */
 };
 void key_template_deinit(struct key_template *template);
 

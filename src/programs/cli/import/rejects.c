@@ -2,6 +2,7 @@
 #include "programs/cli/import/rejects.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <unistd.h>
 
 enum cli_exit rejects_create(struct rejects *rejects, const char *path, bool is_dry_run)
@@ -11,10 +12,16 @@ enum cli_exit rejects_create(struct rejects *rejects, const char *path, bool is_
         return cli_fail(CLI_USAGE, "--rejects: %s already exists; choose a new name", path);
     if (is_dry_run)
         return CLI_OK;
-    *rejects = (struct rejects){path, fopen(path, "wxe")};
-    if (rejects->file == NULL)
-        return cli_fail(CLI_USAGE, "--rejects: cannot create %s: %s", path, strerror(errno));
-    return CLI_OK;
+
+    /* The records are as private as the store's own files. */
+    const int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    *rejects = (struct rejects){path, fd >= 0 ? fdopen(fd, "w") : NULL};
+    if (rejects->file != NULL)
+        return CLI_OK;
+    const int error = errno;
+    if (fd >= 0)
+        close(fd);
+    return cli_fail(CLI_USAGE, "--rejects: cannot create %s: %s", path, strerror(error));
 }
 
 /* Writes `text` between two strings. */
