@@ -205,9 +205,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     if (status != VARVE_OK)
         return status;
     RETURN_UNLESS_OK(read_results(client, ops, count));
-    if (ret_revision != NULL)
-        *ret_revision = request_revision(client);
-    return VARVE_OK;
+    return request_read_revision(client, ret_revision);
 }
 
 /* Moves the operations that belong to the same group as the first one to the front, in their order,
@@ -289,7 +287,5 @@ enum varve_status varve_client_delete_range(struct varve_client *client,
     RETURN_UNLESS_OK(target_begin_range(client, "/kv", &bounds));
     RETURN_UNLESS_OK(target_add_sync(client, sync));
     RETURN_UNLESS_OK(request_perform(client, &request));
-    if (ret_revision != NULL)
-        *ret_revision = request_revision(client);
-    return VARVE_OK;
+    return request_read_revision(client, ret_revision);
 }

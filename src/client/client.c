@@ -11,6 +11,7 @@
 #include <varve/client.h>
 
 #include "client/client_impl.h"
+#include "client/items/item_reader.h"
 #include "json/base64.h"
 #include "json/jansson_tree.h"
 
@@ -25,16 +26,46 @@ static enum varve_status target_begin_key(struct varve_client *client, struct va
     return target_add_bytes(client, "key", key);
 }
 
+/* Reads the key in client->target as JSON, and replaces the response's body with the value. */
+static enum varve_status get_as_json(struct varve_client *client, uint64_t *ret_revision)
+{
+    struct http_request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    RETURN_UNLESS_OK(request_perform(client, &request));
+
+    [[gnu::cleanup(item_reader_deinit)]] struct item_reader reader = {0};
+    struct varve_client_item item;
+    if (!item_reader_load(&reader, request_response_body(client)) ||
+        !item_has(&reader, ITEM_FIELD_VALUE) || !item_has(&reader, ITEM_FIELD_REVISION))
+        return request_unexpected_response(client);
+    const enum varve_status status = item_read(&reader, &item);
+    if (status == VARVE_INVALID)
+        return request_unexpected_response(client);
+    if (status != VARVE_OK || buf_assign(&client->http.response.body, item.value) != VARVE_OK)
+        return request_no_memory(client);
+    *ret_revision = item.revision;
+    return VARVE_OK;
+}
+
 enum varve_status varve_client_get(struct varve_client *client, struct varve_slice key,
                                    struct varve_slice *ret_value, uint64_t *ret_revision)
 {
     struct http_request request = {.method = "GET",
                                    .headers = {"Accept: application/octet-stream"}};
     RETURN_UNLESS_OK(target_begin_key(client, key));
-    RETURN_UNLESS_OK(request_perform(client, &request));
+    const enum varve_status status = request_perform(client, &request);
+    if (status != VARVE_OK && client->failure.http_status != 200)
+        return status;
+
+    /* A bare value depends on headers that a proxy may remove, and doesn't show whether the proxy
+     * has cut it off or compressed it. JSON includes all that we need to check. */
+    uint64_t revision = request_header_revision(client);
+    if (status != VARVE_OK || (revision == 0 && ret_revision != NULL) ||
+        !http_is_framed(request_response(client)) ||
+        request_header(client, "Content-Encoding") != NULL)
+        RETURN_UNLESS_OK(get_as_json(client, &revision));
     *ret_value = request_response_body(client);
     if (ret_revision != NULL)
-        *ret_revision = request_revision(client);
+        *ret_revision = revision;
     return VARVE_OK;
 }
 
@@ -64,9 +95,7 @@ static enum varve_status write_key(struct varve_client *client, struct varve_sli
         request->headers[HTTP_HEADERS_MAX - 1] = condition;
 
     RETURN_UNLESS_OK(request_perform(client, request));
-    if (ret_revision != NULL)
-        *ret_revision = request_revision(client);
-    return VARVE_OK;
+    return request_read_revision(client, ret_revision);
 }
 
 enum varve_status varve_client_put(struct varve_client *client, struct varve_slice key,

@@ -35,11 +35,13 @@ static inline const char *request_header(const struct varve_client *client, cons
 {
     return http_header(request_response(client), name);
 }
-/* Returns 0 if the response doesn't have a revision. */
-static inline uint64_t request_revision(const struct varve_client *client)
-{
-    return http_header_number(request_response(client), "X-Varve-Revision");
-}
+/* Returns the revision in the last response's header, or 0 if there is none. */
+uint64_t request_header_revision(const struct varve_client *client);
+/* Sets `*ret_revision`, unless that is NULL, to the revision of the last write or batch. If a proxy
+ * has removed it from the header, takes it from the body. Fails with VARVE_OUTCOME_UNKNOWN if the
+ * body doesn't include it either, as after a delete. */
+MUST_CHECK enum varve_status request_read_revision(struct varve_client *client,
+                                                   uint64_t *ret_revision);
 
 /* Parses the body of the last response with jansson's `flags`. Returns NULL if that fails, which
  * jansson's getters accept. The caller frees the tree with json_decref. */

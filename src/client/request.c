@@ -10,6 +10,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/client_impl.h"
+#include "client/items/item_reader.h"
 #include "os/clock.h"
 #include "json/jansson_load.h"
 
@@ -43,6 +44,29 @@ const struct http_response *request_response(const struct varve_client *client)
 json_t *request_parse_response(const struct varve_client *client, size_t flags)
 {
     return tree_load(request_response_body(client), flags, NULL);
+}
+
+uint64_t request_header_revision(const struct varve_client *client)
+{
+    return http_header_number(request_response(client), "X-Varve-Revision");
+}
+
+enum varve_status request_read_revision(struct varve_client *client, uint64_t *ret_revision)
+{
+    if (ret_revision == NULL)
+        return VARVE_OK;
+    *ret_revision = request_header_revision(client);
+    if (*ret_revision != 0)
+        return VARVE_OK;
+
+    struct item_reader reader = {0}; /* numbers take no memory, so there is nothing to free */
+    if (item_reader_load(&reader, request_response_body(client)) &&
+        item_has(&reader, ITEM_FIELD_REVISION) &&
+        item_read_number(&reader, ITEM_FIELD_REVISION, ret_revision))
+        return VARVE_OK;
+    return request_fail(client, VARVE_OUTCOME_UNKNOWN,
+                        "the write was acknowledged without a revision; check that no proxy "
+                        "removes the X-Varve-Revision header");
 }
 
 /* Maps an error response to a status: by varved's error `code` if that has a status of its own, and
@@ -104,7 +128,20 @@ static bool is_proxy_error(const struct varve_client_failure *failure)
            (failure->http_status >= 500 && failure->code[0] == '\0');
 }
 
-/* Evaluates a complete response. Returns VARVE_OK for 2xx, and otherwise stores the failure in the
+/* Returns whether the response's body may be incomplete, because a proxy has removed its length.
+ * A JSON object shows where it ends, and so do varved's streams, but other text doesn't. */
+static bool may_be_cut_off(const struct http_request *request, const struct http_response *response)
+{
+    if (http_is_framed(response) || (request->part != NULL && response->status == 200) ||
+        item_reader_load(&(struct item_reader){0}, buf_slice(&response->body)))
+        return false;
+
+    /* Other bodies, such as a proxy's error page, aren't used. */
+    const char *type = http_header(response, "Content-Type");
+    return response->status == 200 || (type != NULL && strstr(type, "problem+json") != NULL);
+}
+
+/* Evaluates a response. Returns VARVE_OK for 2xx, and otherwise stores the failure in the
  * client. `*ret_wait_ms` then receives the server's Retry-After, or 0 if there is none. */
 static enum varve_status read_response(struct varve_client *client,
                                        const struct http_request *request, uint64_t *ret_wait_ms)
@@ -112,6 +149,12 @@ static enum varve_status read_response(struct varve_client *client,
     struct varve_client_failure *failure = &client->failure;
     const struct http_response *response = &client->http.response;
     const int http_status = failure->http_status = response->status;
+    if (may_be_cut_off(request, response))
+        return request_fail(client, request->writes ? VARVE_OUTCOME_UNKNOWN : VARVE_UNREACHABLE,
+                            "%s: the response may have been cut off%s; check that no proxy removes "
+                            "the Content-Length header",
+                            nodes_url(client->nodes),
+                            request->writes ? ", so the write may or may not have happened" : "");
     if (http_status >= 200 && http_status < 300)
         return VARVE_OK;
 
@@ -137,7 +180,7 @@ static enum varve_status report_failed_transfer(struct varve_client *client,
 {
     /* If varved had begun to respond, the caller needs its revision to continue a stream. */
     if (status == VARVE_UNREACHABLE)
-        client->failure.revision = request_revision(client);
+        client->failure.revision = request_header_revision(client);
     if (!client->http.response.is_cut_off)
         return request_fail(client, status, "%s", client->http.response.failure);
     return request_fail(

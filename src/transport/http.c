@@ -88,6 +88,13 @@ uint64_t http_header_number(const struct http_response *response, const char *na
     return value != NULL ? strtoull(value, NULL, 10) : 0;
 }
 
+bool http_is_framed(const struct http_response *response)
+{
+    const char *coding = http_header(response, "Transfer-Encoding");
+    return http_header(response, "Content-Length") != NULL ||
+           (coding != NULL && strcasestr(coding, "chunked") != NULL);
+}
+
 int64_t http_date_s(const struct http_response *response)
 {
     const char *date = http_header(response, "Date");

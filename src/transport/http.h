@@ -99,6 +99,9 @@ MUST_CHECK enum varve_status http_send(struct http *http, const struct url *url,
 const char *http_header(const struct http_response *response, const char *name);
 /* Returns the decimal number in a header field, or 0 if there is none. */
 uint64_t http_header_number(const struct http_response *response, const char *name);
+/* Returns whether the header says where the body ends. If it doesn't, the body ends with the
+ * connection, so http_send succeeds even if the body was cut off. */
+bool http_is_framed(const struct http_response *response);
 /* Returns the Date field in Unix seconds, or -1 if there is none. */
 int64_t http_date_s(const struct http_response *response);
 

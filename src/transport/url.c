@@ -29,11 +29,11 @@ static bool host_is_loopback(const char *host)
         return IN6_IS_ADDR_LOOPBACK(&ipv6) || IN6_IS_ADDR_UNSPECIFIED(&ipv6) ||
                (IN6_IS_ADDR_V4MAPPED(&ipv6) && ipv4_is_loopback(&ipv6.s6_addr[12]));
 
-    /* "localhost" and all names below it mean this machine (RFC 6761), even with a trailing dot. */
-    const size_t size = strlen(host) - (host[strlen(host) - 1] == '.' ? 1 : 0);
-    const char *dot = memrchr(host, '.', size), *label = dot != NULL ? dot + 1 : host;
-    return (size_t)(host + size - label) == strlen("localhost") &&
-           strncasecmp(label, "localhost", strlen("localhost")) == 0;
+    /* libcurl itself resolves "localhost", and since 7.85 the names below it (RFC 6761). With a
+     * trailing dot, they may go to a name server, which could return any address. */
+    const char *dot = strrchr(host, '.');
+    const bool knows_subdomains = curl_version_info(CURLVERSION_NOW)->version_num >= 0x075500;
+    return strcasecmp(dot != NULL && knows_subdomains ? dot + 1 : host, "localhost") == 0;
 }
 
 /* Sets the host and the port of `url` from its text. */

@@ -67,6 +67,8 @@ class Proxy(SharedServerCase):
             "127.example",
             "not-localhost",
             "localhost.example",
+            "localhost.",
+            "app.localhost.",
         ):
             status, has_used_proxy = self.run_health(host)
 

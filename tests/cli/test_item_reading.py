@@ -152,7 +152,7 @@ class Imports(FolderCase):
         """Escaped, this line break would take six characters for two bytes."""
         value = "\x85".encode() * 300
         line = json_lines({"op": "put", "key": "k", "value": base64.b64encode(value).decode()})
-        written = http_response(200, b'{"results":[{}]}')
+        written = http_response(200, b'{"revision":1,"results":[{}]}')
 
         done, requests = run_on_scripted_server([written], "batch", given=line)
 

@@ -634,8 +634,7 @@ static enum varve_status send_batch(const struct cli_bulk *bulk, struct varve_cl
         return STORE_CALL(cli->store, batch, ops, *count, cli_sync(cli), ret_revision);
 
     RETURN_UNLESS_OK(varve_client_batch_some(client, ops, *count, cli_sync(cli), count));
-    *ret_revision = request_revision(client);
-    return VARVE_OK;
+    return request_read_revision(client, ret_revision);
 }
 
 enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops, size_t count)

@@ -5,3 +5,6 @@ test('unit-client-change_feed',
   executable('test_client_change_feed', 'test_change_feed.c',
     dependencies: [client_dep, testlib_dep]),
   suite: 'unit', env: test_env)
+test('unit-client-revision',
+  executable('test_client_revision', 'test_revision.c', dependencies: [client_dep, testlib_dep]),
+  suite: 'unit', env: test_env)

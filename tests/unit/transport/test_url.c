@@ -76,7 +76,10 @@ static const struct {
 } destinations[] = {
     {"https://db.example", true},
     {"http://localhost:1", true},
-    {"http://app.LocalHost.", true},
+    {"http://LocalHost", true},
+    {"http://localhost.", false},
+    {"http://localhost%2e", false},
+    {"http://app.LocalHost.", false},
     {"http://0x7f.1", true},
     {"http://0.0.0.0", true},
     {"http://[::ffff:127.0.0.1]", true},

@@ -447,7 +447,7 @@ export class Transport {
     const signal = request.isShielded ? undefined : request.signal;
     const call = this.#fetch ? new FetchCall(this.#fetch) : new NodeCall();
     const guard = new Guard(call, timeoutMs + (request.waitMs ?? 0), signal);
-    let head, bytes, document, clock;
+    let /** @type {Head} */ head, /** @type {any} */ document, bytes, clock;
     try {
       // No progress shows while a slow link carries the body out of the system's buffers.
       guard.restart((body?.length ?? 0) / SLOW_LINK_BYTES_PER_MS);
@@ -481,7 +481,14 @@ export class Transport {
 
     this.#noteIfServed(head);
     if (!isSuccess(head) && head.status !== 304) throw errorOf(request, head, document);
-    return { revision: Number(head.headers.get("x-varve-revision")), document, clock };
+    return {
+      // A getter, so that only the callers that need a revision fail without one.
+      get revision() {
+        return revisionOf(head, document);
+      },
+      document,
+      clock,
+    };
   }
 
   /** @param {Head} head */
@@ -524,6 +531,21 @@ export class Transport {
 }
 
 /**
+ * Returns the revision of a write or batch. If a proxy has removed the header, it comes from the
+ * body. A delete doesn't have a body, so that throws an `OutcomeUnknownError`.
+ * @param {Head} head
+ * @param {{ revision?: number }} [document]
+ */
+function revisionOf({ headers }, document) {
+  const revision = Number(headers.get("x-varve-revision")) || document?.revision;
+  if (revision !== undefined) return revision;
+  throw new OutcomeUnknownError(
+    "The write was acknowledged without a revision; " +
+      "check that no proxy removes the X-Varve-Revision header",
+  );
+}
+
+/**
  * Returns the document of an item from a raw response, without the key. Returns undefined if the
  * item has to be read as JSON instead.
  * @param {Head} head
@@ -534,10 +556,12 @@ function rawItemOf({ headers }, value) {
   // proxy has removed the length, a value that was cut off may look complete.
   const modifiedAtMs = headers.get("x-varve-modified-at-ms");
   if (modifiedAtMs === null || headers.get("content-length") === null) return undefined;
+  const revision = Number(headers.get("x-varve-revision"));
+  if (!revision) return undefined;
 
   return {
     value,
-    revision: Number(headers.get("x-varve-revision")),
+    revision,
     modified_at_ms: Number(modifiedAtMs) || undefined, // JSON omits a time that is unknown
     expires_at_ms: Number(headers.get("x-varve-expires-at-ms")),
   };

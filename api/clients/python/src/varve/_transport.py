@@ -103,9 +103,22 @@ class Reply:
 @dataclass(slots=True)
 class Response:
     url: str
-    revision: int
+    header_revision: int  # 0 if the header is missing
     document: Any  # the parsed body, or the Stream
     clock: ServerClock
+
+    @property
+    def revision(self) -> int:
+        """The revision of a write or batch. If a proxy has removed the header, it comes from the
+        body. A delete doesn't have a body, so that raises OutcomeUnknown."""
+        if self.header_revision:
+            return self.header_revision
+        if isinstance(self.document, dict) and "revision" in self.document:
+            return int(self.document["revision"])
+        raise OutcomeUnknown(
+            "the write was acknowledged without a revision; "
+            "check that no proxy removes the X-Varve-Revision header"
+        )
 
 
 class NotSent(Exception):
@@ -305,7 +318,7 @@ class Transport:
             self._served_at = time.monotonic()
         if reply.status >= 300 and reply.status != 304:
             raise _error_of(request, reply, document or {})
-        return Response(url, int(reply.headers.get(b"x-varve-revision", 0)), document, clock)
+        return Response(url, _revision_in(reply.headers), document, clock)
 
 
 def _read_new_token(file: Path, refused_token: str | None, refusal: Refused) -> str:
@@ -327,19 +340,24 @@ def _concerns_one_node(error: VarveError) -> bool:
     return isinstance(error, Unavailable) or error.code in codes
 
 
+def _revision_in(headers: Headers) -> int:
+    text = headers.get(b"x-varve-revision", b"").strip()
+    return int(text) if text.isdigit() else 0
+
+
 def _parse_raw_item(reply: Reply) -> dict[str, Any] | None:
     """Returns the item's document without its key, or None if only JSON can supply that."""
     headers = reply.headers
 
     # A 0.7.0 node omits the times, and a proxy may remove them. The key may still expire.
-    if b"x-varve-modified-at-ms" not in headers or b"x-varve-revision" not in headers:
+    if b"x-varve-modified-at-ms" not in headers or not _revision_in(headers):
         return None
     # Unlike JSON, a bare value doesn't show whether a proxy has cut it off or compressed it.
     if not is_framed(headers) or b"content-encoding" in headers:
         return None
     return {
         "value": reply.body,
-        "revision": int(headers[b"x-varve-revision"]),
+        "revision": _revision_in(headers),
         "modified_at_ms": int(headers[b"x-varve-modified-at-ms"]),
         "expires_at_ms": int(headers.get(b"x-varve-expires-at-ms", 0)),
     }
