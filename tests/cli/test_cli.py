@@ -153,6 +153,14 @@ class Server(SharedServerCase):
 
         self.assert_expires_in(self.varve_json("get", "--json", key), 2 * HOUR_S, slack_s=60)
 
+    def test_key_may_end_in_slash(self):
+        """The server rejects such a PUT under /raw/, so the client must not use that route."""
+        key = self.prefix + "directory/"
+
+        self.varve("put", key, "Ada")
+
+        self.assertEqual(self.varve("get", key), b"Ada")
+
     # ls and count
 
     def test_ls_and_count_honour_their_options(self):

@@ -30,6 +30,14 @@ class KeyScenarios(Scenario):
         self.assertGreater(self.call("delete", key), revision)
         self.assertIsNone(self.call("get", key))
 
+    def test_key_may_end_in_slash(self):
+        """The server rejects such a PUT under /raw/, so a client must not use that route."""
+        key = self.prefix + "directory/"
+
+        self.call("put", key, "Ada")
+
+        self.assertEqual(self.value_of(key), "Ada")
+
     def test_keys_and_values_may_have_any_bytes(self):
         """The drivers take strings with one character for each byte."""
         byte_order_mark, url_syntax, long_binary = "\xef\xbb\xbf", "a/../b c+d?e#%", "\xff" * 4000
