@@ -2,11 +2,13 @@
 
 import json
 import os
+import re
+import tempfile
 import unittest
 
 import pytest
 
-from documents import path_of, read_json, requests_of, run_tool, script_of
+from documents import path_of, read_json, read_text, requests_of, run_tool, script_of
 from harness import RAW, ProcessCase
 from server_states import secured
 from tokens import TOKENS
@@ -132,11 +134,14 @@ class SecuredRun(unittest.TestCase):
         daemon = secured("both")
         self.addCleanup(daemon.remove)
         _, token = TOKENS["both"]
+        environment = self.enterContext(tempfile.NamedTemporaryFile("w"))
+        (template,) = re.findall(r"printf '(.*?)'", read_text("api/postman/README.md"))
+        print(template % token, file=environment, flush=True)
 
         run_newman(
             "https://127.0.0.1:%d" % daemon.port,
-            "--env-var",
-            "token=" + token,
+            "--environment",
+            environment.name,
             "--ssl-extra-ca-certs",
             daemon.certificate,
         )
