@@ -12,6 +12,9 @@ up a running server, use *backup create* in *varve*(1) instead.
 The destination of *backup*, *restore*, or *drill* must be outside the store, backup, or bucket that
 the command reads. For a drill without _STORE_, this rule applies to *TMPDIR*.
 
+Repeating an option that takes one value is a usage error. The exception is *--max-age*, whose last
+value counts, so that *DRILL_OPTIONS* can override the default of the *varve-drill* unit.
+
 For step-by-step instructions, see _backup.md_ (restores) and _troubleshooting.md_ (repairs).
 
 @help@

@@ -21,6 +21,9 @@ before a key or value that begins with a dash.
 Only values may be empty. An empty key, prefix, bound, option, or variable is a usage error, so a
 shell variable that you forgot to set never means "all keys" or "the default".
 
+Repeating an option that takes one value is a usage error too. The exception is *--keep*, whose last
+value counts, so that *BACKUP_OPTIONS* can override the default of the *varve-backup* unit.
+
 *--url* _URL_
 	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_, of at most 1,023
 	bytes.
@@ -146,9 +149,13 @@ _PREFIX_.
 	modification and expiry times in UTC, with a header row on a terminal. *--dirs* groups keys into
 	folders, which end at the next slash. *-0* ends each key with a NUL byte, for *xargs -0*.
 
-	You can combine the prefix and the bounds; each narrows the range. *--after* continues in the
-	direction of the listing after a key or, with *--dirs*, after a folder. To get the next page,
-	pass the last line of the current page to *--after*. This also works with *-r*.
+	You can combine the prefix and the bounds; each narrows the range. In every command, a bound is
+	a full key and must begin with _PREFIX_. *--end* may also be the first key after the prefix, such
+	as *log0* for *log/*.
+
+	*--after* continues in the direction of the listing after a key or, with *--dirs*, after a
+	folder. To get the next page, pass the last line of the current page to *--after*. This also
+	works with *-r*.
 
 	*-v*, *--values* adds a tab and the value. Control characters and non-text bytes in the value
 	are escaped as \\xNN. In a file or pipe, backslashes are escaped too. With *-0*, the key and
@@ -573,7 +580,7 @@ See _backup.md_.
 	MiB, JSON must be quoted if it has duplicate names or more than 64 levels of nesting.
 
 	A line that begins with # is a comment. Every other line is exactly one command, so *del*
-	rejects an unquoted word that looks like a comment or an operator, such as # or &&.
+	rejects unquoted text that looks like a comment or an operator, as in *del tmp;get cache*.
 
 	Uppercase *STATS* prints a one-screen summary, starting with *memtable_size* (in bytes) and
 	*num_sstables*. Lowercase *stats* prints all statistics.

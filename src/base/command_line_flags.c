@@ -283,6 +283,12 @@ static enum varve_status set_flag(struct parser *parser, const struct flag *flag
 {
     struct flag_value *value = &parser->line->values[flag - parser->line->flags];
     char name[FLAG_TEXT_BYTES], reason[FLAG_TEXT_BYTES];
+    const bool may_repeat = !parser->line->rejects_repeats || flag->is_overridable ||
+                            flag->kind == FLAG_SWITCH || flag->kind == FLAG_TEXTS;
+    if (value->text != NULL && !may_repeat)
+        return REFUSE(parser, "%s is specified more than once, but takes only one value",
+                      flag_spell(flag, name));
+
     if (text == NULL && flag->kind == FLAG_SWITCH)
         text = "true";
     if (text == NULL) {

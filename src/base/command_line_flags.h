@@ -2,7 +2,7 @@
  * base/command_line_flags.h: the command lines of all programs, and their numbers, sizes and
  * durations. A table describes the flags. Thread safe.
  *
- *   --name=value, --name value   _ and - are the same in a name, and the last value counts
+ *   --name=value, --name value   _ and - are the same in a name
  *   --name, --name=false         a switch
  *   -r, -rl, -n5, -n 5           letters
  *   --                           only operands follow
@@ -45,6 +45,7 @@ struct flag {
     uint64_t least, most;     /* bounds of a number; `most` 0: no upper bound */
     const char *default_text; /* of a number or choice; NULL: 0 */
     char letter;              /* 0: none */
+    bool is_overridable;      /* true if the last value counts even with `rejects_repeats` */
 };
 
 struct flag_value {
@@ -89,6 +90,9 @@ struct command_line {
     /* The second operand is a program. A flag after it is refused, because it may be meant for that
      * program; -- before the program passes it on. */
     bool takes_command;
+    /* If true, a second value for a flag is an error, even if the first came from an earlier
+     * command line. If false, the last value counts. Switches may always be repeated. */
+    bool rejects_repeats;
     int operand_count;    /* result */
     bool has_double_dash; /* result: -- has ended the flags */
 };

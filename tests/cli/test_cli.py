@@ -38,6 +38,14 @@ def key_of(item):
     return base64.urlsafe_b64decode(item["key64"] + "==")
 
 
+def has_bound_outside_prefix(listing):
+    given = listing.given()
+    prefix = given.get("prefix", "")
+    if prefix and given.get("end") == prefix[:-1] + chr(ord(prefix[-1]) + 1):
+        del given["end"]  # the end of the prefix itself is allowed
+    return any(not given.get(name, prefix).startswith(prefix) for name in ("start", "end", "after"))
+
+
 class DiskUsage(SharedServerCase):
     """varve du. The bytes of a key are those of its name and of its value."""
 
@@ -191,6 +199,10 @@ class Server(SharedServerCase):
                 if name in ("prefix", "start", "end", "after")
             ]
             switches = ["--dirs"] * bool(listing.delimiter) + ["--reverse"] * listing.reverse
+            if has_bound_outside_prefix(listing):
+                for command in "ls", "count":
+                    self.varve(command, *bounds, code=VarveExit.USAGE)
+                continue
             listed = self.varve_text("ls", *bounds, *switches).split()
             counted = int(self.varve("count", *bounds))
 

@@ -382,7 +382,8 @@ int cli_parse(struct cli *cli, option_mask allowed, const struct cli_command *co
                                 cli->options,
                                 arguments,
                                 .stops_at_operand = command == NULL,
-                                .takes_command = command != NULL && command->takes_command};
+                                .takes_command = command != NULL && command->takes_command,
+                                .rejects_repeats = true};
     if (command != NULL && command->takes_prefixes)
         line.operand_switch = &cli_flags[OPTION_prefix];
     struct varve_error error = {0};
@@ -478,6 +479,34 @@ bool cli_read_key(const struct cli *cli, const char *text, struct varve_slice *r
     return is_valid;
 }
 
+/* Returns whether `bound`, the value of `option`, is empty or begins with `prefix`. Otherwise
+ * prints an error that suggests the two joined, because the bound is often meant as a suffix. */
+static bool check_bound(const struct cli *cli, const char *option, struct varve_slice bound,
+                        struct varve_slice prefix)
+{
+    if (bound.size == 0 || slice_begins(bound, prefix))
+        return true;
+
+    [[gnu::cleanup(buf_deinit)]] struct buf key = {0}, encoded = {0};
+    if (buf_assign(&key, prefix) != VARVE_OK || buf_append_slice(&key, bound) != VARVE_OK ||
+        (GIVEN(cli, key64) && base64url_encode(buf_slice(&key), &encoded) != VARVE_OK)) {
+        cli_note("out of memory");
+        return false;
+    }
+    const struct buf *meant = GIVEN(cli, key64) ? &encoded : &key;
+    cli_note("%s is outside the prefix: it must be a full key; did you mean \"%.*s\"?", option,
+             (int)meant->size, (const char *)meant->data);
+    return false;
+}
+
+/* Returns whether `key` is the first key after all keys that begin with `prefix`. */
+static bool is_prefix_end(struct varve_slice key, struct varve_slice prefix)
+{
+    uint8_t end[VARVE_KEY_BYTES_MAX];
+    return prefix.size <= sizeof end &&
+           varve_slice_compare(key, slice_prefix_end(prefix, end)) == 0;
+}
+
 bool cli_read_range(struct cli *cli, int count, char **operands,
                     struct varve_client_range *ret_range)
 {
@@ -499,6 +528,12 @@ bool cli_read_range(struct cli *cli, int count, char **operands,
         !cli_read_key(cli, TEXT_OF(cli, start), &ret_range->start) ||
         !cli_read_key(cli, TEXT_OF(cli, end), &ret_range->end) ||
         !cli_read_key(cli, TEXT_OF(cli, after), &cli->after))
+        return false;
+    if (!check_bound(cli, "--start", ret_range->start, ret_range->prefix) ||
+        !check_bound(cli, "--after", cli->after, ret_range->prefix))
+        return false;
+    if (!is_prefix_end(ret_range->end, ret_range->prefix) &&
+        !check_bound(cli, "--end", ret_range->end, ret_range->prefix))
         return false;
     varve_client_range_after(ret_range, cli->after, cli->after_bound);
     return true;

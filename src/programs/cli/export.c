@@ -166,7 +166,10 @@ static enum cli_exit print_export(struct cli *cli, int count, char **operands,
 
     /* The operand is a prefix. If nothing matches, the user may have meant it as the output file,
      * and must not believe that `varve export keys.json` has saved anything. */
-    if (status == VARVE_OK && count > 0 && export->count + end.damaged == 0) {
+    const bool is_empty = status == VARVE_OK && export->count + end.damaged == 0;
+    if (is_empty && (range.start.size > 0 || range.end.size > 0)) {
+        cli_note("the export is empty: no key is within these bounds");
+    } else if (is_empty && count > 0) {
         char word[SHELL_WORD_BYTES];
         if (!GIVEN(cli, key64) && looks_like_a_file(operands[0]))
             return cli_fail(CLI_USAGE, "no key begins with %s; for a file, use: varve export > %s",

@@ -178,8 +178,7 @@ static enum varve_status list_folders(struct cli *cli, struct key_listing *listi
 
     /* If --after names a folder, skip its keys as if it had just been printed. */
     listing->prefix_size = range.prefix.size;
-    if (cli->after.size > 0 && folder_of(cli->after, range.prefix.size).size == cli->after.size &&
-        slice_begins(cli->after, range.prefix))
+    if (cli->after.size > 0 && folder_of(cli->after, range.prefix.size).size == cli->after.size)
         set_folder(listing, cli->after);
 
     struct key_bound resume;

@@ -35,7 +35,7 @@ struct shell {
     /* At the prompt, that of the last command; otherwise that of the last failure. */
     enum cli_exit result;
     bool has_read_absent_key; /* true if the last line was a get or ttl of an absent key */
-    bool has_sh_syntax;       /* true if sh would see a comment or an operator in the last line */
+    bool has_sh_syntax;       /* true if the last line seems to have a comment or an operator */
     bool has_ended;
 };
 
@@ -191,8 +191,9 @@ static enum cli_exit fail_unfinished_word(void)
 static enum cli_exit unquote_word(struct shell *shell, const char *text, struct buf *out,
                                   size_t *ret_size)
 {
-    char quote = '\0';       /* the quote that is open, if any */
-    bool in_bracket = false; /* the word has had an unquoted { or [ */
+    char quote = '\0';         /* the quote that is open, if any */
+    bool in_bracket = false;   /* the word has had an unquoted { or [ */
+    bool has_operator = false; /* the word has had an unquoted &, |, < or > */
     const char *at = text;
     shell->has_sh_syntax |= strchr("#;&|<>", *at) != NULL;
     for (; *at != '\0' && (quote != '\0' || strchr(" \t\n", *at) == NULL); at++) {
@@ -212,10 +213,15 @@ static enum cli_exit unquote_word(struct shell *shell, const char *text, struct 
             continue;
         } else if (quote == '\0') {
             in_bracket |= *at == '{' || *at == '[';
-            shell->has_sh_syntax |= *at == ';' && (at[1] == ' ' || at[1] == '\t');
+            const bool is_operator = strchr("&|<>", *at) != NULL;
+            has_operator |= is_operator;
+            shell->has_sh_syntax |= *at == ';' || (is_operator && at[1] == *at);
         }
         out->data[out->size++] = (uint8_t)*at;
     }
+
+    /* A last word such as a|b is just a key, but any word after it may be another command's. */
+    shell->has_sh_syntax |= has_operator && at[strspn(at, " \t\n")] != '\0';
     *ret_size = (size_t)(at - text);
     return quote == '\0' ? CLI_OK : fail_unfinished_word();
 }

@@ -42,7 +42,9 @@ static const struct flag restore_flags[] = {
 };
 static const struct flag drill_flags[] = {
     COMMON_FLAGS,
-    [MAX_AGE] = {"max_age", FLAG_DURATION, "TIME", "maximum age of the restored state", 1},
+    /* Our units and containers pass a default, which DRILL_OPTIONS may override. */
+    [MAX_AGE] = {"max_age", FLAG_DURATION, "TIME", "maximum age of the restored state", 1,
+                 .is_overridable = true},
 };
 
 struct restoration {

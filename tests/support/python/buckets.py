@@ -29,7 +29,7 @@ import urllib.parse
 import harness
 from cluster import Node
 from exit_status import ToolExit
-from programs import run_varve, varve_path
+from programs import run_varve, unless_given, varve_path
 from tokens import write_private
 
 AWS_KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secret/of+the-test"}
@@ -141,10 +141,10 @@ class BackupProcess:
             "backup",
             "to",
             str(bucket),
-            "--interval=1s",
-            "--keep=14d",
+            *unless_given("--interval=1s", args),
+            "--keep=14d",  # the last value counts
             *args,
-        ]  # the last value counts
+        ]
         self.env = harness.clean_env(env)
         self.output = tempfile.NamedTemporaryFile("ab")
         self.process = None

@@ -12,6 +12,13 @@ def varve_path():
     return harness.require_built("VARVE")
 
 
+def unless_given(option, args):
+    """Returns a list with `option`, a default such as "--timeout=50s", or an empty list if `args`
+    include that option, because varve rejects a second value."""
+    name = option.partition("=")[0]
+    return [] if any(str(arg).partition("=")[0] == name for arg in args) else [option]
+
+
 def run_varve(url, *args, given=b"", launcher=(), **more):
     """Runs varve with `given` as its input. Returns the CompletedProcess, whose output and errors
     are bytes."""

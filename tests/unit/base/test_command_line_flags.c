@@ -129,3 +129,24 @@ TEST(no_flag_takes_an_empty_value)
         ck_assert_msg(!flag_read(&flags[i], "", &number, reason), "%s", flags[i].name);
     }
 }
+
+TEST(only_overridable_flags_switches_and_lists_repeat_on_request)
+{
+    static const struct flag strict[] = {
+        {"keep", FLAG_COUNT, .is_overridable = true},
+        {"yes", FLAG_SWITCH},
+        {"history", FLAG_TEXTS},
+        {"limit", FLAG_COUNT, .default_text = "7"},
+    };
+    struct flag_value values[ARRAY_COUNT(strict)] = {0};
+    struct command_line line = {strict, ARRAY_COUNT(strict), values, .rejects_repeats = true};
+    struct varve_error error = {0};
+    char *first[] = {"program", "--keep=1", "--yes", "--history=a", "--limit=1"};
+    char *second[] = {"program", "--keep=2", "--yes", "--history=b"};
+    char *third[] = {"program", "--limit=2"};
+
+    ck_ok(flags_parse(&line, ARRAY_COUNT(first), first, &error));
+    ck_ok(flags_parse(&line, ARRAY_COUNT(second), second, &error));
+    ck_assert_uint_eq(values[0].number, 2);
+    ck_status(flags_parse(&line, ARRAY_COUNT(third), third, &error), VARVE_INVALID);
+}

@@ -8,7 +8,7 @@ import os
 import subprocess
 
 from harness import clean_env, varved_path
-from programs import varve_path
+from programs import unless_given, varve_path
 
 COMMAND_TIMEOUT_S = 200
 
@@ -54,7 +54,7 @@ def start_varve(target, *args, stdin=subprocess.DEVNULL):
     command = [
         *targets[0].site.client_launcher,
         varve_path(),
-        "--timeout=50s",
+        *unless_given("--timeout=50s", args),
         "--url",
         ",".join(one.url for one in targets),
         *args,
