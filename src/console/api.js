@@ -5,10 +5,15 @@ import { from64, to64, toBytes } from "./format.js";
 export const BASE = new URL("..", import.meta.url);
 const TOKEN_NAME = `varve token ${BASE.pathname}`; // behind a proxy, stores may share an origin
 const SHORT_KEY_BYTES = 2048;
+const SIGN_IN_MS = 10000;
 
 // What the token allows.
 export const session = { name: "", scopes: [], prefix: "" };
 export const may = (scope) => session.scopes.includes(scope);
+
+// Returns `prefix` if the token reaches all keys under it, or else the token's own prefix.
+export const withinToken = (prefix) =>
+  prefix.startsWith(session.prefix) ? prefix : session.prefix;
 
 let token = "";
 let pageOpenedAtMs = performance.timeOrigin; // by the server's clock, from the first response on
@@ -23,6 +28,12 @@ export const parse = (text) => JSON.parse(text.replace(/"revision":(\d+)/g, '"re
 export const bytesOf = (item, name) =>
   name in item ? toBytes(item[name]) : from64(item[name + "64"] ?? "");
 
+// Makes the error of a request. `isInDoubt` marks a write that the server may have applied.
+function failure(message, isInDoubt) {
+  const doubt = isInDoubt ? " The write may or may not have happened." : "";
+  return Object.assign(new Error(message + doubt), { isInDoubt });
+}
+
 // Throws an Error with the members of the problem document. Nothing is ever sent again.
 export async function request(path, query = {}, { headers, ...options } = {}) {
   const url = new URL(path, BASE);
@@ -32,17 +43,23 @@ export async function request(path, query = {}, { headers, ...options } = {}) {
   if (token) headers = { ...headers, Authorization: `Bearer ${token}` };
   // Without a referrer some browsers send "Origin: null", which the server refuses.
   options = { ...options, headers, cache: "no-store", referrerPolicy: "same-origin" };
+  const isWrite = Boolean(options.method);
+  if (isWrite) options.signal?.throwIfAborted();
   const response = await fetch(url, options).catch((error) => {
-    if (error.name === "AbortError") throw error;
-    const doubt = options.method ? " The write may or may not have happened." : "";
-    throw new Error("The server is not responding." + doubt);
+    if (error.name !== "AbortError") throw failure("The server is not responding.", isWrite);
+    throw isWrite ? failure("Canceled.", true) : error;
   });
   const serverMs = Date.parse(response.headers.get("Date"));
   if (serverMs) pageOpenedAtMs = serverMs - performance.now();
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({}));
-  const message = problem.title ? `${problem.title}: ${problem.detail}` : `HTTP ${response.status}`;
-  throw Object.assign(new Error(message), problem, { status: response.status, body: problem });
+  const { status } = response;
+  // A failure without a code comes from a proxy, which may have passed the request on.
+  const error = problem.code
+    ? new Error(`${problem.title}: ${problem.detail}`)
+    : failure(`HTTP ${status}.`, isWrite && status >= 500);
+  error.isInDoubt ||= problem.code === "outcome_unknown";
+  throw Object.assign(error, problem, { status, body: problem });
 }
 
 export const json = async (response) => parse(await (await response).text());
@@ -61,7 +78,8 @@ export async function readItem(key, signal) {
 
 export async function signIn(text) {
   token = toBytes(text.trim());
-  const { name, scopes, prefix64 } = await json(request("token"));
+  const signal = AbortSignal.timeout(SIGN_IN_MS);
+  const { name, scopes, prefix64 } = await json(request("token", {}, { signal }));
   Object.assign(session, { name, scopes, prefix: from64(prefix64) });
   keepToken(text);
 }

@@ -1,6 +1,6 @@
 // Shows the screen that the fragment names. Leaving a screen aborts its signal.
 
-import { BASE, keepToken, keptToken, may, request, session, signIn } from "./api.js";
+import { BASE, keepToken, keptToken, may, request, session, signIn, withinToken } from "./api.js";
 import { copyButton } from "./clipboard.js";
 import { showKeys } from "./key_list.js";
 import { showLive } from "./live_changes.js";
@@ -16,6 +16,7 @@ import {
   mayDiscardDraft,
   readAddress,
   report,
+  rest,
 } from "./dom.js";
 import { noteArrival } from "./list_position.js";
 import { handleShortcut } from "./shortcuts.js";
@@ -33,6 +34,7 @@ const SCREENS = new Map([
 ]);
 const TOKEN_COMMAND = "sudo varve token create NAME --scopes read,write";
 const TICK_GAP_MS = 10000;
+const RETRY_MS = 2000;
 
 const main = $("main");
 let visit = new AbortController();
@@ -68,7 +70,7 @@ async function navigate() {
   $("#problem").hidden = true;
   fill($("dialog")).close();
   fill(main);
-  await show(main, { ...view, prefix: view.prefix || session.prefix }, visit.signal).catch(report);
+  await show(main, { ...view, prefix: withinToken(view.prefix ?? "") }, visit.signal).catch(report);
 }
 
 async function enter(token) {
@@ -76,6 +78,16 @@ async function enter(token) {
   fill($("#who"), el("span", session.name), " · Sign out");
   $("#who").hidden = !session.name;
   if (!$(".draft")) navigate();
+}
+
+// Tries until the server responds, because no screen can be shown before that.
+async function start() {
+  try {
+    await enter(keptToken());
+  } catch (error) {
+    report(error);
+    if (error.status !== 401) rest(RETRY_MS).then(start);
+  }
 }
 
 function drawTokenAdvice() {
@@ -98,6 +110,7 @@ function drawTokenAdvice() {
 // A draft outlives a revoked token.
 function askForToken() {
   keepToken("");
+  $("#problem").hidden = true;
   if (!$(".draft")) {
     visit.abort();
     fill(main, empty("This store needs a token", button("Sign in", askForToken, "primary")));
@@ -158,4 +171,4 @@ addEventListener("unauthorized", askForToken);
 setInterval(tick, 1000);
 history.scrollRestoration = "manual"; // the browser would scroll before a list has been read
 noteArrival();
-enter(keptToken()).catch(report);
+start();

@@ -2,7 +2,7 @@
 
 import { BASE, session } from "./api.js";
 import { $, action, el, fill, svg } from "./dom.js";
-import { decodeKey, showKey, to64, toPercent } from "./format.js";
+import { plainText, showKey, to64, toPercent } from "./format.js";
 
 const NOTE_MS = 2500;
 const READABLE_KEY_BYTES = 1024; // with percent signs, two much longer keys overflow a URL
@@ -53,15 +53,10 @@ export function copyButton(what, getText, label) {
   );
 }
 
-function isPlainText(key) {
-  const text = decodeKey(key);
-  return text !== undefined && !/\p{Cc}/u.test(text);
-}
-
 // A key that cannot be pasted as it is gets the escapes that the console's fields understand.
 export function copyKeyButton(key) {
-  return isPlainText(key)
-    ? copyButton("key", () => decodeKey(key))
+  return plainText(key)
+    ? copyButton("key", () => plainText(key))
     : copyButton("key with escapes", () => showKey(key));
 }
 
@@ -69,16 +64,17 @@ export function copyKeyButton(key) {
 // whose parameter ends in 64, is given as text where that is possible, so that people can edit it.
 function formatParameter([name, value]) {
   if (!name.endsWith("64")) return `${name}=${toPercent(String(value))}`;
-  const isReadable = isPlainText(value) && value.length <= READABLE_KEY_BYTES;
+  const isReadable = plainText(value) && value.length <= READABLE_KEY_BYTES;
   return isReadable ? `${name.replace("64", "")}=${toPercent(value)}` : `${name}=${to64(value)}`;
 }
 
 // Makes a button that copies a GET as a command for a POSIX shell. The arguments are those of
-// `request`. Commands end up in chats and histories, so a variable stands for the token.
+// `request`. Commands end up in chats and histories, so a variable stands for the token. Other
+// users can see curl's arguments with ps, so the shell's own echo pipes the header to it.
 export function copyCurlButton(path, query) {
   const given = Object.entries({ ...query, encoding: "utf8" }).filter(([, value]) => value);
   const url = `${BASE.origin}${BASE.pathname}${path}?${given.map(formatParameter).join("&")}`;
-  const header = session.name ? ' -H "Authorization: Bearer $TOKEN"' : "";
-  const command = `curl '${url.replaceAll("'", "%27")}'${header}`;
+  const curl = session.name ? 'echo "Authorization: Bearer $TOKEN" | curl -H @-' : "curl";
+  const command = `${curl} '${url.replaceAll("'", "%27")}'`;
   return copyButton("curl command", () => command, "Copy as curl");
 }

@@ -1,13 +1,57 @@
 // What the screens share. Data reaches the page only as text nodes and as values of inputs.
 
-import { may, now, session } from "./api.js";
-import { duration, exactDuration, fromPercent, showKey, toPercent } from "./format.js";
+import { may, now, session, withinToken } from "./api.js";
+import {
+  duration,
+  exactDuration,
+  fromPercent,
+  plainText,
+  readKey,
+  showKey,
+  toBytes,
+  toPercent,
+} from "./format.js";
 
 export const $ = (selector) => document.querySelector(selector);
 
 // Children that are false or undefined are left out.
 export function fill(parent, ...children) {
   parent.replaceChildren(...children.flat().filter(Boolean));
+  return parent;
+}
+
+// Replaces only the characters that differ. Inserting first keeps a selection that covers them.
+function updateText(node, text) {
+  const old = node.data;
+  const most = Math.min(old.length, text.length);
+  let [start, end] = [0, 0];
+  while (start < most && old[start] === text[start]) start++;
+  while (start + end < most && old.at(-1 - end) === text.at(-1 - end)) end++;
+  node.insertData(start, text.slice(start, text.length - end));
+  node.deleteData(text.length - end, old.length - start - end);
+}
+
+// Like `fill`, but changes the existing nodes where it can, so that they keep the user's selection
+// and focus. It doesn't carry over event handlers.
+export function update(parent, ...children) {
+  const wanted = [...el("div", ...children).childNodes];
+  for (const [at, node] of wanted.entries()) {
+    const old = parent.childNodes[at];
+    if (!old) parent.append(node);
+    else if (old.nodeName !== node.nodeName) old.replaceWith(node);
+    else if (node instanceof Text) updateText(old, node.data);
+    else {
+      for (const name of old.getAttributeNames())
+        node.hasAttribute(name) || old.removeAttribute(name);
+      for (const { name, value } of node.attributes) {
+        // The Content Security Policy forbids setting a style as an attribute.
+        if (name === "style") old.style.cssText = value;
+        else old.setAttribute(name, value);
+      }
+      update(old, ...node.childNodes);
+    }
+  }
+  while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
   return parent;
 }
 
@@ -41,7 +85,7 @@ export const empty = (title, ...more) => el("div.empty", el("h2", title), ...mor
 
 // Shows the Unix time `ms` as `describe(seconds from now)`. app.js calls `redraw` every second.
 function relativeTime(ms, describe) {
-  const redraw = () => fill(time, describe(ms / 1000 - now()));
+  const redraw = () => update(time, describe(ms / 1000 - now()));
   const time = el("time", { title: new Date(ms).toLocaleString(), redraw });
   return redraw();
 }
@@ -59,8 +103,9 @@ export const readOnlyNotice = () =>
   !may("write") &&
   el("p.notice", `The token ${session.name} is read-only: it doesn't have the "write" scope.`);
 
-// The view is in the fragment: #keys?prefix=user/
+// The view is in the fragment: #keys?prefix=user/. No address leads outside the token's prefix.
 export function address(screen, view = {}) {
+  if ("prefix" in view) view = { ...view, prefix: withinToken(view.prefix) };
   const pairs = Object.entries(view).filter(([, value]) => value);
   const query = pairs.map(([name, value]) => `${name}=${toPercent(String(value))}`).join("&");
   return `#${screen}${query && "?"}${query}`;
@@ -86,6 +131,26 @@ export const keyInput = (label, key, placeholder) =>
     spellcheck: false,
     autocapitalize: "off",
   });
+
+// Reads a `keyInput` for a prefix. One that includes all of the token's keys stands for just those.
+export function readPrefix(input) {
+  const prefix = readKey(input.value);
+  return session.prefix.startsWith(prefix) ? session.prefix : prefix;
+}
+
+// Makes a note for a `keyInput` that shows what its escapes turn the name into, if it has any.
+export function escapeNote(input) {
+  const note = el("p.muted", { role: "status" });
+  const draw = () => {
+    const key = readKey(input.value);
+    const name = el("code", plainText(key) ?? showKey(key));
+    fill(note, "With its escapes, this becomes ", name, ". For a backslash, type \\\\.");
+    note.hidden = key === toBytes(input.value);
+  };
+  input.addEventListener("input", draw);
+  draw();
+  return note;
+}
 
 // Gives a hidden element these children, and shows it.
 export function reveal(element, ...children) {
@@ -121,12 +186,18 @@ export function ask(title, body, submit, run) {
   const dialog = $("dialog");
   const close = () => fill(dialog).close();
   const failure = el("p.notice.bad", { role: "alert", hidden: true });
-  const onsubmit = action(() =>
-    run().then(close, (error) => {
-      if (error.status === 401) throw error;
-      reveal(failure, error.message);
-    }),
-  );
+  let wasInDoubt = false;
+  // If the user has closed the dialog in the meantime, it may be showing another question by now.
+  const onsubmit = action(async () => {
+    try {
+      await run();
+      if (failure.isConnected) close();
+    } catch (error) {
+      if (error.status === 401 || !failure.isConnected) throw error;
+      reveal(failure, wasInDoubt && "Your earlier attempt may have succeeded. ", error.message);
+      wasInDoubt ||= error.isInDoubt;
+    }
+  });
   // The second half of a double click was aimed at the button that opened the dialog.
   submit.addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
   const heading = el("h2", { id: "question" }, title);

@@ -4,7 +4,7 @@ import { indentJson, isJson } from "./format.js";
 
 const BOM = "\ufeff";
 const MOST_LINES = 50000; // with many more, a textarea freezes the tab for seconds
-const INDENTED = /^\s*[{[]\n[ \t]/;
+const LINE_END = /\r\n?|\n/g;
 // A string, or a colon or comma with the white space behind it, or other white space.
 const STRING_OR_SPACE = /("(?:[^"\\]|\\.)*")|([:,])\s*|\s+/g;
 
@@ -31,35 +31,43 @@ function findGap(json) {
   return first?.[0].length > 1 ? " " : "";
 }
 
+// Turns each LF of an edited text back into the line end that `stored` has there. Lines are matched
+// from the top as far as the first change, and from the bottom after that.
+function restoreLineEnds(edited, stored) {
+  const [oldLines, ends] = [stored.split(LINE_END), stored.match(LINE_END) ?? ["\n"]];
+  const lines = edited.split("\n");
+  const firstChange = lines.findIndex((line, at) => line !== oldLines[at]);
+  const added = lines.length - oldLines.length;
+  const endOf = (at) => ends[firstChange < 0 || at < firstChange ? at : at - added] ?? ends[0];
+  return lines.map((line, at) => (at ? endOf(at - 1) + line : line)).join("");
+}
+
 // Prepares a text for a textarea, which knows only LF as the end of a line. Returns undefined if
 // an edit would alter the other lines. Otherwise the result has:
 //
-//   shown           the text for the textarea: without a BOM, and indented if it is JSON
+//   shown           the text for the textarea: without a BOM, and indented if isOneLineJson
 //   isJson          whether that is a JSON object or array
-//   isTooLong       whether it is JSON that is shown as it is, because of MOST_LINES
-//   isOneLineJson   whether it is JSON that was stored on one line
+//   isTooLong       whether it is shown as it is nevertheless, because of MOST_LINES
+//   isOneLineJson   whether it is JSON that joining its lines restores exactly
 //   toValue         (edited, onOneLine) => the text to store
 export function makeEditable(stored) {
   const bom = stored.startsWith(BOM) ? BOM : "";
-  const text = stored.slice(bom.length).replace(/\r\n?/g, "\n");
-  const lineEnd = ["\n", "\r\n"].find((end) => bom + text.replaceAll("\n", end) === stored);
+  const body = stored.slice(bom.length);
+  const text = body.replace(LINE_END, "\n");
   const wasJson = isJson(text);
-  // In JSON, line ends are only layout, so it may have mixed ones.
-  if (!lineEnd && !wasJson) return undefined;
+  // In JSON, line ends are only layout, so it doesn't matter which kind a new line gets.
+  if (!wasJson && body !== text && body !== text.replaceAll("\n", "\r\n")) return undefined;
 
-  // JSON that somebody has indented keeps their style.
-  const needsIndenting = wasJson && !INDENTED.test(text);
-  const indented = needsIndenting ? changeInside(text, indent) : text;
-  const isTooLong = needsIndenting && indented.split("\n").length > MOST_LINES;
+  const gap = wasJson && findGap(text);
+  const join = (json) => changeInside(json, (inside) => joinLines(inside, gap));
+  const isOneLineJson = wasJson && join(text) === text;
+  const indented = isOneLineJson ? changeInside(text, indent) : text;
+  const isTooLong = isOneLineJson && indented.split("\n").length > MOST_LINES;
   const shown = isTooLong ? text : indented;
-  const isOneLineJson = wasJson && hasOneLine(text);
 
   function toValue(edited, onOneLine) {
-    if (edited === shown && onOneLine === isOneLineJson) return stored;
-    if (onOneLine && !hasOneLine(edited) && isJson(edited)) {
-      edited = changeInside(edited, (json) => joinLines(json, findGap(text)));
-    }
-    return bom + edited.replaceAll("\n", lineEnd ?? "\n");
+    if (onOneLine && !hasOneLine(edited) && isJson(edited)) edited = join(edited);
+    return bom + restoreLineEnds(edited, body);
   }
 
   return { shown, isJson: wasJson, isTooLong, isOneLineJson, toValue };

@@ -29,6 +29,12 @@ export function decode(bytes, cut = false) {
 
 export const decodeKey = (key) => decode(Uint8Array.from(key, (c) => c.charCodeAt(0)));
 
+// Returns a key as text that can be pasted as it is, or undefined if it isn't such a text.
+export function plainText(key) {
+  const text = decodeKey(key);
+  return /\p{Cc}/u.test(text) ? undefined : text;
+}
+
 function escaped(text) {
   const codes = Array.from(text, (c) => c.codePointAt(0));
   return codes.map((code) => (code < 128 ? `\\x${hex(code)}` : `\\u{${hex(code)}}`)).join("");
@@ -57,14 +63,34 @@ export function readKey(text) {
   );
 }
 
-// Whether the text is a JSON object or array. If it is `cut`, only its beginning can tell.
-export function isJson(text, cut = false) {
+// Returns texts that complete one that was cut off. If it begins like JSON, one of them is valid.
+function completeJson(text) {
+  const tokens = text.match(JSON_TOKEN);
+  const closers = [];
+  for (const token of tokens) {
+    if (token === "{" || token === "[") closers.push(token === "{" ? "}" : "]");
+    if (token === "}" || token === "]") closers.pop();
+  }
+  const end = closers.reverse().join("");
+
+  // The last token may be part of a string, a number, or a literal, so a whole one stands in.
+  const last = tokens.at(-1);
+  const whole = last.replace(/^".*$/, '""').replace(/^([-\d][-+.\deE]*|[tfn][a-z]{0,4})$/, "0");
+  const start = text.slice(0, text.lastIndexOf(last)) + whole;
+  return ["", "0", ":0", '"":0'].map((missing) => start + missing + end);
+}
+
+function parses(text) {
   try {
-    return /^\s*[{[]/.test(text) && (cut || Boolean(JSON.parse(text)));
+    return Boolean(JSON.parse(text));
   } catch {
     return false;
   }
 }
+
+// Whether the text is a JSON object or array. If it is `cut`, all that there is of it must fit one.
+export const isJson = (text, cut = false) =>
+  /^\s*[{[]/.test(text) && (cut ? completeJson(text) : [text]).some(parses);
 
 // Returns the JSON as a list of [text, class]. It changes only the white space between the tokens,
 // whereas JSON.parse would round numbers, resolve escapes, and drop or reorder members.
@@ -145,11 +171,21 @@ export function exactDuration(seconds) {
   return `${part(86400, Infinity)} d ${time}`.replace(/^(00 \w+ )*0?/, "");
 }
 
-const UNIT_MS = { ms: 1, s: 1e3, m: 60e3, h: 3600e3, d: 86400e3, w: 604800e3 };
+const TIME_UNITS = [
+  [/^(ms|msecs?|milliseconds?)$/i, 1],
+  [/^(s|secs?|seconds?)$/i, 1e3],
+  [/^(m|mins?|minutes?)$/i, 60e3],
+  [/^(h|hrs?|hours?)$/i, 3600e3],
+  [/^(d|days?)$/i, 86400e3],
+  [/^(w|weeks?)$/i, 604800e3],
+];
 
-// Returns the milliseconds of a text such as 1h30m, as `varve put --ttl` takes it; else NaN.
-export function readDuration(text) {
-  const parts = /(\d+)\s*(ms|[smhdw])\s*/g;
-  if (text.trim().replace(parts, "")) return NaN;
-  return [...text.matchAll(parts)].reduce((sum, [, count, unit]) => sum + count * UNIT_MS[unit], 0);
+// Returns the milliseconds of a time to live such as 1h30m or 1.5 days, or throws.
+export function readTtl(text) {
+  const parts = /\s*(\d*\.?\d+)\s*([a-z]+)\s*/gi;
+  const msOf = ([, count, unit]) => count * TIME_UNITS.find(([names]) => names.test(unit))?.[1];
+  const ms = Math.round([...text.matchAll(parts)].reduce((sum, part) => sum + msOf(part), 0));
+  const mayMeanMonths = /^[\d.\s]*M\s*$/.test(text);
+  if (ms > 0 && Number.isSafeInteger(ms) && !text.replace(parts, "") && !mayMeanMonths) return ms;
+  throw new Error("Specify the time to live with a unit, such as 90s, 5 min, 1h30m, or 1.5 days.");
 }

@@ -18,6 +18,7 @@ import {
   keyLink,
   readAddress,
   readOnlyNotice,
+  readPrefix,
   report,
   row,
   table,
@@ -218,7 +219,7 @@ export async function showKeys(main, { prefix, by, has, reverse, after }, signal
   function applyForm(start) {
     clearTimeout(typing);
     if (signal.aborted) return;
-    prefix = readKey(input.value);
+    prefix = readPrefix(input);
     by = separator.value || undefined;
     after = start;
     has = readKey(filter.value);
@@ -242,8 +243,8 @@ export async function showKeys(main, { prefix, by, has, reverse, after }, signal
     if (awaitedPlace && !opened) return;
     // The browser's Forward opens a key without a click. The address is already that key's.
     opened ??= readAddress()[1].key;
-    const matches = has && opened ? listing : undefined;
-    rememberPlace(shownAt, { prefix, by, scroll: scrollY, opened, listing: matches });
+    const matches = has && listing.page.map(nameOf).includes(opened) ? listing : undefined;
+    rememberPlace(shownAt, { prefix, by, has, scroll: scrollY, opened, listing: matches });
   }
 
   signal.addEventListener("abort", notePlace);

@@ -9,13 +9,14 @@ import {
   fill,
   keyInput,
   keyLink,
+  readPrefix,
   report,
   rest,
   row,
   table,
 } from "./dom.js";
 import { withShortcut } from "./shortcuts.js";
-import { plural, readKey, showKey, size } from "./format.js";
+import { plural, showKey, size } from "./format.js";
 
 const LINES = 500;
 const DRAW_MS = 250;
@@ -161,7 +162,7 @@ export async function showLive(main, { prefix }, signal) {
 
   function reset() {
     clearTimeout(drawing);
-    prefix = readKey(input.value);
+    prefix = readPrefix(input);
     fresh = [];
     count = 0;
     since = undefined;

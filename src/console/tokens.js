@@ -2,8 +2,8 @@
 
 import { json, request } from "./api.js";
 import { copyButton } from "./clipboard.js";
-import { ask, button, el, fill, keyInput, row, table } from "./dom.js";
-import { from64, readDuration, readKey, showKey, to64 } from "./format.js";
+import { ask, button, el, escapeNote, fill, keyInput, report, row, table } from "./dom.js";
+import { from64, readKey, readTtl, showKey, to64 } from "./format.js";
 
 const SCOPES = ["read", "write", "admin", "backup", "metrics"];
 
@@ -17,14 +17,6 @@ function describeLimits({ shadowed, groups }) {
 
 function describeExpiry({ expires_at_ms: ms, expired }) {
   return ms ? (expired ? "expired " : "") + new Date(ms).toLocaleString() : "never";
-}
-
-// Returns the milliseconds of the form's time to live, or undefined for a permanent token.
-function readTtl(text) {
-  if (text === "") return undefined;
-  const ms = readDuration(text);
-  if (ms > 0 && Number.isSafeInteger(ms)) return ms;
-  throw new Error("Specify the time to live with a unit, such as 12h or 30d.");
 }
 
 function drawNewToken(token) {
@@ -68,11 +60,12 @@ export async function showTokens(main, _view, signal) {
     fill(list, table("tokens", titles, tokens.map(drawToken)));
   }
 
-  // The result is shown first, so that a failure to load the list cannot lose a new token.
+  // The result is shown first, so that a failure to load the list cannot lose a new token, or pass
+  // for a failure of the change.
   async function change(path, options) {
     const { token, unconfirmed } = await json(request(path, {}, options));
     fill(news, token && drawNewToken(token), unconfirmed.length && drawUnconfirmed(unconfirmed));
-    await load();
+    await load().catch(report);
   }
 
   function askToRevoke(name) {
@@ -99,12 +92,12 @@ export async function showTokens(main, _view, signal) {
         name: name.value,
         scopes: boxes.filter((box) => box.checked).map((box) => box.value),
         prefix64: prefix.value ? to64(readKey(prefix.value)) : undefined,
-        ttl_ms: readTtl(ttl.value),
+        ttl_ms: ttl.value ? readTtl(ttl.value) : undefined,
       });
 
     const headers = { "Content-Type": "application/json" };
     const labels = boxes.map((box) => el("label", box, box.value));
-    const fields = el("div", name, prefix, ttl, el("div.bar", labels));
+    const fields = el("div", name, prefix, escapeNote(prefix), ttl, el("div.bar", labels));
     fields.oninput = () => (fields.className = "draft");
     ask("New token", fields, el("button.primary", "Create"), async () =>
       change("admin/tokens", { method: "POST", headers, body: body() }),

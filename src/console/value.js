@@ -1,6 +1,6 @@
 // Value: shows, edits, renames and deletes one key. Every write checks the revision that was read.
 
-import { bytesOf, may, readItem, request } from "./api.js";
+import { bytesOf, may, now, readItem, request } from "./api.js";
 import { copyButton, copyCurlButton, copyKeyButton } from "./clipboard.js";
 import { makeEditable } from "./editor_text.js";
 import {
@@ -11,6 +11,7 @@ import {
   changed,
   el,
   empty,
+  escapeNote,
   expiry,
   fill,
   keyInput,
@@ -19,7 +20,7 @@ import {
   report,
   reveal,
 } from "./dom.js";
-import { crumbs, returnToList } from "./list_position.js";
+import { crumbs, noteWrite, returnToList, switchToKey } from "./list_position.js";
 import { withShortcut } from "./shortcuts.js";
 import {
   asHex,
@@ -27,8 +28,8 @@ import {
   asText,
   decode,
   isJson,
-  readDuration,
   readKey,
+  readTtl,
   showKey,
   size,
   to64,
@@ -39,6 +40,7 @@ const EDIT_BYTES = 1 << 20;
 const UPLOAD_BYTES = 64 << 20;
 const PIECE_BYTES = 3 << 18;
 const COLOURED_PARTS = 3000;
+const COMMIT_MS = 1000; // how long a commit is assumed to take at most
 const ABSENT = { revision: "0" };
 const LIFETIMES_MS = { Never: 0, "In a minute": 60e3, "In an hour": 3600e3, "In a day": 86400e3 };
 
@@ -51,7 +53,13 @@ const IMAGES = {
   "image/webp": /^RIFF.{4}WEBP/s,
 };
 
-const readWhole = async (key) => (await request("kv?raw", { key64: key })).blob();
+let savedKey; // a key that has just been written, until its screen has said so
+
+const readWhole = async (key, signal) =>
+  (await request("kv?raw", { key64: key }, { signal })).blob();
+const lifetimeOf = ({ expires_at, expires_at_ms }) => ({ expires_at, expires_at_ms });
+const expiryMs = ({ expires_at = 0, expires_at_ms = expires_at * 1000 }) => expires_at_ms;
+const hasPassed = (lifetime) => expiryMs(lifetime) <= now() * 1000;
 
 // Reads at most `limit` bytes of a value. `text` is undefined unless they are UTF-8.
 async function read(key, limit, signal) {
@@ -101,21 +109,40 @@ const checkLine = (key, revision) =>
   `{"op":"check","key64":"${to64(key)}","revision":${revision}}\n`;
 
 // A PUT could not keep the exact expiry; an item in a batch can. `more` is further lines of it.
-async function write(key, content, { revision, expires_at, expires_at_ms }, ttlMs, more = "") {
+async function write(key, content, base, ttlMs, { more = "", signal }) {
   const lifetime =
-    ttlMs === "keep"
-      ? { expires_at, expires_at_ms }
-      : { op: "put", ttl_ms: Number(ttlMs) || undefined };
+    ttlMs === "keep" ? lifetimeOf(base) : { op: "put", ttl_ms: Number(ttlMs) || undefined };
   const item = JSON.stringify({ key64: to64(key), ...lifetime }).slice(0, -1);
   const body = new Blob([
-    checkLine(key, revision),
+    checkLine(key, base.revision),
     more,
     `${item},"value":"`,
     ...(await toBase64(new Blob([content]))),
     '"}',
   ]);
   const headers = { "Content-Type": "application/x-ndjson" };
-  await request("kv/batch", {}, { method: "POST", headers, body });
+  noteWrite(key);
+  await request("kv/batch", {}, { method: "POST", headers, body, signal });
+}
+
+// Returns whether the key, of which `read` has returned `value`, has exactly this content.
+async function hasContent(key, value, content, signal) {
+  const blob = new Blob([content]);
+  if (value.size !== blob.size) return false;
+  const stored = value.cut ? (await read(key, blob.size, signal)).bytes : value.bytes;
+  return new Uint8Array(await blob.arrayBuffer()).every((byte, at) => byte === stored?.[at]);
+}
+
+// Returns whether `value` has the expiry that `write` gives it with these arguments.
+function hasExpiry(value, base, ttlMs) {
+  if (ttlMs === "keep") return expiryMs(value) === expiryMs(base);
+  if (!Number(ttlMs)) return !value.expires_at;
+  return Math.abs(expiryMs(value) - value.modified_at_ms - ttlMs) < COMMIT_MS;
+}
+
+function showSavedKey(key, by) {
+  savedKey = key;
+  switchToKey(key, by);
 }
 
 // Copies a key with its expiry, and replaces nothing. A move deletes it in the same batch.
@@ -124,9 +151,12 @@ async function copyKey(from, to, isMove) {
   if (value === ABSENT) throw new Error("The key was deleted or has expired.");
   const removal = checkLine(from, value.revision) + `{"op":"delete","key64":"${to64(from)}"}\n`;
   try {
-    await write(to, value.bytes, { ...value, ...ABSENT }, "keep", isMove ? removal : "");
+    await write(to, value.bytes, { ...value, ...ABSENT }, "keep", { more: isMove ? removal : "" });
   } catch (error) {
     if (error.status !== 412) throw error;
+    // A browser repeats a request whose connection breaks, so this very move may have happened.
+    const isGone = isMove && !(await readItem(from));
+    if (isGone && (await hasContent(to, await read(to, VIEW_BYTES), value.bytes))) return;
     const isTaken = error.failed_ops[0].index === 0;
     throw new Error(
       isTaken ? "A key with this name already exists." : "The key has changed. Try again.",
@@ -247,6 +277,14 @@ function explainObstacle({ cut, text }) {
   );
 }
 
+function describeConflict(isNew, isSame) {
+  if (isNew && isSame)
+    return "This key already exists with this value. Your save may have made it.";
+  let reason = isSame ? "the key has changed" : "somebody else has written this key";
+  if (isNew) reason = "this key already exists";
+  return `Not saved, because ${reason}. Its value is below.`;
+}
+
 // `name` gives the key. `original` is the value with which the draft begins.
 function drawEditor(name, original, done, cancel) {
   const text = original === ABSENT ? "" : original.text;
@@ -280,6 +318,9 @@ function drawEditor(name, original, done, cancel) {
   };
   const submit = withShortcut("Control+Enter", el("button.primary", "Save"));
   const conflict = el("div");
+  const facts = el("div", original !== ABSENT && drawFacts(original));
+  const unconfirmed = []; // the { key, content } of each save that may or may not have happened
+  let saving; // aborts the running save
   let acceptedText; // a text that the user wants to save although it is not valid JSON
   if (original === ABSENT) keep.remove();
 
@@ -301,35 +342,43 @@ function drawEditor(name, original, done, cancel) {
     conflict.scrollIntoView({ block: "nearest" });
   }
 
-  // Shows what has happened to the key, and offers to save on top of exactly that.
-  async function showConflict(key, isEdited) {
-    if (!may("read")) throw new Error("Not saved, because this key already exists.");
-    const base = await read(key, VIEW_BYTES);
+  // Shows what has happened to the key, and offers to save on top of exactly that. `isSame` says
+  // that the key has the value that was to be saved.
+  function showConflict(key, isEdited, stored, isSame) {
+    // Overwriting keeps the stored expiry, but makes a key permanent only if the user chooses that.
+    const base = isEdited && !stored.expires_at ? { ...stored, ...lifetimeOf(original) } : stored;
     const accept = () => saveLocked({ key, isEdited, base });
-    if (base !== ABSENT) {
-      const text = "Not saved, because somebody else has written this key. Its value is below.";
+    const needsExpiry = isEdited && base.expires_at && (stored === ABSENT || hasPassed(base));
+    if (needsExpiry) {
+      if (ttl.value === "keep") ttl.value = "other";
+      keep.remove();
+      ttl.onchange();
+    }
+    // The heading shows the expiry that "Unchanged" stands for.
+    const hasFacts = keep.isConnected && stored !== ABSENT;
+    fill(facts, hasFacts && drawFacts({ ...original, ...lifetimeOf(base) }));
+
+    if (stored !== ABSENT) {
+      let text = describeConflict(original === ABSENT, isSame);
+      if (needsExpiry) text += " To overwrite it, choose when it expires.";
+      else if (base.expires_at !== stored.expires_at && ttl.value === "keep") {
+        text += " If you overwrite it, it expires as the heading says.";
+      }
       const label = isEdited ? "Overwrite it" : "Change only the expiry";
-      return warn(text, label, accept, [drawFacts(base), drawContent(base)]);
+      return warn(text, label, accept, [drawFacts(stored), drawContent(stored)]);
     }
 
     const text = "Not saved, because the key was deleted or has expired.";
     if (!isEdited) return warn(text);
     if (!original.expires_at) return warn(text, "Create it again", accept);
-    // An absent key has no expiry to keep, so "Unchanged" would make it permanent.
-    if (ttl.value === "keep") ttl.value = "other";
-    keep.remove();
-    ttl.onchange();
     warn(`${text} To create it again, choose when it expires.`, "Create it again", accept);
   }
 
   // `accepted` is the conflict whose button the user has clicked, if any.
-  async function save(accepted) {
+  async function save(accepted, signal) {
     const key = name();
     const draft = readDraft();
-    const ttlMs = ttl.value === "other" ? readDuration(otherTtl.value) : ttl.value;
-    if (ttl.value === "other" && !(ttlMs > 0 && Number.isSafeInteger(ttlMs))) {
-      throw new Error("Specify the time to live with a unit, such as 90s, 1h30m, or 2w.");
-    }
+    const ttlMs = ttl.value === "other" ? readTtl(otherTtl.value) : ttl.value;
 
     const mistake =
       !file.files.length &&
@@ -346,28 +395,57 @@ function drawEditor(name, original, done, cancel) {
     // The user's consent doesn't extend to another key, or to a value that was edited afterward.
     const isEdited = draft !== undefined;
     const base = accepted?.key === key && accepted.isEdited === isEdited ? accepted.base : original;
+    let content;
+    const onConflict = () => resolveConflict({ key, content, isEdited, base, ttlMs }, signal);
     try {
-      const content = draft ?? (base.cut ? await readWhole(key) : base.bytes);
+      content = draft ?? (base.cut ? await readWhole(key, signal) : base.bytes);
       // Read the expiry again, because it moves with the server's clock, which may have been set.
-      const current = ttlMs === "keep" && base.expires_at && (await readItem(key));
-      await write(key, content, { ...base, ...current, revision: base.revision }, ttlMs);
+      const current = ttlMs === "keep" && base.expires_at && (await readItem(key, signal));
+      // An expiry that has passed would delete the permanent key that is to be overwritten.
+      if (current && !current.expires_at && hasPassed(base)) return onConflict();
+      const lifetime = current?.expires_at && lifetimeOf(current);
+      await write(key, content, { ...base, ...lifetime }, ttlMs, { signal });
     } catch (error) {
+      if (error.isInDoubt) unconfirmed.push({ key, content });
       if (error.status !== 412 && error.code !== "not_found") throw error;
-      return showConflict(key, isEdited);
+      return onConflict();
     }
     await leave(done, key);
+  }
+
+  // The write that a save has run into may be the user's own: an earlier save whose response was
+  // lost, or this very one, because a browser repeats a request whose connection breaks.
+  async function resolveConflict({ key, content, isEdited, base, ttlMs }, signal) {
+    const earlier = unconfirmed.filter((attempt) => attempt.key === key);
+    if (!may("read")) {
+      const doubt = earlier.length ? " Your earlier attempt may have created it." : "";
+      throw new Error("Not saved, because this key already exists." + doubt);
+    }
+    const stored = await read(key, VIEW_BYTES, signal);
+    const isSame = content !== undefined && (await hasContent(key, stored, content, signal));
+    // Whoever creates a key has to learn that it existed, even with the same value.
+    const mayBeOwn = original !== ABSENT || earlier.length > 0;
+    if (mayBeOwn && isSame && hasExpiry(stored, base, ttlMs)) return leave(done, key);
+
+    for (const attempt of earlier) {
+      if (!(await hasContent(key, stored, attempt.content, signal))) continue;
+      unconfirmed.splice(unconfirmed.indexOf(attempt), 1);
+      return save({ key, isEdited, base: { ...stored, cut: base.cut, bytes: base.bytes } }, signal);
+    }
+    showConflict(key, isEdited, stored, isSame);
   }
 
   // Disables the form during a save, because anything typed in the meantime would be lost.
   async function saveLocked(accepted) {
     const focused = document.activeElement;
-    const controls = [...form.elements].filter((control) => !control.disabled);
+    const controls = [...form.elements].filter((one) => !one.disabled && one !== canceller);
     const lock = (isLocked) => {
+      saving = isLocked ? new AbortController() : undefined;
       form.ariaBusy = isLocked;
       for (const control of controls) control.disabled = isLocked;
     };
     lock(true);
-    await save(accepted).finally(() => {
+    await save(accepted, saving.signal).finally(() => {
       lock(false);
       focused.focus({ preventScroll: true });
     });
@@ -380,11 +458,12 @@ function drawEditor(name, original, done, cancel) {
 
   const canceller = withShortcut(
     "Escape",
-    button("Cancel", () => mayDiscardDraft() && leave(cancel)),
+    button("Cancel", () => (saving ? saving.abort() : mayDiscardDraft() && leave(cancel))),
   );
   const form = el(
     "form",
     { onsubmit: action(saveLocked), oninput: () => (form.className = "draft") },
+    facts,
     editable?.isTooLong && el("p.notice", "This JSON is too long to be shown indented."),
     area,
     el(
@@ -417,8 +496,11 @@ export async function showValue(main, { key, by }, signal) {
   }
 
   function openEditor(value) {
-    const editor = drawEditor(() => key, value, view, view);
-    fill(main, title, value !== ABSENT && drawFacts(value), editor);
+    fill(
+      main,
+      title,
+      drawEditor(() => key, value, viewSaved, view),
+    );
     main.querySelector("textarea:enabled, input").focus();
   }
 
@@ -429,28 +511,48 @@ export async function showValue(main, { key, by }, signal) {
       el("button.danger", "Delete"),
       async () => {
         const headers = { "If-Match": `"${revision}"` };
-        await request("kv", { key64: key }, { method: "DELETE", headers }).catch(async (error) => {
+        try {
+          noteWrite(key);
+          await request("kv", { key64: key }, { method: "DELETE", headers });
+        } catch (error) {
           if (error.status !== 412) throw error;
-          await view();
-          throw new Error("Not deleted, because the key has changed. Check its new value first.");
-        });
+          const value = await read(key, VIEW_BYTES, signal);
+          // If the key is gone, that may be the result of an attempt whose response was lost.
+          if (value !== ABSENT) return show(value, drawDeleteConflict(value));
+        }
         if (!signal.aborted) goBack();
       },
     );
   }
 
+  function drawDeleteConflict(value) {
+    const text = "Not deleted, because the key has changed. Its new value is below.";
+    const offer = button("Delete it anyway…", () => askToDelete(value), "risky");
+    return el("p.notice.warn", { role: "alert" }, text, offer);
+  }
+
   function askForName(verb) {
     const input = keyInput("New key", key, "New key");
     input.required = true;
-    ask(`${verb} this key`, input, el("button.primary", verb), async () => {
+    ask(`${verb} this key`, [input, escapeNote(input)], el("button.primary", verb), async () => {
       const newKey = readKey(input.value);
       await copyKey(key, newKey, verb === "Rename");
-      if (!signal.aborted) location.replace(address("value", { key: newKey, by }));
+      if (!signal.aborted) showSavedKey(newKey, by);
     });
   }
 
-  async function view() {
-    const value = await read(key, VIEW_BYTES, signal);
+  const view = async () => show(await read(key, VIEW_BYTES, signal));
+
+  // Reading the key again may hang or fail, which must not pass for a failure of the save.
+  async function viewSaved() {
+    fill(main, title, el("p.notice.good", "The key is saved.", button("Show it", view)));
+    await view().catch(({ name, status, message }) => {
+      const error = new Error(`The key is saved, but reading it again has failed. ${message}`);
+      throw Object.assign(error, { name, status });
+    });
+  }
+
+  function show(value, notice) {
     if (value === ABSENT) {
       const create = may("write") && button("Create it", () => openEditor(ABSENT));
       fill(main, title, empty("There is no such key", create));
@@ -466,25 +568,27 @@ export async function showValue(main, { key, by }, signal) {
       may("write") && button("Duplicate…", () => askForName("Duplicate")),
       may("write") && button("Delete…", () => askToDelete(value), "risky"),
     );
-    fill(main, title, el("div.bar", drawFacts(value), tools), drawContent(value));
+    fill(main, title, el("div.bar", drawFacts(value), tools), notice, drawContent(value));
     if (!main.contains(document.activeElement)) main.focus({ preventScroll: true });
   }
 
+  const isSaved = savedKey === key;
+  savedKey = undefined;
   fill(main, title);
-  await view();
+  await (isSaved ? viewSaved() : view());
 }
 
 export async function showNew(main, { prefix, by }) {
   const input = keyInput("Key", prefix, "Key (write any byte like \\x00)");
   const saved = el("p.notice", { role: "status", hidden: true });
   const done = (key) => {
-    if (may("read")) location.replace(address("value", { key, by }));
+    if (may("read")) showSavedKey(key, by);
     else reveal(saved, "Saved ", el("code", showKey(key, 200)));
   };
   const cancel = () => returnToList(prefix, by);
   const editor = drawEditor(() => readKey(input.value), ABSENT, done, cancel);
   input.required = true;
-  editor.prepend(el("div.bar", input));
+  editor.prepend(el("div.bar", input), escapeNote(input));
   fill(main, el("h1", "New key"), editor, saved);
   input.focus();
 }

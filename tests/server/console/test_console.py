@@ -396,6 +396,39 @@ class Values(ConsoleCase):
             '0000  7b 22 69 64 22 3a 39 30 30 37 31 39 39 32 35 34  {"id":9007199254\n0010'
         )
 
+    def test_long_text_that_only_begins_like_json_is_shown_as_text(self):
+        self.open()
+        for name, piece in (
+            ("log", "[2027-01-09 12:00:00] INFO served in time\n"),
+            ("ini", "[section]\nname = a b\n"),
+            ("json lines", '{"a": 1}\n'),
+            ("template", "{{ name }} "),
+            ("matrix", "[1 2 3 "),
+            ("one word", "[" + "x" * 64 * KIB),
+        ):
+            with self.subTest(name):
+                value = piece * (128 * KIB // len(piece))
+                self.put(self.key(name), value.encode())
+
+                self.show(self.key(name))
+
+                self.assertEqual(tab.texts(".tabs button"), ["Text", "Hex"])
+                self.assertTrue(tab.text("pre") == value[: 64 * KIB])
+
+    def test_json_is_recognized_wherever_it_is_cut_off(self):
+        text = (
+            r' {"a" : [-1.5e+3, true, false, null, {}, [ ], {"b\"]": "\u00e9\\"}], "c": {"d": 0}}'
+        )
+        self.open()
+
+        unrecognized = tab.run(
+            """import("/ui/format.js").then(({isJson}) => [...%(text)s]
+            .map((_, at) => %(text)s.slice(0, at + 2)).filter((part) => !isJson(part, true)))"""
+            % {"text": json.dumps(text)}
+        )
+
+        self.assertEqual(unrecognized, [])
+
     def test_of_a_long_text_the_first_64_kib_are_shown_without_half_a_character(self):
         self.put(self.key(), b"a" + "é".encode() * MIB)  # each é has two bytes
         self.open()

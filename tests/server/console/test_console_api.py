@@ -2,6 +2,7 @@
 
 import json
 import os
+import pathlib
 import subprocess
 
 import pytest
@@ -110,6 +111,17 @@ class WithTokens(ApiCase):
 
         self.assertNotIn(SECRET, command)
         self.assertEqual(self.response_to(command, TOKEN=SECRET)["value"], "stored")
+
+    @pytest.mark.gate
+    def test_command_keeps_token_out_of_curls_arguments(self):
+        """Other users can see the arguments with ps. A shell function records them here."""
+        arguments = pathlib.Path(self.daemon.dir, "arguments")
+        recorder = 'curl() { echo "$@" > "$ARGUMENTS"; command curl "$@"; }; '
+
+        answer = self.response_to(recorder + self.copy_as_curl(), TOKEN=SECRET, ARGUMENTS=arguments)
+
+        self.assertEqual(answer["value"], "stored")
+        self.assertNotIn(SECRET, arguments.read_text())
 
     def test_the_document_opens_as_a_copy_so_that_no_url_has_the_token(self):
         url = self.open_document()

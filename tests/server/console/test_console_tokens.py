@@ -1,5 +1,6 @@
 """Signing in to the console, and its screen for tokens, in a real Chromium."""
 
+import re
 import signal
 
 import pytest
@@ -39,6 +40,7 @@ class Tokens(ConsoleCase):
             ("oncall", "metrics", ""),
             (editor, "read,write", ""),
             ("shop", "read,write", "prefix=shop/"),
+            ("partial", "read,write", "prefix=shop/a"),
             ("late", "read", "expires=2020-06-01T00:00:00Z"),
         )
         write_private(
@@ -165,6 +167,41 @@ class Tokens(ConsoleCase):
         tab.wait_for_text("To see statistics")
         self.assertIn("Ready", tab.text("h1"))
         self.assert_never_requested("/metrics")
+
+    def assert_links_stay_inside(self, prefix):
+        for href in tab.run("[...document.querySelectorAll('a')].map((link) => link.hash)"):
+            for target in re.findall(r"(?:prefix|key)=([^&]*)", href):
+                self.assertTrue(target.startswith(prefix), href)
+
+    @pytest.mark.gate
+    def test_links_stay_inside_prefix_that_is_no_folder(self):
+        """The token has the prefix "shop/a", so it may not list the folder of its key."""
+        self.open("#value?key=shop/a")
+        self.sign_in("partial")
+
+        tab.click("Back")
+        self.wait_for_texts(ROWS, ["a"])
+        self.assert_links_stay_inside("shop/a")
+
+        tab.go("#value?key=other/folder/key")
+        tab.wait_for_text("", "#problem")
+        self.assert_links_stay_inside("shop/a")
+
+    @pytest.mark.gate
+    def test_wider_prefix_stands_for_prefix_of_token(self):
+        self.open("#keys?prefix=shop/b")
+        self.sign_in("shop")
+        tab.wait_for_text("No key begins")
+
+        tab.type("[aria-label=Prefix]", "sh")
+        self.wait_for_texts(ROWS, ["a"])
+        self.assert_links_stay_inside("shop/")
+
+        tab.click("Follow")
+        tab.wait_for_text("Not following")
+        tab.type("[aria-label=Prefix]", "sh")
+        tab.click("Start")
+        tab.wait_for_text("Following")
 
     def test_metrics_token_sees_statistics_but_no_keys(self):
         self.open()

@@ -148,12 +148,19 @@ class Editor(LargeStoreCase):
 
         self.assertEqual(self.get(key), b'{ "a" :1 }')
 
+    @pytest.mark.gate
     def test_an_edited_value_keeps_its_style(self):
         values = {
             "spaces and a final line feed": b'{"a": 7, "b": [1, 2]}\n',
             "indented by tabs": b'{\n\t"a": 7,\n\t"b": [1, 2]\n}',
             "json with bom and crlf": b'\xef\xbb\xbf{"a":7}\r\n',
             "crlf": b"a\r\n7\r\n",
+            "a stray space": b'{"a, b: c":7,"x":[ ],"y": 1}',
+            "spaces inside braces": b'{ "a": 7 }',
+            "spaces only after commas": b'{"a":7, "b":2}',
+            "an element on each line": b'[{"a":1},\n{"a":7},\n{"a":3}]',
+            "lines without indentation": b'{\n"a": 7\n}',
+            "json with mixed line ends": b'{"a":1,\r"b":7,\r\n"c":3\n}\r\n',
             "a string of almost 1 MiB": b'{"a":7,"b":"%s"}' % (b"x \\n" * 250_000),
         }
         self.open()
@@ -166,16 +173,14 @@ class Editor(LargeStoreCase):
 
                 self.assertEqual(self.get(key), value.replace(b"7", b"8"))
 
-    def test_a_stray_space_does_not_spread_through_compact_json(self):
-        """The first colon outside of strings decides the style. It has no space behind it, so the
-        edited value is saved without any, except within strings."""
+    def test_added_line_leaves_mixed_line_ends_of_other_lines(self):
         self.open()
-        key = self.edit_value(b'{"a, b: c":7,"x":[ ],"y": 1}')
+        key = self.edit_value(b"[1,\r\n2,\n4,\n5\r\n]")
 
-        self.replace_in_editor("7", "8")
+        self.replace_in_editor("4,", "3,\n4,")
         self.save()
 
-        self.assertEqual(self.get(key), b'{"a, b: c":8,"x":[],"y":1}')
+        self.assertEqual(self.get(key), b"[1,\r\n2,\n3,\n4,\n5\r\n]")
 
     def test_compact_json_is_saved_indented_if_save_on_one_line_is_turned_off(self):
         self.open()
@@ -515,6 +520,31 @@ class Filter(LargeStoreCase):
         others = [name for name in ORDERS if "9999" in name and name != "69999"]
         self.assert_place(others, focused="79999", scroll=scroll)
         self.assertEqual((self.field(FILTER), self.steps_sent()), ("9999", SEARCH_STEPS))
+
+    @pytest.mark.gate
+    def test_back_shows_renamed_or_duplicated_match(self):
+        """The matches lie in folders below the list's prefix, and Back keeps the filter."""
+        for name, steps, rows in (
+            ("rename", [("Rename", "a/bill-2")], ["a/bill-2"]),
+            ("duplicate", [("Duplicate", "b/bill-0")], ["a/bill-1", "b/bill-0"]),
+            ("both", [("Duplicate", "bill-2"), ("Rename", "bill-3")], ["a/bill-1", "bill-3"]),
+            ("rename back", [("Rename", "a/x"), ("Rename", "a/bill-1")], ["a/bill-1"]),
+        ):
+            with self.subTest(name):
+                self.request("DELETE", "/kv?prefix=" + self.prefix)
+                self.put(self.key("a/bill-1"), b"")
+                self.open("#keys?has=bill&prefix=" + self.prefix)
+                tab.click("bill-1", "td a")
+
+                for verb, new_name in steps:
+                    tab.click(verb + "…")
+                    tab.type("dialog input", self.prefix + new_name)
+                    tab.click(verb, "dialog button")
+                    self.wait_for_texts("h1", [self.prefix + new_name])
+                tab.click("Back")
+
+                self.wait_for_texts(ROWS, rows)
+                self.assertEqual(self.field(FILTER), "bill")
 
     def test_going_back_and_forth_between_a_match_and_the_list_needs_no_new_search(self):
         self.open_with_slow_searches(answered_steps=2 * SEARCH_STEPS)  # enough for two searches

@@ -191,11 +191,9 @@ class Conflicts(EditorCase):
 
         tab.click_at(tab.locate("", "textarea"))
         tab.call("Input.insertText", text="lost")
-        tab.click_at(tab.locate("Cancel"))
-        tab.press("Escape")
 
         self.assertEqual(tab.run("document.querySelector('textarea')?.value"), "mine")
-        self.assertEqual(tab.texts("main form :enabled:not(option)"), [])
+        self.assertEqual(tab.texts("main form :enabled:not(option)"), ["Cancel"])
         tab.run("release()")
         tab.wait_for_text("mine", "pre")
 
@@ -297,6 +295,130 @@ class Lifetimes(EditorCase):
                 self.assert_expires_in(step_s + HOUR_S)
 
 
+class OverwrittenExpiry(EditorCase):
+    def meet_conflict(self, own_query: str, their_query: str = "") -> None:
+        self.open_editor(query=own_query)
+        tab.type("textarea", "mine")
+        self.put(self.key(), b"theirs", their_query)
+        click("Save")
+        tab.wait_for_text("Overwrite", "button")
+
+    def test_overwrite_stores_expiry_that_heading_shows(self) -> None:
+        two_hours, two_days = "?ttl=%d" % (2 * HOUR_S), "?ttl=%d" % (2 * DAY_S)
+        for name, own_query, their_query, heading, seconds in (
+            ("only mine expires", two_hours, "", "expires in 1 h", 2 * HOUR_S),
+            ("only theirs expires", "", two_days, "expires in 1 d", 2 * DAY_S),
+            ("both expire", two_hours, two_days, "expires in 1 d", 2 * DAY_S),
+        ):
+            with self.subTest(name):
+                self.meet_conflict(own_query, their_query)
+                self.daemon.until(lambda text=heading: text in tab.texts("main p")[0])
+
+                self.save_with("Overwrite")
+
+                self.assert_expires_in(seconds)
+
+    @pytest.mark.races_timer
+    def test_overwrite_does_not_store_expiry_that_has_passed(self) -> None:
+        """That would delete the key, which the other writer has made permanent."""
+        self.meet_conflict("?ttl=5")
+        tab.until("!document.querySelector('main p').textContent.includes('expires in')")
+
+        click("Overwrite")
+
+        tab.wait_for_text("choose when it expires")
+        self.assertEqual(self.get(self.key()), b"theirs")
+
+
+class TypedTimeToLive(EditorCase):
+    def save_with_ttl(self, text: str) -> None:
+        self.open_editor()
+        self.choose_expiry("Another time…")
+        tab.type(".ttl", text)
+        click("Save")
+
+    def test_units_can_be_words_capitals_or_follow_fractions(self) -> None:
+        for text, seconds in (
+            ("36 hours", 36 * HOUR_S),
+            ("5min", 5 * 60),
+            ("36H", 36 * HOUR_S),
+            ("1.5d", 36 * HOUR_S),
+            ("2 Weeks 1 day", 15 * DAY_S),
+            ("1 d 12 h 00 min 05 s", 36 * HOUR_S + 5),  # as a countdown shows it
+        ):
+            with self.subTest(text):
+                self.save_with_ttl(text)
+
+                tab.wait_for_text("Edit", "button")
+                item = self.item(self.key())
+                lifetime_s = item["expires_at"] - item["modified_at_ms"] / 1000
+                self.assertAlmostEqual(lifetime_s, seconds, delta=60)
+
+    def test_ambiguous_time_is_rejected(self) -> None:
+        for text in "1 month", "6M", "1,5d", "1.5.5d", "-5min", "1h30":
+            with self.subTest(text):
+                self.save_with_ttl(text)
+
+                tab.wait_for_text("with a unit", "#problem")
+                self.assertEqual(self.sent_writes(), [])
+
+
+class Names(EditorCase):
+    def test_taken_name_already_exists(self) -> None:
+        self.put(self.key(), b"theirs")
+        for typed in "mine", "theirs":
+            with self.subTest(typed):
+                self.open("#new?prefix=" + self.prefix)
+                tab.type("textarea", typed)
+
+                click("Save")
+
+                tab.wait_for_text("already exists", "[role=alert]")
+                self.assertNotIn("somebody else", tab.text("main"))
+
+    def test_name_with_escape_shows_key_that_it_becomes(self) -> None:
+        self.put(self.key(), b"")
+        for fragment, label in (
+            ("#keys", "New key"),
+            ("#value?key=" + self.prefix, "Rename…"),
+            ("#value?key=" + self.prefix, "Duplicate…"),
+        ):
+            with self.subTest(label):
+                self.open(fragment)
+                tab.click(label)
+                tab.wait_for_text("", "[aria-label=Key], [aria-label='New key']")
+
+                for typed, key in (r"C:\x64", "C:d"), (r"\\host\dir", r"\host\dir"):
+                    tab.type("input.key", typed)
+                    self.wait_for_texts("[role=status]:not([hidden]) code", [key])
+                tab.type("input.key", r"C:\temp")
+                self.wait_for_texts("[role=status]:not([hidden]) code", [])
+
+    def test_key_that_ends_in_slash_can_be_created(self) -> None:
+        self.open("#new?prefix=" + self.prefix + "photos/")
+        tab.type("textarea", "mine")
+
+        self.save_with("Save")
+
+        self.assertEqual(self.get(self.key("photos/")), b"mine")
+
+
+class DeleteConflicts(EditorCase):
+    def test_changed_key_can_be_deleted_after_its_value_is_shown(self) -> None:
+        self.put(self.key(), b"old")
+        self.open()
+        self.show(self.key())
+        self.put(self.key(), b"theirs")
+
+        self.delete_shown_key()
+        tab.wait_for_text("theirs", "pre")
+        self.assertEqual(self.get(self.key()), b"theirs")
+        click("Delete it anyway")
+        tab.click("Delete", "dialog button")
+
+        tab.wait_for_text("No key begins")
+
+
 class Countdown(EditorCase):
     def seconds_shown(self) -> int:
         tab.wait_for_text("in ", "time")
@@ -331,6 +453,16 @@ class Countdown(EditorCase):
             tab.run(SHIFT_CLOCK % {"clock": "performance", "s": 37 * HOUR_S})
 
             tab.wait_for_text("expired", "time")
+
+    def test_countdown_keeps_selected_text(self) -> None:
+        self.put(self.key(), b"", "?ttl=%d" % DAY_S)
+        self.open("#value?key=" + self.prefix)
+        first = self.seconds_shown()
+        tab.select_text("expires in")
+
+        self.daemon.until(lambda: self.seconds_shown() < first)
+
+        self.assertEqual(tab.run("String(getSelection())"), "expires in")
 
     def test_browser_clock_does_not_change_expiry(self) -> None:
         """The clock jumps while the page is open, so no earlier response can account for it."""

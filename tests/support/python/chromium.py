@@ -258,6 +258,20 @@ class Tab:
         self.until("((e) => (e.focus(), e.select(), true))(%s)" % self.finder(selector, ""))
         self.call("Input.insertText", text=text)
 
+    def select_text(self, text):
+        """Waits for a text node that contains the text, and selects that part of it."""
+        self.until(
+            """((text) => {
+            const nodes = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+            for (let node; (node = nodes.nextNode()); ) {
+                const at = node.data.indexOf(text);
+                if (at < 0) continue;
+                getSelection().setBaseAndExtent(node, at, node, at + text.length);
+                return true;
+            }})(%s)"""
+            % json.dumps(text)
+        )
+
     def press(self, keys, is_held=False):
         """Presses a key such as "Escape" or "Control+Enter". A key that is held repeats."""
         modifier, _, key = keys.rpartition("+")
