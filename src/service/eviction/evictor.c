@@ -30,9 +30,10 @@
 #define COMMIT_KEYS 256u
 #define SCAN_TIME_FRACTION 20u /* low-priority passes take at most a twentieth of the time */
 
-/* Scans that only correct the reported size pause for a second, and one more for each megabyte. */
+/* Scans that only correct the reported size pause for a second, and take at most a hundredth of the
+ * time. */
 #define REFRESH_PAUSE_MS 1000u
-#define REFRESH_BYTES_PER_MS 1000u
+#define REFRESH_TIME_FRACTION 100u
 
 /* Ages are in classes that are about 6 % apart. */
 #define CLASSES_PER_DOUBLING 16u
@@ -46,8 +47,9 @@ struct estimate {
     uint64_t put_bytes;          /* bytes of this node's puts into the cache, at that time */
     uint64_t retry_at_ms;        /* after a failure: no pass before this time */
     uint64_t throttled_until_ms; /* no low-priority pass before this time */
-    uint64_t refresh_at_ms;      /* from then on, any write to the store causes a pass */
-    enum varve_status status;    /* of the last pass */
+    uint64_t refresh_at_ms;      /* from then on, any write to the store or expiry causes a pass */
+    uint64_t first_expiry_ms; /* when the first measured key expires, or UINT64_MAX if none does */
+    enum varve_status status; /* of the last pass */
 };
 
 struct evictor {
@@ -80,6 +82,7 @@ struct eviction_pass {
     struct buf next_key; /* where the next step begins */
 
     uint64_t bytes, bytes_of_class[AGE_CLASSES];
+    uint64_t shortest_ttl_ms;      /* as of `now_ms`, or UINT64_MAX if no key expires */
     unsigned cutoff_class;         /* higher age classes are deleted, and a part of this one */
     uint64_t partial_bytes;        /* how much of that part is still to be deleted */
     uint64_t pending_delete_bytes; /* of the deletes in the transaction */
@@ -156,9 +159,11 @@ static bool needs_pass(const struct evictor *evictor, unsigned index)
     if (!estimate->is_measured)
         return true;
 
-    /* The estimate misses deletes, and puts through other nodes. So measure again from time to time
-     * while the store is being written. */
-    if (now_ms >= estimate->refresh_at_ms && evictor->written_bytes != estimate->written_bytes)
+    /* The estimate misses deletes, expiries, and puts through other nodes. So measure again from
+     * time to time while the store is being written or keys are expiring. */
+    const bool may_have_changed =
+        evictor->written_bytes != estimate->written_bytes || now_ms >= estimate->first_expiry_ms;
+    if (may_have_changed && now_ms >= estimate->refresh_at_ms)
         return true;
 
     /* Only a pass can end the overfull state, even if the puts that were counted have failed. */
@@ -339,6 +344,10 @@ static enum varve_status measure(struct eviction_pass *pass, const struct varve_
 {
     pass->bytes += bytes_of(item);
     pass->bytes_of_class[age_class_of(pass, item)] += bytes_of(item);
+    const uint64_t expires_at_ms = varve_iterator_attributes(item).expires_at_ms;
+    if (expires_at_ms != 0)
+        pass->shortest_ttl_ms =
+            min_u64(pass->shortest_ttl_ms, left_of(expires_at_ms, pass->now_ms));
     return VARVE_OK;
 }
 
@@ -387,12 +396,15 @@ static enum varve_status measure_and_evict(struct eviction_pass *pass)
     publish_usage(evictor);
     const uint64_t written_bytes = evictor->written_bytes;
     const uint64_t put_bytes = atomic_load(pass->put_bytes);
+    const uint64_t began_ms = monotonic_ms();
     RETURN_UNLESS_OK(scan_cache(pass, measure));
 
     pass->estimate->is_measured = true;
     pass->estimate->bytes = pass->bytes;
     pass->estimate->written_bytes = written_bytes;
     pass->estimate->put_bytes = put_bytes;
+    pass->estimate->first_expiry_ms =
+        began_ms + min_u64(pass->shortest_ttl_ms, UINT64_MAX - began_ms);
     if (pass->bytes <= pass->rule->size_bytes || !is_evicting_node(evictor->service))
         return VARVE_OK;
 
@@ -414,6 +426,7 @@ static void run_pass(struct evictor *evictor, unsigned index)
         .estimate = estimate,
         .put_bytes = &evictor->caches->put_bytes[index],
         .now_ms = env_wall_ms(env_posix()),
+        .shortest_ttl_ms = UINT64_MAX,
         .work = {.place = WORK_UNBOUNDED, .reads_stale = true, .routing.spans_slots = true},
         .transaction = {.db = service_db(evictor->service), .work = &pass.work},
     };
@@ -426,7 +439,8 @@ static void run_pass(struct evictor *evictor, unsigned index)
     const uint64_t now_ms = monotonic_ms();
     estimate->retry_at_ms = status == VARVE_OK ? 0 : now_ms + FAILURE_PAUSE_MS;
     estimate->throttled_until_ms = now_ms + SCAN_TIME_FRACTION * (now_ms - began_ms);
-    estimate->refresh_at_ms = now_ms + REFRESH_PAUSE_MS + estimate->bytes / REFRESH_BYTES_PER_MS;
+    estimate->refresh_at_ms =
+        now_ms + REFRESH_PAUSE_MS + REFRESH_TIME_FRACTION * (now_ms - began_ms);
 
     /* Log a failure once, and not at each retry. */
     if (status != VARVE_OK && status != VARVE_CANCELLED && status != estimate->status)

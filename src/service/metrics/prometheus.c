@@ -98,7 +98,7 @@ static void add_levels(struct text *text, const struct varve_stats *stats)
         {"varve_level_tables", "Tables, by level.", offsetof(struct varve_level_stats, tables)},
         {"varve_level_bytes", "Bytes in tables, by level.",
          offsetof(struct varve_level_stats, bytes)},
-        {"varve_level_entries", "Entries in tables, by level.",
+        {"varve_level_entries", "Entries in tables, by level. Damaged tables are not counted.",
          offsetof(struct varve_level_stats, entries)},
     };
     for (size_t i = 0; i < ARRAY_COUNT(fields); i++) {
