@@ -32,7 +32,15 @@ function sediment({ level, top, thickness }, height) {
   return paths;
 }
 
-// `levels` have level, bytes, entries and tables. Thickness grows with the root of the size.
+// The store doesn't know how many entries a damaged table has, and counts none.
+function describeEntries({ entries, mayBeDamaged }) {
+  const count = plural(entries, "entry", "entries");
+  if (!mayBeDamaged) return count;
+  return entries ? `at least ${count}` : "entries unknown";
+}
+
+// `levels` have level, bytes, entries, tables and mayBeDamaged. Thickness grows with the root of
+// the size.
 export function drawLayers(memory, levels) {
   const layers = [memory, ...levels];
   const spare = Math.max(HEIGHT - layers.length * LABEL_HEIGHT, 50);
@@ -48,7 +56,7 @@ export function drawLayers(memory, levels) {
       "li",
       el("b", layer === memory ? "Memory" : `Level ${layer.level}`),
       el("span", size(layer.bytes)),
-      el("small", plural(layer.entries, "entry", "entries"), files),
+      el("small", describeEntries(layer), files),
     );
     label.style.height = `${layer.thickness}px`;
     return label;

@@ -3,7 +3,7 @@
 import { json, may, now, request, session } from "./api.js";
 import { SLOTS, STATES, drawHeadline, findTroubles } from "./status_headline.js";
 import { drawLayers } from "./level_chart.js";
-import { address, consoleLink, el, fill, report, rest, row, svg, table } from "./dom.js";
+import { address, consoleLink, el, fill, report, rest, row, svg, table, update } from "./dom.js";
 import { duration, fromPercent, latency, number, plural, showKey, size } from "./format.js";
 
 const WINDOW_S = 300;
@@ -109,18 +109,20 @@ function gauge(...parts) {
 }
 
 // By the slower half of the samples, so that one large file is not taken for a trend.
-function timeUntilFull() {
+function timeUntilFull({ status }) {
   const first = samples[0];
   const middle = samples[samples.length >> 1];
   const last = samples.at(-1);
+  if (status === "no_space" || last.free === 0) return badge("bad", "now");
   if (last.time - first.time < 60 || middle === last) return "measuring…";
   const rate = (from, to) => Math.max(from.free - to.free, 0) / (to.time - from.time);
-  const seconds = last.free && last.free / Math.min(rate(first, middle), rate(middle, last));
+  const seconds = last.free / Math.min(rate(first, middle), rate(middle, last));
+  if (seconds === Infinity) return "no steady growth";
   if (seconds > 365 * 86400) return "in over a year";
   return seconds < 86400 ? badge("warn", `in ${duration(seconds)}`) : `in ${duration(seconds)}`;
 }
 
-function drawDisk(m) {
+function drawDisk(m, health) {
   const used = m.table_bytes + m.wal_live_bytes + m.wal_spare_bytes + m.changes_kept_bytes;
   const free = m.disk_free_bytes;
   const whole = m.disk_size_bytes;
@@ -134,7 +136,7 @@ function drawDisk(m) {
       ["Table files", size(m.table_bytes)],
       ["Live data in tables", `about ${size(m.live_bytes_estimate)}`],
       ["Free", free < whole / 10 ? badge("warn", size(free)) : size(free)],
-      ["Full at this rate", timeUntilFull()],
+      ["Full at this rate", timeUntilFull(health)],
       ["Last backup", ago(m.last_backup_timestamp_seconds)],
       ["Offsite backup", ago(m.offsite_backup_timestamp_seconds)],
     ),
@@ -180,7 +182,7 @@ function drawStore(m, health) {
     const [bytes, entries, tables] = ["bytes", "entries", "tables"].map(
       (name) => m[`level_${name}{level="${level}"}`],
     );
-    if (tables) levels.push({ level, bytes, entries, tables });
+    if (tables) levels.push({ level, bytes, entries, tables, mayBeDamaged: m.tables_damaged > 0 });
   }
   const note = levels.length
     ? "compaction moves older data to deeper levels"
@@ -189,7 +191,7 @@ function drawStore(m, health) {
   return el(
     "div.store",
     card("Layers", note, drawLayers(memory, levels)),
-    drawDisk(m),
+    drawDisk(m, health),
     drawWork(m, health),
   );
 }
@@ -200,8 +202,9 @@ function drawCaches(m) {
     if (!label) return [];
     const prefix = fromPercent(label);
     const used = m[`eviction_used_bytes{prefix="${label}"}`];
+    const name = showKey(prefix, 200);
     return row(
-      el("a", { href: address("keys", { prefix }) }, showKey(prefix, 200)),
+      may("read") ? el("a", { href: address("keys", { prefix }) }, name) : el("code", name),
       `${size(used)} of ${size(limit)}`,
       [`${Math.round((100 * used) / limit)} %`, gauge(["own", used / limit])],
     );
@@ -286,8 +289,8 @@ export async function showStatus(main, _view, signal) {
       error.body?.status in STATES ? error.body : Promise.reject(error),
     );
     if (!may("metrics") && (!may("read") || session.prefix)) {
-      fill(head, drawHeadline(findTroubles({ health })));
-      return fill(
+      update(head, drawHeadline(findTroubles({ health })));
+      return update(
         body,
         el("p.notice", 'To see statistics, sign in with a token that has the "metrics" scope.'),
       );
@@ -311,10 +314,8 @@ export async function showStatus(main, _view, signal) {
     const [, version] = text.match(/build_info\{version="(.*?)"/);
     const uptime = duration(now() - m.process_start_time_seconds);
     const troubles = findTroubles({ health, m, cluster, nodes, map });
-    fill(head, drawHeadline(troubles, `Version ${version} · up for ${uptime}`));
-    // A link keeps the keyboard's focus.
-    const focused = [...body.querySelectorAll("a")].indexOf(document.activeElement);
-    fill(
+    update(head, drawHeadline(troubles, `Version ${version} · up for ${uptime}`));
+    update(
       body,
       isNode &&
         !cluster &&
@@ -325,13 +326,12 @@ export async function showStatus(main, _view, signal) {
       "revision" in m && drawStore(m, health),
       drawCaches(m),
     );
-    body.querySelectorAll("a")[focused]?.focus({ preventScroll: true });
   }
 
   function greyOut(error) {
     const age = loadedAt && `These statistics are ${duration((Date.now() - loadedAt) / 1000)} old.`;
     body.classList.add("stale");
-    fill(head, drawHeadline([["bad", "No response", age]], error?.code && error.message));
+    update(head, drawHeadline([["bad", "No response", age]], error?.code && error.message));
   }
 
   while (!signal.aborted) {

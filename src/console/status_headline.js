@@ -1,7 +1,7 @@
 // The headline of the status: the worst that is known of this node, its cluster and all groups.
 
 import { el } from "./dom.js";
-import { number, size } from "./format.js";
+import { number, plural, size } from "./format.js";
 
 export const SLOTS = 16384;
 
@@ -122,16 +122,39 @@ function troubleOfSettings({ cluster, nodes }) {
   ];
 }
 
+function troubleOfAlarms({ m }) {
+  if (!m?.cluster_etcd_alarms) return;
+  return ["bad", "etcd has raised an alarm", "See “VarveEtcdAlarm” in monitoring.md."];
+}
+
+// For a token that may not read /cluster. The metrics count the same troubles, but have no names.
+function troublesInMetrics({ cluster, m }) {
+  if (cluster || !m?.cluster_ready) return [];
+  const nodes = m.cluster_nodes - m.cluster_nodes_ready;
+  const members = m.cluster_members - m.cluster_members_healthy;
+  const groups = m.cluster_groups_down;
+  const found = [
+    groups > 0 && ["bad", `${plural(groups, "group is", "groups are")} down`],
+    m.cluster_foreign_hosts > 0 && ["bad", "The cluster is split"],
+    nodes > 0 && ["warn", `Ready, without ${nodes} of ${plural(m.cluster_nodes, "node")}`],
+    members > nodes && ["warn", `Ready, without ${plural(members, "etcd member")}`],
+    m.cluster_nodes_differing > 0 && ["warn", "Ready, but the nodes' settings differ"],
+  ];
+  return found.filter(Boolean).map((one) => [...one, "For details, run varve cluster status."]);
+}
+
 // `known` has `health`, and as far as there are any: `m`, `cluster`, its `nodes`, and `map`.
 export function findTroubles(known) {
   const found = [
     troubleOfNode,
     troubleOfSlots,
     troubleOfGroups,
+    troubleOfAlarms,
     troubleOfPeers,
     troubleOfEtcd,
     troubleOfSettings,
   ].map((find) => find(known));
+  found.push(...troublesInMetrics(known));
   const all = ["bad", "warn"].flatMap((tone) => found.filter((one) => one?.[0] === tone));
   return all.length ? all : [STATES.ok];
 }

@@ -1,6 +1,7 @@
 """The console's status screen, and the console of a cluster, in a real Chromium."""
 
 import json
+import pathlib
 
 import pytest
 
@@ -69,6 +70,107 @@ class Status(ConsoleCase):
 
         tab.wait_for_text("Disk full", "h1.bad")
         tab.wait_for_text("only deletes", "dd")
+        self.assertIn("Full at this ratenow", tab.text("dl"))
+
+    @pytest.mark.gate
+    def test_expired_keys_stop_counting_as_cache_usage(self):
+        """The store is idle after the put, so only the expiry can cause another measurement."""
+        self.own_daemon("--cache", "'a/ 1MiB'").start()
+        self.put(b"a/kept", bytes(256 * KIB))
+        self.open()
+        self.wait_for_texts(".caches td:nth-child(3)", ["25 %"])
+
+        self.put(b"a/brief", bytes(512 * KIB), "?ttl=4")
+        self.daemon.until(lambda: self.get(b"a/brief") is None)
+
+        self.wait_for_texts(".caches td:nth-child(3)", ["25 %"])
+
+    @pytest.mark.gate
+    def test_large_cache_is_measured_again_soon(self):
+        """A scan of few large values is quick, so the pause after it is short."""
+        self.own_daemon("--cache", "'a/ 1GiB'").start()
+        for number in range(20):
+            self.put(b"a/%d" % number, bytes(10 * MIB), "?sync=false")
+        self.daemon.stop()
+        self.daemon.start()  # measures the cache
+        self.open()
+        tab.wait_for_text("200 MiB of", ".caches td")
+
+        self.request("DELETE", "/kv?prefix=a/")
+
+        tab.wait_for_text("0 B of", ".caches td")
+
+    @pytest.mark.gate
+    def test_damaged_table_is_not_said_to_be_empty(self):
+        self.own_daemon().start()
+        self.put(b"k", b"")
+        self.request("POST", "/admin/flush?wait=true")
+        self.daemon.stop()
+        (table,) = pathlib.Path(self.daemon.data_dir).glob("*.sst")
+        table.write_bytes(bytes(table.stat().st_size))
+        self.daemon.args += ["--recovery-mode", "missing-tables"]
+        self.daemon.start()
+
+        self.open()
+
+        tab.wait_for_text("Damaged", "h1")
+        self.assertEqual(tab.texts(".layers li + li small"), ["entries unknown · 1 table"])
+
+    @pytest.mark.gate
+    def test_page_retries_its_first_request(self):
+        outage = "window.realFetch = fetch; fetch = () => Promise.reject(new TypeError())"
+        script = tab.call("Page.addScriptToEvaluateOnNewDocument", source=outage)
+        self.addCleanup(tab.call, "Page.removeScriptToEvaluateOnNewDocument", **script)
+        self.open()
+        tab.wait_for_text("not responding", "#problem")
+
+        tab.run("void (fetch = realFetch)")
+
+        tab.wait_for_text("Ready", "h1")
+        self.assertTrue(tab.run("document.querySelector('#problem').hidden"))
+
+    @pytest.mark.gate
+    def test_refresh_keeps_selected_text(self):
+        """The version shares its text node with the uptime, which changes."""
+        self.own_daemon().start()
+        version = self.request("GET", "/version").json()["version"]
+        self.open()
+
+        for count, text in enumerate((version, "Serving reads", "Table files"), start=2):
+            with self.subTest(text):
+                tab.select_text(text)
+
+                self.batch([self.put_op(text + str(number), b"") for number in range(count)])
+                entries = self.request("GET", "/stats").json()["memtable"]["entries"]
+                tab.wait_for_text("%d entries" % entries, ".layers li")
+
+                self.assertEqual(tab.run("String(getSelection())"), text)
+
+    @pytest.mark.gate
+    def test_headline_reports_each_trouble_that_metrics_count(self):
+        healthy = dict.fromkeys(("nodes", "nodes_ready", "members", "members_healthy"), 3)
+        self.open()
+
+        for changes, title in (
+            ({}, "Ready"),
+            ({"nodes_ready": 2, "members_healthy": 2}, "Ready, without 1 of 3 nodes"),
+            ({"members_healthy": 2}, "Ready, without 1 etcd member"),
+            ({"groups_down": 2}, "2 groups are down"),
+            ({"foreign_hosts": 1}, "The cluster is split"),
+            ({"nodes_differing": 1}, "Ready, but the nodes' settings differ"),
+            ({"etcd_alarms": 1}, "etcd has raised an alarm"),
+        ):
+            with self.subTest(title):
+                figures = {"ready": 1, **healthy, **changes}
+                m = {"cluster_" + name: value for name, value in figures.items()}
+
+                titles = tab.run(
+                    """import("/ui/status_headline.js").then(({findTroubles}) =>
+                    findTroubles({health: {status: "ok"}, m: %s}).map(([, title]) => title))"""
+                    % json.dumps(m)
+                )
+
+                self.assertEqual(titles, [title])
 
     def test_troubles_are_listed_from_the_worst_to_the_mildest(self):
         """Calls findTroubles of status_headline.js with a state that has six troubles at once."""
@@ -202,6 +304,16 @@ class Clusters(ConsoleCase):
         tab.wait_for_text("Traffic")
         self.assertIn("To see the other nodes", tab.text("main"))
         self.assertNotRegex(tab.text("main"), "NaN|undefined|null|false")
+
+    def test_metrics_token_sees_that_node_is_dead(self):
+        self.daemon, _, other = open_site(self).group("east", 3, **LONG_TIMEOUTS).start().nodes
+        created = self.request("POST", "/admin/tokens", {"name": "oncall", "scopes": ["metrics"]})
+        self.sign_in_at(self.daemon, created.json()["token"])
+        tab.wait_for_text("Ready", "h1.good")
+
+        other.kill()
+
+        tab.wait_for_text("Ready, without 1 ", "h1.warn")  # its etcd member may be missed first
 
     def test_the_console_follows_a_cluster_that_loses_a_node_is_sharded_and_loses_a_group(self):
         """The steps share one test, because a cluster takes many seconds to start."""
