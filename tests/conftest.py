@@ -33,6 +33,7 @@ PROGRAMS = {
     "CONTRACT_OF_MODEL": "tests/simulation/cluster/contract_of_model",
     "FAULTS": "tests/support/c/faults.so",
     "GAUGES": "tests/support/c/gauges.so",
+    "SCARCE_MEMORY": "tests/support/c/scarce_memory.so",
 }
 EXIT_SKIPPED = 77
 PLAIN_SUBTEST = unittest.TestCase.subTest

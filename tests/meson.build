@@ -27,7 +27,7 @@ subdir('tools')
 
 # The tests in Python. pytest finds them, and conftest.py finds these programs beside varved.
 python_needs = [varved_exe, varve_exe, varve_tool_exe, varve_bench_exe, faults_module,
-  gauges_module]
+  gauges_module, scarce_memory_module]
 if get_option('b_sanitize') == 'none'
   python_needs += [varve_lib, varve_client_lib] # they cannot have a sanitizer's static runtime
 endif

@@ -23,3 +23,5 @@ faults_module = shared_module('faults', 'faults.c', name_prefix: '',
 gauges_module = shared_module('gauges', 'gauges.c', name_prefix: '',
   c_args: ['-fvisibility=default', '-fno-builtin', '-U_FORTIFY_SOURCE'],
   override_options: ['b_sanitize=none'])
+scarce_memory_module = shared_module('scarce_memory', 'scarce_memory.c', name_prefix: '',
+  c_args: ['-fvisibility=default', '-fno-builtin'], override_options: ['b_sanitize=none'])
