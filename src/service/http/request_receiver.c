@@ -155,7 +155,7 @@ static enum varve_status buffer_body_part(struct exchange *exchange, const char 
      * the reservation, which belongs to the wait queue while the request waits for it. */
     struct buf *body = &exchange->body;
     const size_t reserved =
-        exchange->wait.life.offloaded ? 0 : exchange->work.held[exchange->body_resource].amount;
+        exchange->wait.life.offloaded ? 0 : reserved_body_bytes(exchange->work.held);
     const size_t bytes =
         min_u64(exchange->framing.length, max_u64(reserved, LIMIT_UNCHARGED_BYTES));
     enum varve_status status = buf_reserve(body, left_of(bytes, body->size));
@@ -177,14 +177,22 @@ static uint64_t body_charge(const struct exchange *exchange, uint64_t size, uint
 static bool reserve_body(struct exchange *exchange, uint64_t size, uint64_t parsing_max)
 {
     struct work *work = &exchange->work;
-    const enum resource resource = exchange->body_resource;
     if (exchange->drops_body) {
-        work_release(work, resource);
+        work_reduce_body(work, 0);
         return true;
     }
     const uint64_t needed = body_charge(exchange, exchange->body_seen, parsing_max);
-    if (needed <= max_u64(LIMIT_UNCHARGED_BYTES, work->held[resource].amount) ||
-        work_reserve(work, resource, body_charge(exchange, size, parsing_max)) == VARVE_OK)
+    if (needed <= max_u64(LIMIT_UNCHARGED_BYTES, reserved_body_bytes(work->held)))
+        return true;
+
+    /* A chunked body may still turn out to be large, unless it's complete. */
+    const bool is_small = exchange->body_counts.is_batch && size <= LIMIT_SMALL_BATCH_BYTES &&
+                          (!exchange->framing.chunked || size == exchange->body_seen);
+    const uint64_t charge = body_charge(exchange, size, parsing_max);
+    const enum varve_status status = exchange->body_resource == RESOURCE_BODIES
+                                         ? work_reserve_body(work, charge, is_small)
+                                         : work_reserve(work, exchange->body_resource, charge);
+    if (status == VARVE_OK)
         return true;
 
     /* The wait is not the client's fault, so the time limits of a body do not apply to it. */
@@ -233,7 +241,7 @@ void request_body_continue(struct exchange *exchange)
     else
         (void)exchange_fail(exchange, status);
     drop_rest(exchange);
-    work_release(&exchange->work, exchange->body_resource);
+    work_reduce_body(&exchange->work, 0);
 }
 
 enum varve_status request_body_end(struct exchange *exchange)

@@ -284,9 +284,7 @@ static bool body_may_take_longer(const struct connection *connection,
                                  const struct service_config *config, uint64_t age_ms,
                                  bool is_awaited)
 {
-    const struct reservation *held = connection->held;
-    const bool holds_memory =
-        held != NULL && held[RESOURCE_BODIES].amount + held[RESOURCE_FORWARDED].amount > 0;
+    const bool holds_memory = connection->held != NULL && reserved_body_bytes(connection->held) > 0;
     return holds_memory && !is_awaited && config->response_min_rate > 0 &&
            !is_too_slow(age_ms, 0, connection->body_bytes, config->response_min_rate) &&
            read_tcp_state(connection, 0).quiet_ms < config->request_timeout_ms;

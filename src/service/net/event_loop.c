@@ -573,7 +573,8 @@ static void check_connection(struct event_loop *loop, struct connection *connect
     const bool lacks_forwarded = is_awaited(loop, connection, RESOURCE_FORWARDED);
     const struct shortage shortage = {
         .of_connections = connection_count(loop) >= config->max_connections,
-        .of_bodies = lacks_forwarded || is_awaited(loop, connection, RESOURCE_BODIES),
+        .of_bodies = lacks_forwarded || is_awaited(loop, connection, RESOURCE_BODIES) ||
+                     is_awaited(loop, connection, RESOURCE_SMALL_BODIES),
         .of_responses = lacks_forwarded ||
                         (connection->held != NULL &&
                          quota_response_is_awaited(&loop->service->quotas, connection->held)),

@@ -532,7 +532,7 @@ enum varve_status forward_begin_attempt(struct exchange *exchange)
     exchange_forget_attempt(exchange);
     quota_set(work->quotas, RESOURCE_FORWARDED, exchange->access.name,
               &work->held[RESOURCE_FORWARDED], size > LIMIT_UNCHARGED_BYTES ? size : 0);
-    work_release_from(work, RESOURCE_BODIES);
+    work_release_from(work, RESOURCE_SMALL_BODIES);
 
     if (forward->sleeps) /* it counts against the limit of subscribers and waiting reads */
         return long_poll_admit(exchange);

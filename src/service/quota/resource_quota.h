@@ -29,6 +29,8 @@
       "the limit of requests that wait for other groups (a third of max_connections)")             \
     X(FORWARDED, "forwarded_bytes",                                                                \
       "the memory limit for requests to other groups (bodies_in_flight_bytes)")                    \
+    X(SMALL_BODIES, "small_body_bytes",                                                            \
+      "the memory limit for small batches (bodies_in_flight_bytes)")                               \
     X(BODIES, "body_bytes", "the memory limit for request bodies (bodies_in_flight_bytes)")        \
     X(STREAMS, "streams", "the limit of streams (max_streams)")                                    \
     X(SCANS, "scans", "the limit of long scans (max_streams)")                                     \
@@ -56,7 +58,8 @@ enum resource {
 /* Returns whether writes keep the resource until their commit, so that a write stall uses it up. */
 static inline bool resource_is_held_by_writes(enum resource resource)
 {
-    return resource == RESOURCE_BODIES || resource >= RESOURCE_COMMITS;
+    return resource == RESOURCE_SMALL_BODIES || resource == RESOURCE_BODIES ||
+           resource >= RESOURCE_COMMITS;
 }
 
 /* Both return static text. */
@@ -77,6 +80,14 @@ struct reservation {
     _Atomic size_t amount; /* any thread may read it */
     unsigned token;        /* whom `amount` is charged to: an index into quotas.mu.names */
 };
+
+/* Returns the memory that a request holds for its body. `held` has its reservations, by
+ * resource. */
+static inline size_t reserved_body_bytes(const struct reservation *held)
+{
+    return held[RESOURCE_FORWARDED].amount + held[RESOURCE_SMALL_BODIES].amount +
+           held[RESOURCE_BODIES].amount;
+}
 
 /* A request in a wait queue. */
 struct quota_waiter {

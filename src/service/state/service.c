@@ -160,6 +160,7 @@ static void set_quota_limits(struct service *service, const struct settings *set
 
     quotas_set_limit(quotas, RESOURCE_FORWARDED, config->bodies_in_flight_bytes);
     quotas_set_limit(quotas, RESOURCE_BODIES, config->bodies_in_flight_bytes);
+    quotas_set_limit(quotas, RESOURCE_SMALL_BODIES, config->bodies_in_flight_bytes / 8);
 
     /* A stream holds its chunks while it waits for the memory of a value. If both had one limit,
      * stalled streams could keep a large value out. */

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "base/text/log_escape.h"
 
 void work_explain(const struct work *work, enum varve_status status, char *text, size_t size)
@@ -48,25 +49,39 @@ static bool try_reserve(struct work *work, enum resource resource, size_t amount
                       &unused);
 }
 
+/* Reserves `bytes` of the resource `large`. If that isn't available immediately, a request that
+ * `is_small` takes the resource `small` instead, or waits for that. */
+static enum varve_status reserve_either(struct work *work, enum resource small, enum resource large,
+                                        size_t bytes, bool is_small)
+{
+    enum resource resource = large;
+    if (is_small && !try_reserve(work, large, bytes)) {
+        /* A request that holds some of the later resource must not wait for the earlier one. Those
+         * that outgrow the earlier one wait for the later, so they could deadlock. */
+        if (work->held[large].amount == 0 || try_reserve(work, small, bytes))
+            resource = small;
+    }
+    RETURN_UNLESS_OK(work_reserve(work, resource, bytes));
+
+    /* A request that has grown may have begun in the other one. */
+    work_release(work, resource == large ? small : large);
+    return VARVE_OK;
+}
+
+enum varve_status work_reserve_body(struct work *work, size_t bytes, bool is_small)
+{
+    if (work->quotas == NULL ||
+        bytes <= max_u64(LIMIT_UNCHARGED_BYTES, work->held[RESOURCE_SMALL_BODIES].amount))
+        return VARVE_OK;
+    return reserve_either(work, RESOURCE_SMALL_BODIES, RESOURCE_BODIES, bytes, is_small);
+}
+
 enum varve_status work_reserve_response(struct work *work, size_t bytes)
 {
     if (work->quotas == NULL || bytes <= work_response_bytes(work))
         return VARVE_OK;
-
-    enum resource resource = RESOURCE_RESPONSES;
-    if (is_small_response(bytes) && !try_reserve(work, RESOURCE_RESPONSES, bytes)) {
-        /* A response that holds some of the later resource must not wait for the earlier one. Those
-         * that outgrow the earlier one wait for the later, so they could deadlock. */
-        if (work->held[RESOURCE_RESPONSES].amount == 0 ||
-            try_reserve(work, RESOURCE_SMALL_RESPONSES, bytes))
-            resource = RESOURCE_SMALL_RESPONSES;
-    }
-    RETURN_UNLESS_OK(work_reserve(work, resource, bytes));
-
-    /* A response that has grown may have begun in the other one. */
-    work_release(work,
-                 resource == RESOURCE_RESPONSES ? RESOURCE_SMALL_RESPONSES : RESOURCE_RESPONSES);
-    return VARVE_OK;
+    return reserve_either(work, RESOURCE_SMALL_RESPONSES, RESOURCE_RESPONSES, bytes,
+                          is_small_response(bytes));
 }
 
 void work_set_response_bytes(struct work *work, size_t bytes)

@@ -3,6 +3,7 @@ the token `greedy` takes all that it can, by either port, and the token `other` 
 one node, and on three."""
 
 import concurrent.futures
+import json
 import os
 import signal
 import threading
@@ -173,6 +174,7 @@ class EachResource:
         for resource in (
             "connections",
             "followers",
+            "small_body_bytes",
             "body_bytes",
             "streams",
             "scans",
@@ -264,6 +266,20 @@ class EachResource:
 
         results = in_parallel([lambda upload=upload: finish(*upload) for upload in uploads])
         self.assertEqual(results, [412] * len(puts) + [None] * len(sets))
+
+    def test_small_batches_pass_stalled_uploads(self):
+        for _ in range(3):  # the token's share has room for two
+            put = make_request("PUT", "/raw/g/stalled", bytes(BIG), bearer_token("greedy"))
+            self.send_in_background(self.http(), put[:-1])
+        self.until_waiting_for("body_bytes", at_least=1)
+
+        # The first batch exceeds 64 KiB only once it's parsed, and the second as text too.
+        for count in 300, 3000:
+            keys = ["g/tenants/0012/users/%08d" % n for n in range(count)]
+            body = json.dumps({"ops": [{"op": "get", "key": key} for key in keys]}).encode()
+
+            self.assert_served("greedy", "POST", "/kv/batch", body)
+            self.assertEqual(self.resp("greedy").call("mget", *keys), [None] * count)
 
     def test_responses_beyond_a_tokens_share_wait_while_others_are_served(self):
         """The token's share of 10.5 MiB has room for at most two of its seven reads of 5 MiB."""

@@ -808,10 +808,12 @@ TEST(transaction_is_refused_once_it_has_read_more_than_the_limit)
 TEST(paused_transaction_is_refused_if_there_is_no_memory_for_its_writes)
 {
     const size_t limit = WORK_TIME_SLICE_BYTES; /* less than the writes of one step */
-    struct reservation held_by_others = {0};
+    struct reservation held_by_others = {0}, held_by_batches = {0};
     put_data(large_values);
     quotas_set_limit(&service.quotas, RESOURCE_BODIES, limit);
     quota_set(&service.quotas, RESOURCE_BODIES, /* token */ "", &held_by_others, limit);
+    quotas_set_limit(&service.quotas, RESOURCE_SMALL_BODIES, limit);
+    quota_set(&service.quotas, RESOURCE_SMALL_BODIES, /* token */ "", &held_by_batches, limit);
     atomic_store(&service.request_timeout_ms, 1); /* a wait for memory ends at once */
 
     add_line("MULTI");
@@ -827,6 +829,7 @@ TEST(paused_transaction_is_refused_if_there_is_no_memory_for_its_writes)
     ck_assert_ptr_nonnull(strstr(replies, expected));
     ck_assert_uint_eq(counted.steps, 2); /* one before its wait in a queue, and one after it */
     quota_reduce(&service.quotas, RESOURCE_BODIES, &held_by_others, 0);
+    quota_reduce(&service.quotas, RESOURCE_SMALL_BODIES, &held_by_batches, 0);
 }
 
 /* Any number of batches can be paused, so the results that each holds meanwhile must be charged. */

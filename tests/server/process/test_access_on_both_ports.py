@@ -3,6 +3,7 @@ for tokens that are revoked, and for audit lines."""
 
 import json
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
 import pytest
@@ -232,15 +233,16 @@ class Shares(BothPortsCase):
         upload = self.http()
         upload.send(make_request("PUT", "/kv/a", bytes(5 * MIB), RAW + bearer("writer"))[:-1])
         self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") == 5 * MIB)
-        sets = [pack("set", "a", bytes(9000))] * 8  # only together do they exceed the free 64 KiB
+        sets = [pack("set", "a", bytes(9000))] * 300  # only together are they no small batch
 
-        conn = self.resp("writer")
-        conn.send(pack("multi") + b"".join(sets) + pack("exec"))
+        thread, conn = self.enterContext(ThreadPoolExecutor()), self.resp("writer")
+        sent = thread.submit(conn.send, pack("multi") + b"".join(sets) + pack("exec"))
 
         # The transaction waits, while another token gets the remaining 3 MiB.
         self.daemon.until(lambda: self.server_stat("requests_in_line") == 1)
         self.assertEqual(self.request("both", "PUT", "/kv/b", bytes(3 * MIB), RAW).status, 200)
         upload.send(b"x")
+        sent.result()
         expected = ["OK", *["QUEUED"] * len(sets), ["OK"] * len(sets)]
         self.assertEqual([conn.reply() for _ in expected], expected)
 
@@ -424,14 +426,19 @@ class ArgumentLists(BothPortsCase):
         self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") == 0)
 
     def test_a_command_waits_for_the_memory_of_its_lists_after_earlier_writes_are_committed(self):
-        holder, waiter = self.begin_command_that_takes_the_tokens_share(), self.resp("both")
+        holders, waiter = [self.begin_command_that_takes_the_tokens_share()], self.resp("both")
+        for _ in range(2):  # each takes almost 2 MiB, the token's share for small batches
+            holders.append(self.resp("both"))
+            holders[-1].send(pack("unknown", *[b""] * 45_000)[:-1])
+        waiting = 'varve_token_requests_in_line{token="both",resource="small_body_bytes"}'
+        self.daemon.until(lambda: metric(self.daemon, waiting, bearer("root")) == 1)
         keys = ["k"] * 2100  # their lists exceed the 64 KiB that need no reservation
 
         waiter.send(pack("incr", "k") + pack("exists", *keys) + pack("incr", "k"))
         self.assertEqual(waiter.reply(), 1)
-        waiting = 'varve_token_requests_in_line{token="both",resource="body_bytes"}'
-        self.daemon.until(lambda: metric(self.daemon, waiting, bearer("root")) == 1)
-        holder.close()
+        self.daemon.until(lambda: metric(self.daemon, waiting, bearer("root")) == 2)
+        for holder in holders:
+            holder.close()
 
         self.assertEqual([waiter.reply(), waiter.reply()], [len(keys), 2])
 

@@ -73,9 +73,12 @@ class Charges(SmallServerCase):
         self.daemon.until(lambda: self.used("body_bytes") == 0)
 
     def test_batches_with_many_operations_wait_for_memory(self):
-        """The operations of the first batch exceed the limit of 1 MiB by themselves."""
+        """The operations of the first batch exceed the limit of 1 MiB by themselves, and those of
+        the second the limit for small batches."""
         first = self.begin_request("POST", "/kv/batch", puts(BATCH_OPS_MAX))
         self.until_used("body_bytes", BATCH_OPS_MAX * PARSED_OP_BYTES)
+        second = self.begin_request("POST", "/kv/batch", puts(1000))
+        self.until_used("small_body_bytes", 1000 * PARSED_OP_BYTES)
 
         in_chunks = chunked(puts(1000), [100]), [*JSON, ("Transfer-Encoding", "chunked")]
         waiting = [
@@ -87,7 +90,7 @@ class Charges(SmallServerCase):
         few_ops = {"ops": [{"op": "get", "key": "k" * 4000}] * 10}  # as large, but it doesn't wait
         self.assertEqual(self.daemon.request("POST", "/kv/batch", few_ops).status, 200)
         self.switches.clear()
-        self.assertEqual({conn.response().status for conn in (first, *waiting)}, {200})
+        self.assertEqual({conn.response().status for conn in (first, second, *waiting)}, {200})
 
     def test_json_value_is_charged_for_its_copy_and_its_field_names(self):
         fields, hash_bytes = 20000, 8
