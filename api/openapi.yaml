@@ -38,7 +38,7 @@ info:
     HEAD works wherever GET does and returns the same headers. For counts, streams, and text
     (`encoding=utf8`) over 10 KB, HEAD omits `Content-Length` and closes the connection. The routes
     below never redirect. All responses include `X-Content-Type-Options: nosniff` so that browsers
-    don't execute stored values.
+    don't execute stored values. All but the console's files include `Cache-Control: no-store`.
 
     **Errors.** Errors are returned as problem documents (RFC 9457) with a stable `code`. An
     unsupported method gets a 405 (`method_not_allowed`) with `Allow`, and an unknown path gets a
@@ -148,8 +148,7 @@ info:
     `/token`, `/version`, and `/openapi.json` accept any valid token. You can also send a token as
     the password in `Authorization: Basic`, with any user name. Under `/raw/`, a 401 offers Basic
     authentication unless `User-Agent` begins with `Mozilla/`. A GET or HEAD request can pass its
-    token in the `access_token` query parameter if the token's only scope is `read`. Responses to
-    requests with a token include `Cache-Control: private` or `no-store`.
+    token in the `access_token` query parameter if the token's only scope is `read`.
 
     The token file can open one prefix to anonymous GET and HEAD requests. The `Host` in such a
     request must be an IP address or a known host. Any other request without a token gets a 401.
@@ -512,7 +511,7 @@ paths:
             Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
             Accept-Ranges: {required: true, schema: {type: string, const: bytes}}
             Last-Modified: {required: true, schema: {type: string, pattern: ' GMT$'}}
-            Cache-Control: {required: true, schema: {enum: [no-cache, 'private, no-cache']}}
+            Cache-Control: {required: true, schema: {type: string, const: no-store}}
           content: &rawContent
             application/octet-stream:
               schema: {type: string, format: binary}
@@ -569,7 +568,7 @@ paths:
         Stores the body as the value. Any `Content-Type` is accepted except `multipart/form-data`,
         which gets a 415. In other respects, this works like `PUT /kv/{key}`, so an unknown query
         parameter gets a 400. Without `ttl` or `ttl_ms`, the `cache` setting determines when the key
-        expires.
+        expires. A path that ends in a slash gets a 400; write a key's final slash as `%2F`.
 
         This path also supports the `LOCK` and `UNLOCK` methods, which OpenAPI can't describe. They
         require the `read` and `write` scopes. They act on the key's lock, which is stored under the

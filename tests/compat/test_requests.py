@@ -79,6 +79,9 @@ class Checker:
 
     def check_fields(self, response, documented):
         self.case.assertEqual(response.header("X-Content-Type-Options"), "nosniff", response)
+        is_console_file = self.operation.path.startswith("/ui") and response.status in (200, 304)
+        cache_control = "no-cache" if is_console_file else "no-store"
+        self.case.assertEqual(response.header("Cache-Control"), cache_control, response)
         for name, field in documented.items():
             field = self.api.resolve(field)
             text = response.header(name)

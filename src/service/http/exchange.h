@@ -77,7 +77,8 @@ struct response {
     struct varve_attributes times; /* of the key that was read, or zero */
     bool is_stored;                /* the body is a value as it is, which no browser may run */
     bool streams;                  /* the body is produced while it is sent */
-    bool is_live;                  /* a proxy must neither keep it nor hold it back */
+    bool is_live;                  /* a proxy must not hold it back */
+    bool may_be_cached;            /* true if its ETag is a hash of its content */
     unsigned retry_after_s;        /* 0: none */
     const struct response_field *fields; /* static, up to one without a name; may be NULL */
     /* Borrowed: the fields of another node's response, as in struct peer_call. They replace those

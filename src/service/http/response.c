@@ -182,24 +182,11 @@ static bool add_content_headers(struct MHD_Response *out, const struct response 
     return add_header(out, "X-Content-Type-Options", "nosniff");
 }
 
-/* Adds the fields that tell browsers and proxies whether they may cache the response. Returns false
- * if there is no memory. */
-static bool add_cache_headers(struct MHD_Response *out, const struct exchange *exchange)
+/* Forbids browsers and proxies to store the response, unless it `may_be_cached`. Revalidating
+ * wouldn't be enough, because a new store at the same address repeats the ETags of the old one. */
+static bool add_cache_control(struct MHD_Response *out, const struct response *response)
 {
-    /* A proxy must neither keep the feed nor hold it back; nginx needs its own field for that. */
-    if (exchange->response.is_live)
-        return add_header(out, "Cache-Control", "no-store") &&
-               add_header(out, "X-Accel-Buffering", "no");
-
-    /* What a token has read, a shared cache must not show to others. */
-    const bool is_private = exchange->access.name[0] != '\0' && !exchange->access.is_anonymous;
-    const uint64_t modified_at_ms = exchange->response.times.modified_at_ms;
-    if (exchange->target.kind != TARGET_RAW || modified_at_ms == 0)
-        return !is_private || add_header(out, "Cache-Control", "private");
-
-    /* A browser takes a date as permission to reuse the value for a while without asking. */
-    return add_time(out, "Last-Modified", modified_at_ms) &&
-           add_header(out, "Cache-Control", is_private ? "private, no-cache" : "no-cache");
+    return add_header(out, "Cache-Control", response->may_be_cached ? "no-cache" : "no-store");
 }
 
 /* Adds the fields of an error response that say what would be accepted: which methods, credentials
@@ -269,7 +256,7 @@ static bool add_connection_headers(struct MHD_Response *out, const struct exchan
 static bool add_relayed_headers(struct MHD_Response *out, struct varve_slice fields)
 {
     static const char own[] =
-        "Connection,Keep-Alive,Content-Length,Transfer-Encoding,Vary,X-Request-Id";
+        "Cache-Control,Connection,Keep-Alive,Content-Length,Transfer-Encoding,Vary,X-Request-Id";
     const char *name = (const char *)fields.data, *end = name + fields.size;
     while (name < end) {
         const char *value = name + strlen(name) + 1;
@@ -286,10 +273,15 @@ static bool add_relayed_headers(struct MHD_Response *out, struct varve_slice fie
 static bool add_own_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
-    if (!add_content_headers(out, response) || !add_fields(out, response->fields) ||
-        !add_cache_headers(out, exchange))
+    if (!add_content_headers(out, response) || !add_fields(out, response->fields))
+        return false;
+    if (response->is_live && !add_header(out, "X-Accel-Buffering", "no")) /* for nginx */
         return false;
 
+    const uint64_t modified_at_ms = response->times.modified_at_ms;
+    if (exchange->target.kind == TARGET_RAW && modified_at_ms != 0 &&
+        !add_time(out, "Last-Modified", modified_at_ms))
+        return false;
     if (response->is_stored && !add_stored_headers(out, exchange))
         return false;
     if (!add_content_range(out, &response->range) || !add_retry_after(out, response->retry_after_s))
@@ -303,7 +295,8 @@ static bool add_own_headers(struct MHD_Response *out, const struct exchange *exc
 static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct varve_slice relayed = exchange->response.relayed_fields;
-    if (!add_header(out, "X-Request-Id", exchange->id.text))
+    if (!add_header(out, "X-Request-Id", exchange->id.text) ||
+        !add_cache_control(out, &exchange->response))
         return false;
     if (relayed.size > 0 && !add_relayed_headers(out, relayed))
         return false;
@@ -495,6 +488,7 @@ static enum varve_status encode_problem(struct exchange *exchange)
     response->has_revision = false;
     response->has_tag = false;
     response->fields = NULL;
+    response->may_be_cached = false;
     response->is_length_only = false;
     response->is_stored = false;
     response->times = (struct varve_attributes){0};
@@ -653,7 +647,8 @@ enum MHD_Result response_send(struct exchange *exchange)
     return result;
 }
 
-#define BARE_RESPONSE(code) "HTTP/1.1 " code "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+#define BARE_FIELDS "Cache-Control: no-store\r\nConnection: close\r\nContent-Length: 0\r\n"
+#define BARE_RESPONSE(code) "HTTP/1.1 " code "\r\n" BARE_FIELDS "\r\n"
 
 /* Records a response and writes its `text` directly to the socket, which is safe because earlier
  * responses have been sent completely. The connection closes even if that write fails. */

@@ -18,7 +18,6 @@ static const struct response_field file_fields[] = {
      "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
      "require-trusted-types-for 'script'; trusted-types 'none'"},
     {"Referrer-Policy", "no-referrer"},
-    {"Cache-Control", "no-cache"},
     {"ETag", console_tag},
     {0},
 };
@@ -47,6 +46,7 @@ static enum exchange_outcome handle_file(struct exchange *exchange)
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     exchange->response.fields = file_fields;
+    exchange->response.may_be_cached = true;
     if (is_not_modified)
         return exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
     return exchange_respond(exchange, HTTP_OK, file->type);

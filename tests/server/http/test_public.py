@@ -110,12 +110,12 @@ class Anonymous(DaemonPerClass, AccessCase):
             lambda: self.daemon.request("GET", "/kv/pub/a").status == until_public_key_gets
         )
 
-    def test_the_anonymous_prefix_is_readable_without_a_token_and_may_be_cached(self):
+    def test_the_anonymous_prefix_is_readable_without_a_token(self):
         for target in ("/raw/pub/a", "/kv/range?prefix=pub/", "/changes?prefix=pub/&wait=0"):
             answer = self.daemon.request("GET", target)
 
             self.assertEqual(answer.status, 200, answer)
-            self.assertNotIn("private", answer.header("Cache-Control") or "")
+            self.assertEqual(answer.header("Cache-Control"), "no-store")
         self.assertEqual(self.daemon.request("GET", "/kv/pub/none").status, 404)
 
     def test_reads_outside_the_anonymous_prefix_ask_for_a_token(self):

@@ -40,6 +40,23 @@ class RawCase(RouteCase):
 
 
 class Values(RawCase):
+    def test_put_to_path_ending_in_slash_is_rejected(self):
+        """If the URL has a query, `curl -T FILE` doesn't append the name of the file."""
+        for query in "", "?ttl=3600":
+            self.assert_rejected(
+                "PUT", self.path + "/" + query, 400, b"photo", code="invalid_key", names="%2F"
+            )
+
+        self.assertIsNone(self.get(self.key("k/")))
+
+    def test_key_ending_in_slash_stays_reachable(self):
+        for target in self.path + "%2F", "/kv/" + self.prefix + "k/":
+            with self.subTest(target):
+                written = self.request("PUT", target, target.encode(), RAW)
+
+                self.assertEqual(written.status, 200, written)
+                self.assertEqual(self.request("GET", self.path + "/").body, target.encode())
+
     def test_the_body_is_the_value_whatever_content_type_and_accept_say(self):
         for method in ("PUT", "POST"):
             for kind in (
@@ -403,7 +420,7 @@ class Dates(RawCase):
         return '"%d"' % self.batch([put])["revision"]
 
     def test_the_time_of_change_is_sent_as_last_modified_but_allows_no_caching(self):
-        """Without no-cache, a cache would guess from that date how long the value stays fresh."""
+        """Without no-store, a cache would guess from that date how long the value stays fresh."""
         etag = self.put_with_time(self.DATE_MS + 999)  # it is rounded down
 
         answers = [
@@ -416,7 +433,7 @@ class Dates(RawCase):
 
         for answer in answers:
             self.assertEqual(answer.header("Last-Modified"), self.DATE, answer)
-            self.assertEqual(answer.header("Cache-Control"), "no-cache", answer)
+            self.assertEqual(answer.header("Cache-Control"), "no-store", answer)
         self.assertIsNone(error.header("Last-Modified"))
 
     def test_a_date_is_never_taken_as_proof_that_the_value_is_unchanged(self):
@@ -488,12 +505,12 @@ class Tokens(AccessCase):
         _, token = TOKENS["both"]
         self.request("both", "PUT", "/raw/k", b"v")
 
-        for answer, cache_control in (
-            (self.request_with_basic(":" + token), "private, no-cache"),
-            (self.request_with_basic("x:" + token, target="/kv/range"), "private"),
-            (self.request("reader", "GET", "/raw/k"), "private, no-cache"),
+        for answer in (
+            self.request_with_basic(":" + token),
+            self.request_with_basic("x:" + token, target="/kv/range"),
+            self.request("reader", "GET", "/raw/k"),
         ):
-            self.assertEqual((answer.status, answer.header("Cache-Control")), (200, cache_control))
+            self.assertEqual((answer.status, answer.header("Cache-Control")), (200, "no-store"))
 
     def test_locks_need_both_read_and_write_because_they_show_the_holder(self):
         for method in ("LOCK", "UNLOCK"):
@@ -524,7 +541,7 @@ class Lifetimes(unittest.TestCase):
         daemon.start()
 
         for target, days in {
-            "/raw/c/": 1,
+            "/raw/c%2F": 1,
             "/raw/c/ab": 2,
             "/raw/c/a=b/c": 3,
             "/raw/c": None,  # no prefix matches
@@ -536,7 +553,7 @@ class Lifetimes(unittest.TestCase):
 
         config.write_text("cache = c 5d\n")
         daemon.signal(signal.SIGHUP)
-        daemon.until(lambda: self.days_to_live_after_put(daemon, "/raw/c/") == 5)
+        daemon.until(lambda: self.days_to_live_after_put(daemon, "/raw/c%2F") == 5)
 
     def test_an_invalid_setting_cache_is_refused_and_named(self):
         prefixes_with_size_max = 32  # CACHES_MAX
