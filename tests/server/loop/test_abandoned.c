@@ -80,7 +80,9 @@ TEST_EACH(command_behind_other_clients_commit_does_not_undo_later_write, old, ol
     struct http_client other, client;
     redis_client_open(&other);
     redis_client_open(&client);
+    store_put("file", "first");
     begin_slow_commit(&other, "SET unrelated 1\r\n");
+    send_text(&client, "PING\r\n"); /* selects RESP instead of the line protocol */
     send_text(&client, old->text);
     let_redis_loop_catch_up();
 
@@ -96,6 +98,7 @@ TEST_EACH(command_behind_own_commit_does_not_undo_later_write, old, old_commands
 {
     struct http_client client;
     redis_client_open(&client);
+    store_put("file", "first");
     begin_slow_commit(&client, "SET unrelated 1\r\n");
     send_text(&client, old->text);
 
