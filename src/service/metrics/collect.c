@@ -41,6 +41,7 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.scans = totals[RESOURCE_SCANS].used + totals[RESOURCE_STREAMS].used;
     for (int resource = 0; resource < RESOURCE_COUNT; resource++)
         metrics->server.in_line += totals[resource].waiting;
+    metrics->server.body_bytes = totals[RESOURCE_SMALL_BODIES].used + totals[RESOURCE_BODIES].used;
     for (int resource = RESOURCE_SMALL_RESPONSES; resource <= RESOURCE_RESPONSES; resource++) {
         metrics->server.response_bytes += totals[resource].used;
         metrics->server.response_limit += metrics->quotas.limits[resource];

@@ -54,7 +54,7 @@ const struct metric metric_table[] = {
      "Connections closed because they were idle or too slow.", AT(meter.connections_timed_out),
      ONE},
     {"server", "body_bytes_in_flight", "varve_http_body_bytes_in_flight", GAUGE,
-     "Bytes reserved for bodies.", TOTAL(BODIES, used), ONE},
+     "Bytes reserved for bodies.", AT(server.body_bytes), ONE},
     {"server", "response_bytes_in_flight", "varve_http_response_bytes_in_flight", GAUGE,
      "Bytes reserved for large responses.", AT(server.response_bytes), ONE},
     {NULL, NULL, "varve_http_response_bytes_in_flight_limit", GAUGE,
