@@ -18,6 +18,7 @@ import sys
 
 import yaml
 
+import exposed_secrets
 import house_rules as rules
 
 SOURCE_FOLDERS = ["include", "src", "tests"]
@@ -524,6 +525,18 @@ def check_words(sources):
                 yield source.path, source.line_of(match.start()), f'"{match[0]}": {what}', False
 
 
+def check_secrets(root, sources):
+    """No page, script, unit, or message puts a secret on a command line. Tests may, because their
+    secrets protect nothing."""
+    top_pages = [Source(root, name) for name in sorted(os.listdir(root)) if name.endswith(".md")]
+    for source in [*top_pages, *sources]:
+        if source.path.startswith("tests/"):
+            continue
+        for offset, what in exposed_secrets.find(source.text, not source.name.endswith(".js")):
+            advice = "ps shows arguments; use a file, a pipe, or the environment"
+            yield source.path, source.line_of(offset), f"{what}: {advice}", False
+
+
 def anchor_of(heading):
     return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
 
@@ -712,6 +725,7 @@ def run_checks(root):
         ("ternary", list(check_ternaries(sources))),
         ("built", list(check_built(sources))),
         ("words", list(check_words(texts))),
+        ("secrets", list(check_secrets(root, texts))),
         ("widths", list(check_number_widths(texts))),
         (
             "pages",

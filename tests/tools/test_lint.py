@@ -104,6 +104,76 @@ class CleanTree(LintCase):
         self.assert_no_warning()
 
 
+class Secrets(LintCase):
+    def test_secret_in_an_argument_is_found(self):
+        for command in (
+            'curl -H "Authorization: Bearer $TOKEN" "$URL"',
+            "curl -sSH 'authorization: Bearer varve-...' \"$URL\"",
+            'curl "$URL" \\\n  --oauth2-bearer varve-...',
+            'curl -f \\\n  -u any:SECRET "$URL"',
+            "curl 'https://a.example/raw/k?access_token=SECRET'",
+            'wget --header="Authorization: Bearer SECRET" "$URL"',
+            'wget --http-password=SECRET "$URL"',
+            "git clone https://any:SECRET@a.example/raw/project.git",
+            "git -c http.extraHeader='Authorization: Bearer SECRET' pull",
+            "bazel build --remote_header=Authorization=SECRET",
+            "bazel build --remote_cache=https://any:SECRET@a.example/raw/bazel",
+            "rclone copyto --http-headers 'Authorization,Bearer SECRET' varve:a a",
+            "tofu init -backend-config=password=SECRET",
+            "redis-cli -p 6380 -a SECRET get k",
+            "redis-cli --pass SECRET",
+            "redis-cli -u rediss://:SECRET@a.example:6380",
+            "etcdctl --user root:SECRET get k",
+            "newman run c.json --env-var token=SECRET",
+            "docker run -e VARVE_CLIENT_TOKEN=SECRET varve",
+            "kubectl create secret generic s --from-literal=AWS_SECRET_ACCESS_KEY=SECRET",
+            "sudo VARVE_URL=u VARVE_CLIENT_TOKEN=SECRET varve ls",
+            'true && tool "$app_token"',
+            'tool "$(cat admin.token)"',
+            'tool "$(sudo varve token create app --scopes read)"',
+            'sudo sh -c "echo $TOKEN > file"',
+        ):
+            with self.subTest(command):
+                self.write("README.md", f"```console\n$ {command}\n```\n")
+
+                self.assert_lint_fails_only("secrets")
+
+    def test_secret_in_a_file_a_pipe_or_the_environment_is_allowed(self):
+        for command in (
+            'echo "Authorization: Bearer $(cat shop.token)" | curl -H @- "$URL"',
+            'curl -H @<(printf \'Authorization: Bearer %s\' "$TOKEN") "$URL"',
+            'curl -H @- "$URL" <<END\nAuthorization: Bearer $TOKEN\nEND',
+            'varve --token-file /dev/stdin ls <<< "$TOKEN"',
+            'REDISCLI_AUTH="$TOKEN" redis-cli -u redis://ada@a.example',
+            "export CACHE_URL=rediss://:SECRET@a.example",
+            "token=${token:-$(sudo varve token create app --scopes read)}",
+            "docker run -e VARVE_CLIENT_TOKEN varve",
+            "kubectl create secret generic varve --from-file=secret=secrets/varve",
+            "sudo env VARVE_SECRET_FILE=/etc/varve/secret varved",
+        ):
+            with self.subTest(command):
+                self.write("README.md", f"```console\n$ {command}\n```\n")
+
+                self.assert_lint_passes()
+
+    def test_every_kind_of_shipped_file_is_checked(self):
+        command = "redis-cli -a SECRET"
+        for path, text in (
+            ("api/guides/redis.md", f"Run `{command}`.\n"),
+            ("config/man/varve.1.scd", command),
+            ("config/cluster.sh", command),
+            ("systemd/varved.service", "ExecStartPost=" + command),
+            ("src/console/clipboard.js", f'const command = "{command}";\n'),
+            ("src/format/row.c", c_file_with(f'note("run {command}")')),
+        ):
+            with self.subTest(path):
+                self.write(path, text)
+
+                findings = dict(lint.run_checks(self.root))["secrets"]
+
+                self.assertIn(path, [found for found, *_ in findings])
+
+
 class Layers(LintCase):
     def test_a_layer_may_not_include_a_higher_one(self):
         self.edit("src/format/row.c", "base/buf.h", "engine/db.h")
