@@ -23,7 +23,8 @@ from harness import WAIT_TIMEOUT_S, b64, require_ipv6, until
 pytestmark = [pytest.mark.quick, pytest.mark.integration]
 
 OK = b"HTTP/1.1 200 OK\r\n"
-ITEM = OK + b"X-Varve-Revision: 7\r\nX-Varve-Modified-At-Ms: 1000\r\n"
+WITH_REVISION = OK + b"X-Varve-Revision: 7\r\n"
+ITEM = WITH_REVISION + b"X-Varve-Modified-At-Ms: 1000\r\n"
 CHUNKED = b"Transfer-Encoding: chunked\r\n\r\n"
 CLOSE = b""  # in a script, closes the connection
 
@@ -121,17 +122,17 @@ class Http:
         scripts = {
             "not HTTP": [b"-ERR unknown command\r\n"],
             "cut in the headers": [OK, CLOSE],
-            "cut in the body": [OK + sized(b"{}  ")[:-1], CLOSE],
-            "cut between chunks": [OK + CHUNKED + b"2\r\n{}\r\n", CLOSE],
-            "two lengths": [OK + b"Content-Length: 0\r\n" + sized(b"{}")],
-            "extra bytes": [OK + sized(b"") + b"extra"],
-            "second response": [OK + sized(b"") + ITEM + sized(b"other")],
-            "start of a second response": [OK + sized(b"") + OK],
+            "cut in the body": [WITH_REVISION + sized(b"{}  ")[:-1], CLOSE],
+            "cut between chunks": [WITH_REVISION + CHUNKED + b"2\r\n{}\r\n", CLOSE],
+            "two lengths": [WITH_REVISION + b"Content-Length: 0\r\n" + sized(b"{}")],
+            "extra bytes": [WITH_REVISION + sized(b"") + b"extra"],
+            "second response": [WITH_REVISION + sized(b"") + ITEM + sized(b"other")],
+            "start of a second response": [WITH_REVISION + sized(b"") + OK],
             "upgrade": [b"HTTP/1.1 101 Switching\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n"],
-            "endless header": [OK + b"X: ", *endless],
+            "endless header": [WITH_REVISION + b"X: ", *endless],
             "endless interim responses": itertools.repeat(b"HTTP/1.1 100 Continue\r\n\r\n"),
-            "endless chunk size line": [OK + CHUNKED + b"1;", *endless],
-            "endless trailer": [OK + CHUNKED + b"0\r\nX: ", *endless],
+            "endless chunk size line": [WITH_REVISION + CHUNKED + b"1;", *endless],
+            "endless trailer": [WITH_REVISION + CHUNKED + b"0\r\nX: ", *endless],
         }
         for name, script in scripts.items():
             with self.subTest(name):
@@ -152,7 +153,10 @@ class Http:
 
     def test_connection_is_not_reused_after_close_header(self) -> None:
         """The server has not closed it yet, but would ignore a write on it."""
-        for head in OK + b"Connection: close\r\n", b"HTTP/1.0 200 OK\r\n":
+        for head in (
+            WITH_REVISION + b"Connection: close\r\n",
+            WITH_REVISION.replace(b"HTTP/1.1", b"HTTP/1.0"),
+        ):
             with self.subTest(head):
                 db = self.connect(*[[head + sized(b"")]] * 2)
 
@@ -171,7 +175,7 @@ class Http:
         self.assertEqual(db.get("k").value, b"second")
 
     def test_write_avoids_idle_connection_that_server_closed(self) -> None:
-        db = self.connect([OK + sized(b""), CLOSE], [ITEM + sized(b"")])
+        db = self.connect([WITH_REVISION + sized(b""), CLOSE], [ITEM + sized(b"")])
         db.delete("k")
 
         until(lambda: self.server.connections[0].fileno() < 0)
@@ -237,7 +241,7 @@ class Http:
     def test_get_is_repeated_as_json_unless_raw_response_suffices(self) -> None:
         as_json = [OK + b"\r\n" + document(modified_at_ms=1000, expires_at=2), CLOSE]
         scripts = {
-            "no times": [OK + b"X-Varve-Revision: 7\r\n" + sized(b"raw")],
+            "no times": [WITH_REVISION + sized(b"raw")],
             "compressed": [ITEM + b"Content-Encoding: gzip\r\n" + sized(gzip.compress(b"raw"))],
             "no length, so it may be cut off": [ITEM + b"\r\nraw", CLOSE],
         }
@@ -258,7 +262,7 @@ class Http:
 
     def test_request_has_host_and_path_of_url(self) -> None:
         require_ipv6()
-        db = self.connect([OK + sized(b"")], host="::1", path="/a b/%C3%A4/ä")
+        db = self.connect([WITH_REVISION + sized(b"")], host="::1", path="/a b/%C3%A4/ä")
 
         db.delete("k")
 
@@ -269,7 +273,7 @@ class Http:
 
     def test_arguments_cannot_add_headers(self) -> None:
         injection = "1\r\nInjected: 1"
-        db = self.connect([OK + sized(b"")])
+        db = self.connect([WITH_REVISION + sized(b"")])
 
         db.delete(injection, sync=injection)
 
@@ -296,7 +300,7 @@ class Asyncio(Http, unittest.TestCase):
             has_run.wait()
 
     def test_write_avoids_connection_closed_while_loop_was_blocked(self) -> None:
-        self.connect([OK + sized(b"")], [ITEM + sized(b"")])
+        self.connect([WITH_REVISION + sized(b"")], [ITEM + sized(b"")])
 
         async def delete_twice() -> int:
             async with varve.aio.connect("http://" + self.server.authority) as db:
