@@ -14,6 +14,8 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 
+#define LOG_BYTES_MIN 512u /* enough for a typical request, whose log then never has to grow */
+
 struct parse {
     const struct varve_slice *parts; /* the parts that jansson hasn't started to read */
     size_t part_count;
@@ -42,6 +44,14 @@ static size_t read_input(void *buffer, size_t capacity, void *context)
     return size;
 }
 
+/* Returns false if there is no memory. */
+static bool log_address(struct buf *log, void *block)
+{
+    if (log->capacity == 0 && buf_reserve(log, LOG_BYTES_MIN) != VARVE_OK)
+        return false;
+    return buf_append(log, (const void *)&block, sizeof block) == VARVE_OK;
+}
+
 static void *guarded_malloc(size_t size)
 {
     void *block = malloc(size);
@@ -49,7 +59,7 @@ static void *guarded_malloc(size_t size)
     if (parse == NULL)
         return block;
 
-    if (block == NULL || buf_append(&parse->log, (const void *)&block, sizeof block) != VARVE_OK) {
+    if (block == NULL || !log_address(&parse->log, block)) {
         free(block);
         longjmp(parse->on_failure, 1);
     }
@@ -59,7 +69,7 @@ static void *guarded_malloc(size_t size)
 static void guarded_free(void *block)
 {
     struct parse *parse = current_parse;
-    if (parse != NULL && buf_append(&parse->log, (const void *)&block, sizeof block) != VARVE_OK)
+    if (parse != NULL && !log_address(&parse->log, block))
         longjmp(parse->on_failure, 1);
     free(block);
 }
