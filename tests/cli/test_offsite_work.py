@@ -11,7 +11,7 @@ import threading
 import pytest
 
 import harness
-from buckets import NO_SUCH_KEY, FolderAsS3, age_files, export, forge_changes, url_of
+from buckets import NO_SUCH_KEY, FolderAsS3, age_files, export, forge_changes, s3_error, url_of
 from cli_case import run_on_terminal
 from constants import MIB
 from exit_status import ToolExit
@@ -332,6 +332,26 @@ class Listings(WorkCase):
         self.s3.knows_start_after = False
 
         self.check_that_only_a_real_loss_of_changes_is_reported()
+
+    def test_pruning_works_where_start_after_is_rejected(self):
+        errors = {
+            "an error that looks transient": s3_error(400, "BadDigest"),
+            "a plain rejection": s3_error(400, "InvalidArgument"),
+            "an unknown parameter": s3_error(501, "NotImplemented"),
+        }
+        contents = {path: path.read_bytes() for path in self.old_changes}
+        for name, self.s3.start_after_error in errors.items():
+            with self.subTest(name):
+                for path, content in contents.items():
+                    path.write_bytes(content)
+
+                sender = self.start_backup([self.daemon], "--every=1s", "--keep=1s")
+                wait_for_more_bases(sender, 2)  # the second round is the first that skips changes
+
+                self.assertNotIn("warning", sender.log())
+                sender.until(lambda: not any(path.exists() for path in self.old_changes))
+                self.assertNotIn("warning", sender.log())
+                sender.stop()
 
     def test_pruning_removes_its_own_old_changes_and_nothing_of_a_skipped_store(self):
         (folder_of_old_store,) = [path.parent for path in self.folder.glob("*/changes")]

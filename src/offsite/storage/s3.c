@@ -645,9 +645,10 @@ static enum varve_status query_append(struct buf *out, const char *text, struct 
 struct object_listing {
     s3_entry_fn each;
     void *context;
-    struct buf token;              /* asks for the next page; empty: begin after `after` */
+    struct buf token;              /* asks for the next page; empty for the first */
     char after[OBJECT_NAME_BYTES]; /* names up to this one are listed or skipped; may be empty */
     char last[OBJECT_NAME_BYTES];  /* the last name that has come */
+    bool is_skipping;              /* the next page is requested by `after`, not by `token` */
     bool is_unsorted;              /* names have not come in order, so none can be skipped */
 };
 
@@ -673,7 +674,7 @@ static void listing_skip(struct object_listing *listing, s3_skip_fn skip)
         return;
     memcpy(listing->after, name, sizeof name);
     memcpy(listing->last, name, sizeof name);
-    buf_clear(&listing->token);
+    listing->is_skipping = true;
 }
 
 /* Fetches the next page of the listing (ListObjectsV2) into `out`. The parameters are sorted by
@@ -682,7 +683,8 @@ static void listing_skip(struct object_listing *listing, s3_skip_fn skip)
 static enum varve_status page_get(struct s3 *s3, const struct object_listing *listing,
                                   struct buf *out)
 {
-    const struct varve_slice token = buf_slice(&listing->token);
+    const struct varve_slice token =
+        listing->is_skipping ? varve_slice_str("") : buf_slice(&listing->token);
     struct buf *target = &s3->target;
     struct body_receiver to = {.out = out, .max_bytes = PAGE_BYTES_MAX};
     buf_clear(target);
@@ -695,7 +697,7 @@ static enum varve_status page_get(struct s3 *s3, const struct object_listing *li
             buf_append_format(target, "%sencoding-type=url&list-type=2", token.size > 0 ? "&" : "");
     if (status == VARVE_OK && s3->prefix[0] != '\0')
         status = query_append(target, "&prefix=", varve_slice_str(s3->prefix));
-    if (status == VARVE_OK && token.size == 0 && listing->after[0] != '\0') {
+    if (status == VARVE_OK && listing->is_skipping) {
         status = query_append(target, "&start-after=", varve_slice_str(s3->prefix));
         if (status == VARVE_OK)
             status = query_append(target, "", varve_slice_str(listing->after));
@@ -741,6 +743,15 @@ enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip, void
         if (pages > 0 && skip != NULL)
             listing_skip(&listing, skip);
         status = page_get_whole(s3, &listing, &page);
+
+        /* Some gateways reject start-after, and their error may look like an outage. The token
+         * leads to the same names, only through more pages. */
+        const bool has_skip_failed = listing.is_skipping && status != VARVE_OK;
+        listing.is_skipping = false;
+        if (has_skip_failed) {
+            skip = NULL;
+            status = page_get_whole(s3, &listing, &page);
+        }
         if (status != VARVE_OK)
             break;
 

@@ -513,6 +513,7 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
         self.hook = lambda method, key: None
         self.change_page = lambda text: text  # may falsify the XML of a listing
         self.knows_start_after = True  # some servers ignore that parameter
+        self.start_after_error = None  # and some reject it, with this status and body
         self.knows_encoding_type = True  # and some this one
         self.unencoded = "/"  # what it keeps in an encoded key; some servers keep nothing
         self.cuts = {}  # {key: how many of the next responses lose their last byte}
@@ -528,6 +529,8 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
 
     def list_objects(self, query):
         """The status and the body of a response to ListObjectsV2."""
+        if "start-after" in query and self.start_after_error:
+            return self.start_after_error
         after = query.get("start-after", "") if self.knows_start_after else ""
         if "continuation-token" in query:
             if not query["continuation-token"].startswith(TOKEN_START):
