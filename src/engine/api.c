@@ -137,8 +137,20 @@ enum varve_status varve_delete(struct varve_db *db, struct varve_slice key, enum
 
 uint64_t varve_store_time_ms(struct varve_db *db)
 {
-    uint64_t time_ms = core_store_time_ms(&db->core);
-    return time_ms - (uint64_t)store_clock_offset_ms(&db->core.clock);
+    return varve_clock_read(db).wall_ms;
+}
+
+struct clock_reading varve_clock_read(struct varve_db *db)
+{
+    const uint64_t time_ms = core_store_time_ms(&db->core);
+    return (struct clock_reading){time_ms,
+                                  time_ms - (uint64_t)store_clock_offset_ms(&db->core.clock)};
+}
+
+void varve_clock_adopt(struct varve_db *db, struct clock_reading reading)
+{
+    if (reading.store_ms != 0)
+        store_clock_adopt(&db->core.clock, reading);
 }
 
 uint64_t varve_instant_now(struct varve_db *db)

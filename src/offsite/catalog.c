@@ -1,5 +1,5 @@
-/* Sorted by name, the objects of a history stand together: bases, changes, forks, its label, and
- * idle times. */
+/* Sorted by name, the objects of a history stand together: bases, changes, clock readings, forks,
+ * its label, and idle times. */
 #include "offsite/catalog.h"
 
 #include <assert.h>
@@ -88,6 +88,8 @@ static enum varve_status history_add(struct buf *histories, const struct object 
         last->base_count++;
     } else if (object->kind == OBJECT_CHANGES) {
         last->changes_count++;
+    } else if (object->kind == OBJECT_CLOCK) {
+        last->clock = object;
     } else if (object->kind == OBJECT_FORK) {
         last->fork = object;
     } else if (object->kind == OBJECT_LABEL) {
@@ -253,17 +255,25 @@ enum varve_status catalog_put_label(struct bucket *bucket, uint64_t history, con
     return bucket_put(bucket, name, empty, ret_error);
 }
 
-enum varve_status catalog_check_label(const struct catalog *catalog, const struct history *history,
-                                      struct varve_error *ret_error)
+enum varve_status catalog_check_name(const struct catalog *catalog, const char *name,
+                                     struct varve_error *ret_error)
 {
-    if (history->group == NULL || !catalog->bucket->is_encrypted)
+    if (!catalog->bucket->is_encrypted)
         return VARVE_OK;
-    char name[OBJECT_NAME_BYTES];
     struct buf content = {0};
-    object_label_write(history->id, history->group, name);
     const enum varve_status status = bucket_get(catalog->bucket, name, 0, &content, ret_error);
     buf_deinit(&content);
     return status;
+}
+
+enum varve_status catalog_check_label(const struct catalog *catalog, const struct history *history,
+                                      struct varve_error *ret_error)
+{
+    if (history->group == NULL)
+        return VARVE_OK;
+    char name[OBJECT_NAME_BYTES];
+    object_label_write(history->id, history->group, name);
+    return catalog_check_name(catalog, name, ret_error);
 }
 
 enum varve_status catalog_put(struct bucket *bucket, const struct object *object,

@@ -17,9 +17,10 @@ struct history {
     size_t base_count, changes_count;
     const struct object *idles; /* by revision */
     size_t idle_count;
-    const struct object *fork; /* NULL: no sender has recorded one */
-    const char *group;         /* that its label names; NULL: it has none */
-    uint64_t highest;          /* revision of any of them */
+    const struct object *clock; /* the newest; NULL: no sender has seen a clock offset */
+    const struct object *fork;  /* NULL: no sender has recorded one */
+    const char *group;          /* that its label names; NULL: it has none */
+    uint64_t highest;           /* revision of any of them */
 };
 
 /* A zeroed struct is empty. */
@@ -67,6 +68,9 @@ MUST_CHECK enum varve_status catalog_put_label(struct bucket *bucket, uint64_t h
 MUST_CHECK enum varve_status catalog_check_label(const struct catalog *catalog,
                                                  const struct history *history,
                                                  struct varve_error *ret_error);
+/* Like catalog_check_label, for the empty object `name`. */
+MUST_CHECK enum varve_status catalog_check_name(const struct catalog *catalog, const char *name,
+                                                struct varve_error *ret_error);
 
 /* Compresses `content`, and uploads it as `object`, which is a base or has changes. Fails like
  * object_pack and bucket_put. */

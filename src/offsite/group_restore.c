@@ -12,7 +12,6 @@
 
 #include "base/minmax.h"
 #include "engine/core/server_hooks.h"
-#include "engine/db.h"
 #include "os/utc.h"
 
 /* Which folders belong to the store */
@@ -261,7 +260,7 @@ enum varve_status group_copy_keys(const struct restore_request *request, const c
                                   const atomic_bool *stop_requested, struct varve_error *ret_error)
 {
     struct varve_db *from = NULL;
-    RETURN_UNLESS_OK(db_open(from_path, NULL, request->env, /* stepped */ false, &from, ret_error));
+    RETURN_UNLESS_OK(restore_reopen_store(from_path, request->env, &from, ret_error));
     db_raise_format(to, db_format(from));
 
     const struct varve_iterator_options options = {.start = request->start, .end = request->end};

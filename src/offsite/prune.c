@@ -108,6 +108,8 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     case OBJECT_CHANGES: /* those that end at the anchor tell a sender where to continue */
     case OBJECT_IDLE:
         return is_prunable && object->last < pruner->anchor->last;
+    case OBJECT_CLOCK:
+        return is_prunable && object != pruner->history->clock;
     case OBJECT_FILE:
         return is_old && !pruner->is_named[object - pruner->catalog->objects];
     case OBJECT_TEMPORARY:
@@ -168,6 +170,7 @@ static enum varve_status pruner_run(struct pruner *pruner, struct retention rete
     RETURN_UNLESS_OK(bases_keep(pruner, retention));
     RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_BASE));
     RETURN_UNLESS_OK(changes_remove(pruner));
+    RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_CLOCK));
     RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_IDLE));
     RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_TEMPORARY));
 

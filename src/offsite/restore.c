@@ -76,6 +76,7 @@ static enum varve_status store_open(const char *path, uint64_t above, bool creat
     options.create_if_missing = creates;
     options.revisions_above = above;
     options_set_format(&options, FORMAT_VERSION_OLDEST); /* group_copy_keys may raise it */
+    options_detach_clock(&options);
     options.sync_writes = false;
     options.max_value_bytes = VARVE_VALUE_BYTES_MAX;
     options.max_batch_bytes = VARVE_VALUE_BYTES_MAX + 2 * RESTORE_BATCH_BYTES;
@@ -104,6 +105,15 @@ enum varve_status restore_open_store(const struct restore_request *request, cons
 {
     struct env *env = request->env != NULL ? request->env : env_posix();
     return store_open(path, highest_used(request), creates, env, ret_db, ret_error);
+}
+
+enum varve_status restore_reopen_store(const char *path, struct env *env, struct varve_db **ret_db,
+                                       struct varve_error *ret_error)
+{
+    struct varve_options options;
+    varve_options_init(&options);
+    options_detach_clock(&options);
+    return db_open(path, &options, env, /* stepped */ false, ret_db, ret_error);
 }
 
 enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t bytes,
@@ -431,8 +441,13 @@ static enum varve_status batch_add(struct restore *restore,
     if (change->kind != VARVE_CLIENT_CHANGE_DELETE_RANGE &&
         !is_requested(restore->request, item->key))
         return VARVE_OK;
-    if (change->kind == VARVE_CLIENT_CHANGE_PUT)
-        return varve_batch_put_with(restore->batch, item->key, item->value, &item->attributes);
+    if (change->kind == VARVE_CLIENT_CHANGE_PUT) {
+        struct varve_attributes attributes = item->attributes;
+        if (attributes.expires_at_ms != 0)
+            attributes.expires_at_ms =
+                clock_reading_expiry(change_read_clock(change), attributes.expires_at_ms);
+        return varve_batch_put_with(restore->batch, item->key, item->value, &attributes);
+    }
     if (change->kind == VARVE_CLIENT_CHANGE_DELETE)
         return varve_batch_delete(restore->batch, item->key);
     restore->batch_ranges++;
@@ -491,6 +506,8 @@ static enum varve_status change_apply(void *context, const struct varve_client_c
     if (!change->more) { /* the commit's last change */
         result->revision = revision;
         result->time_ms = change->time_ms;
+        if (change->kind != CHANGE_HANDOVER)
+            result->clock = change_read_clock(change);
     }
     return VARVE_OK;
 }
@@ -585,6 +602,42 @@ static enum varve_status chain_apply(struct restore *restore, struct varve_error
         restore->result.is_at_end = true;
         return chain_end_check(request, &chain, ret_error);
     }
+    return VARVE_OK;
+}
+
+/* Sets the clock offset for puts without a clock reading, which are in buckets up to 0.8.0. */
+static void clock_estimate(struct restore *restore)
+{
+    /* If a later commit has an earlier time than the base, the clock was set back in between. */
+    const struct history *history = restore->request->history;
+    const struct object *base = restore->base_object;
+    const uint64_t end_ms = history_end_ms(history);
+    if (base->last < history->highest && end_ms < base->time_ms)
+        varve_clock_adopt(restore->db,
+                          (struct clock_reading){varve_clock_read(restore->db).store_ms, end_ms});
+    varve_clock_adopt(restore->db, restore->request->clock);
+}
+
+/* Gives the store the newest known reading of the original's clocks, whichever revision was
+ * restored. An older one would turn later steps of the wall clock into downtime. */
+static enum varve_status clock_restore(struct restore *restore, struct varve_error *ret_error)
+{
+    const struct restore_request *request = restore->request;
+    const struct object *recorded = request->history->clock;
+    varve_clock_adopt(restore->db, restore->result.clock); /* of the last commit */
+    if (recorded != NULL) {
+        const enum varve_status status =
+            catalog_check_name(request->catalog, recorded->name, ret_error);
+        if (status == VARVE_OK)
+            varve_clock_adopt(restore->db, recorded->clock);
+        else if (status == VARVE_CORRUPT)
+            log_write(&request->log, VARVE_LOG_WARNING, "ignoring a clock step: %s: %s",
+                      ret_error->path, ret_error->text);
+        else
+            return status;
+    }
+    varve_clock_adopt(restore->db, request->clock);
+    restore->result.clock = varve_clock_read(restore->db);
     return VARVE_OK;
 }
 
@@ -719,8 +772,10 @@ static enum varve_status store_fill(struct restore *restore, const char *path,
     if (varve_batch_new(&restore->batch) != VARVE_OK)
         return error_no_memory(ret_error);
     RETURN_UNLESS_OK(sharding_fail(path, base_map_read(restore), ret_error));
+    clock_estimate(restore);
     RETURN_UNLESS_OK(chain_apply(restore, ret_error));
     RETURN_UNLESS_OK(batch_write(restore));
+    RETURN_UNLESS_OK(clock_restore(restore, ret_error));
     return sharding_fail(path, group_finish(restore), ret_error);
 }
 
@@ -835,7 +890,6 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
 struct plain_restore {
     const char *backup_path;
     uint64_t above;
-    struct env *env;
     struct varve_backup_info *info;
 };
 
@@ -848,16 +902,13 @@ static enum varve_status plain_build(void *context, const char *path, struct var
     enum varve_status status =
         varve_backup_restore(restore->backup_path, path, restore->info, ret_error);
     if (status == VARVE_OK)
-        status =
-            store_open(path, restore->above, /* creates */ false, restore->env, &db, ret_error);
+        status = store_open(path, restore->above, /* creates */ false, env_posix(), &db, ret_error);
     return restore_close_store(path, db, status, ret_error);
 }
 
 enum varve_status restore_above(const char *backup_path, const char *store_path, uint64_t above,
-                                struct env *env, struct varve_backup_info *ret_info,
-                                struct varve_error *ret_error)
+                                struct varve_backup_info *ret_info, struct varve_error *ret_error)
 {
-    struct plain_restore restore = {
-        .backup_path = backup_path, .above = above, .env = env, .info = ret_info};
+    struct plain_restore restore = {.backup_path = backup_path, .above = above, .info = ret_info};
     return staged_dir_build_store(env_posix(), store_path, plain_build, &restore, ret_error);
 }

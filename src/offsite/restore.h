@@ -25,9 +25,9 @@ struct restore_request {
      * store then has wrong values for other keys. An empty `end` is no bound. Not with `salvage`.
      */
     struct varve_slice start, end;
-    bool salvage; /* if no exact restore is possible, repair the base and skip lost changes */
-    /* Its clock decides what has expired, and its free space what fits. NULL: the real one. */
-    struct env *env;
+    bool salvage;    /* if no exact restore is possible, repair the base and skip lost changes */
+    struct env *env; /* its free space decides what fits; NULL: the real one */
+    struct clock_reading clock; /* of the running store, if known; it overrides the bucket's */
     /* Receives the group's map of slots at the restored revision, without a move. It has no groups
      * if the store had no map. */
     struct slot_map *map;
@@ -42,6 +42,7 @@ struct restore_request {
 struct restore_result {
     uint64_t revision, time_ms; /* of the last commit that was applied, or else of the base */
     uint64_t base_revision;
+    struct clock_reading clock; /* from which the restored store counts its downtime */
     bool is_at_end;       /* the bucket ends before the limit, at the revision history->highest */
     bool is_ambiguous;    /* a clock has gone back: after the limit, the bucket has earlier times */
     bool passed_future;   /* it has applied commits with later times, from a clock that was ahead */
@@ -72,6 +73,11 @@ MUST_CHECK enum varve_status restore_read_map(struct varve_db *db, uint64_t hist
  * NULL or the map has no groups. */
 void restore_find_slots(const struct slot_map *map, const char *group, struct slot_set *ret_slots);
 
+/* Opens the temporary store at `path` without counting any downtime, so that the local clock
+ * expires no keys. Fails like varve_open. */
+MUST_CHECK enum varve_status restore_reopen_store(const char *path, struct env *env,
+                                                  struct varve_db **ret_db,
+                                                  struct varve_error *ret_error);
 /* Opens the files in `path` as a store for the first time, or with `creates` makes an empty one. It
  * gets a new history, and revisions far above the request's `above` and the bucket's. The caller
  * closes `*ret_db` with restore_close_store, also after a failure. */
@@ -89,11 +95,9 @@ MUST_CHECK enum varve_status restore_close_store(const char *path, struct varve_
 MUST_CHECK enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t bytes,
                                                 struct varve_error *ret_error);
 
-/* Like varve_backup_restore, but revisions continue far above `above`. To set them, it opens the
- * store once with `env`. */
+/* Like varve_backup_restore, but revisions continue far above `above`. */
 MUST_CHECK enum varve_status restore_above(const char *backup_path, const char *store_path,
-                                           uint64_t above, struct env *env,
-                                           struct varve_backup_info *ret_info,
+                                           uint64_t above, struct varve_backup_info *ret_info,
                                            struct varve_error *ret_error);
 
 #endif

@@ -9,12 +9,13 @@ import contextlib
 import json
 import os
 import shutil
+import tempfile
 import threading
 import time
 
 import harness
 from buckets import BucketCase, ServerCase, export
-from cli_case import DAY_S, UNREACHABLE_URL
+from cli_case import DAY_S, HOUR_S, UNREACHABLE_URL
 from nemesis import fault_switches
 from programs import run_varve
 
@@ -152,6 +153,45 @@ class OffsiteCase(ServerCase):
         s3.hook = hook
         self.addCleanup(may_continue.set)
         return has_arrived, may_continue
+
+
+class SteppedClockCase(OffsiteCase):
+    """The server and all commands share a wall clock, which is `clock_error_s` ahead."""
+
+    def setUp(self):
+        super().setUp()
+        self.switches, self.clock_error_s = self.restart_daemon_with_faults(), 0
+        self.env = self.daemon.env
+
+    def step_clock(self, by_s):
+        self.clock_error_s += by_s
+        for switch in "clock_set", "date_set":
+            self.switches.set(switch, self.clock_error_s)
+
+    def wait_until_bucket_has_offset(self, sender):
+        """Waits until the newest clock reading in the bucket has the server's clock offset."""
+        self.daemon.request("GET", "/kv/range")  # makes the server notice a step
+
+        def is_recorded():
+            newest = max((path.name for path in self.objects("clock")), default="0-0-0")
+            _, store_ms, wall_ms = map(int, newest.split("-"))
+            stats = self.daemon.request("GET", "/stats").json()
+            return store_ms - wall_ms == round(stats["store"]["clock_offset_seconds"] * 1000)
+
+        sender.until(is_recorded)
+
+    def hours_left(self, place):
+        """{key: its time to live in whole hours, or None} of a Daemon or a directory."""
+        now_s = time.time() + self.clock_error_s
+        return {
+            key.decode(): round((expiry_ms / 1000 - now_s) / HOUR_S) if expiry_ms else None
+            for key, (_, _, expiry_ms) in export(place, self.env).items()
+        }
+
+    def restored_hours_left(self, *args):
+        with tempfile.TemporaryDirectory(dir=self.dir) as store:
+            self.run_tool("restore", store, *args)
+            return self.hours_left(store)
 
 
 class SharedBackupCase(OffsiteCase):

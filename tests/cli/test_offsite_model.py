@@ -41,6 +41,7 @@ from nemesis import fault_switches
 from offsite_case import (
     REPORT_DELAY_S,
     YEAR_S,
+    SteppedClockCase,
     cut_last_byte,
     time_ms_of_base,
     wait_for_more_bases,
@@ -544,6 +545,99 @@ class Cluster(ModelCase):
         moments = self.write_during_faults(nodes, [sender], fail_server=kill_next_node)
 
         self.assert_bucket_equals_model(moments)
+
+
+class ClockSteps(SteppedClockCase):
+    """The server's clock is stepped in both directions, in each state of the server and the sender.
+    The model counts whole hours of real time, which pass only in outages of the server. A moment is
+    a revision with {key: the hour at which it expires, or None}."""
+
+    STEPS_S = (3 * HOUR_S, 3 * DAY_S, YEAR_S)
+    LIVES_H = (None, 0, 1, 3, 5, 241)  # 0 is SOON_MS; the odd ones never end with an outage
+    OUTAGE_H = 2
+
+    def setUp(self):
+        super().setUp()
+        print("seed", SEED, file=sys.stderr)
+        self.random = random.Random(SEED)
+        self.hour, self.moments = 0, [(0, {})]
+        self.sender = self.back_up_until(0, "--every=3s")
+
+    def write(self):
+        for life_h in self.random.sample(self.LIVES_H, len(self.LIVES_H)):
+            key = "k%d" % self.random.randrange(20)
+            query = "" if life_h is None else "?ttl_ms=%d" % (life_h * HOUR_S * 1000 or SOON_MS)
+            expiry_h = None if life_h is None else self.hour + life_h
+            self.moments.append((self.put(key + query), self.moments[-1][1] | {key: expiry_h}))
+        wait_until_brief_keys_have_expired()
+
+    def alive(self, content):
+        return {
+            key: None if expiry_h is None else expiry_h - self.hour
+            for key, expiry_h in content.items()
+            if expiry_h is None or expiry_h > self.hour
+        }
+
+    def step_while_idle(self, by_s):
+        self.write()
+        self.wait_until_restorable(self.sender, self.moments[-1][0])
+        self.step_clock(by_s)
+
+    def step_between_writes(self, by_s):
+        self.write()
+        self.step_clock(by_s)
+        self.write()
+
+    def step_while_sender_is_down(self, by_s):
+        self.sender.kill()
+        self.step_between_writes(by_s)
+        self.sender.start()
+
+    def step_while_sender_lags(self, by_s):
+        harness.pause(self.sender.process)
+        self.step_between_writes(by_s)
+        self.sender.process.send_signal(signal.SIGCONT)
+
+    def step_while_server_is_stopped(self, by_s):
+        """A step ahead is the same as an outage there, so that is what the model calls it."""
+        self.write()
+        self.daemon.stop()
+        self.step_clock(by_s if by_s < 0 else self.OUTAGE_H * HOUR_S)
+        self.hour += 0 if by_s < 0 else self.OUTAGE_H
+        self.daemon.start()
+
+    def assert_restores_equal_model(self):
+        last_revision, last = self.moments[-1]
+        self.wait_until_restorable(self.sender, last_revision)
+        self.wait_until_bucket_has_offset(self.sender)
+        self.assertEqual(self.hours_left(self.daemon), self.alive(last))
+        self.assertEqual(self.restored_hours_left(), self.alive(last))
+        self.assertRegex(self.run_tool("drill"), r"\b%d keys?\b" % len(self.alive(last)))
+
+        # A commit that the server dropped while the sender was down may be in a gap.
+        revision, content = self.random.choice(
+            [moment for moment in self.moments if self.can_restore(moment[0])]
+        )
+        self.assertEqual(self.restored_hours_left("--until", revision), self.alive(content))
+
+    def test_restores_have_exactly_the_live_keys_after_each_step(self):
+        ways = [
+            self.step_while_idle,
+            self.step_between_writes,
+            self.step_while_sender_is_down,
+            self.step_while_sender_lags,
+            self.step_while_server_is_stopped,
+        ]
+        steps = [(way, sign) for way in ways for sign in (1, -1)] * max(RESTORES // 12, 1)
+
+        for way, sign in self.random.sample(steps, len(steps)):
+            by_s = sign * self.random.choice(self.STEPS_S)
+            if self.clock_error_s + by_s < -3 * YEAR_S:  # before 2020, a clock counts as unset
+                by_s = -3 * HOUR_S
+            print(way.__name__, by_s, file=sys.stderr)
+            way(by_s)
+
+            self.assert_restores_equal_model()
 
 
 class Snapshots(ModelCase):

@@ -199,6 +199,19 @@ class ReleasedWithShards(ReleasedWithSecrets):
         self.assert_equals_export(self.restore("sharded"), "sharded", has_revisions=False)
 
 
+def test_bucket_with_clock_readings_is_restored(tmp_path: pathlib.Path) -> None:
+    """The server's clock was 20 years ahead for the base, and 40 for the changes, which include a
+    lock of 2 seconds. Only a clock/ object shows its correction after the last commit."""
+    folder = DATA / "clock-readings"
+    bucket = shutil.copytree(folder / "bucket", tmp_path / "bucket")
+
+    run_program("varve-tool", "restore", bucket, tmp_path / "store")
+
+    restored = run_program("varve", "--url", tmp_path / "store", "export")
+    expected = read_packed(folder / "expected.json.gz")["last"]
+    assert content_of(restored, has_revisions=False) == content_of(expected, has_revisions=False)
+
+
 @pytest.mark.parametrize("group", ["east", "west"])
 def test_bucket_of_one_group_is_restored(tmp_path: pathlib.Path, group: str) -> None:
     """Up to 0.5.0, each group of a sharded store had its own bucket, without a label. The programs

@@ -135,6 +135,7 @@ ENGINE_INTERFACE = {
     "backup/partial_restore.h",
     "backup/staged_dir.h",
     "core/file_copy.h",
+    "core/clock_reading.h",
     "core/fixed_time.h",
     "core/options.h",
     "core/revision_bump.h",

@@ -30,6 +30,10 @@ MUTANTS = [
      "    set_offset_locked(clock, min_ms);",
      "if (min_ms < 0) time_advance_locked(clock, -min_ms * 1000);"
      "else set_offset_locked(clock, min_ms);", ENGINE),
+    ("long-downtime-counts-as-a-correction", "engine/core/store_clock.c",
+     "now_ms > store_ms - CORRECTION_ERROR_MS;", "true;", ENGINE),
+    ("copy-counts-a-step-as-downtime", "engine/core/store_clock.c",
+     "clock->is_detached ? then_ms : now.wall_ms;", "now.wall_ms;", ENGINE),
     ("tombstone-dropped-too-early", "engine/picker/plan.c",
      "            if (table != NULL && !plan_has(plan, table) &&",
      "            if (table == NULL && plan_has(plan, table) &&", ENGINE),

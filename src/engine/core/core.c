@@ -53,6 +53,8 @@ enum varve_status core_init(struct core *core, const char *path,
     core->gauges.last_busy_us = env_mono_us(core->env);
 
     store_clock_init(&core->clock, env, &core->log);
+    if (options_has_detached_clock(options))
+        store_clock_detach(&core->clock);
     mutex_init(&core->state_mu.lock);
     mutex_init(&core->positions.mu.lock);
     env_watch_lock(core->env, core->home.lock, on_lock_lost, core);

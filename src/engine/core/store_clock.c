@@ -11,9 +11,10 @@
 
 #include "base/minmax.h"
 
-/* If the wall clock was behind store time when the store was closed, a longer downtime than this
- * counts as a correction of that clock, not as elapsed time. */
-#define STEP_PASSED_MS_MAX ((int64_t)24 * 3600 * 1000)
+/* A wall clock that was behind store time counts as corrected while the store was closed if it has
+ * advanced by more than CORRECTION_MS_MIN, and is now at most CORRECTION_ERROR_MS behind. */
+#define CORRECTION_MS_MIN ((int64_t)24 * 3600 * 1000)
+#define CORRECTION_ERROR_MS ((int64_t)600 * 1000)
 /* The wall clock is read in whole milliseconds, so store time can start this far behind it. */
 #define ROUNDING_MS 1
 /* Limits the attempts to read both clocks within the same millisecond. */
@@ -39,11 +40,6 @@ static int64_t clamp_ms(uint64_t time_ms)
     return (int64_t)min_u64(time_ms, STORE_CLOCK_MS_MAX);
 }
 
-static int64_t read_wall_ms(const struct store_clock *clock)
-{
-    return clamp_ms(env_wall_ms(clock->env));
-}
-
 static int64_t read_uptime_us(const struct store_clock *clock)
 {
     return (int64_t)env_uptime_us(clock->env);
@@ -53,6 +49,13 @@ static int64_t read_store_us(const struct store_clock *clock)
 {
     return read_uptime_us(clock) +
            atomic_load_explicit(&clock->uptime_offset_us, memory_order_relaxed);
+}
+
+static int64_t read_wall_ms(const struct store_clock *clock)
+{
+    if (clock->is_detached)
+        return read_store_us(clock) / 1000 - store_clock_offset_ms(clock);
+    return clamp_ms(env_wall_ms(clock->env));
 }
 
 struct clock_readings {
@@ -79,6 +82,12 @@ void store_clock_init(struct store_clock *clock, struct env *env, const struct l
     mutex_init(&clock->lock);
     const struct clock_readings now = read_both_clocks(clock);
     atomic_store(&clock->uptime_offset_us, now.wall_ms * 1000 - now.uptime_us);
+}
+
+void store_clock_detach(struct store_clock *clock)
+{
+    clock->is_detached = true;
+    atomic_store(&clock->uptime_offset_us, -read_uptime_us(clock));
 }
 
 void store_clock_deinit(struct store_clock *clock)
@@ -183,54 +192,52 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
     clock->downtime_is_unknown = clock->downtime_is_unknown || behind_us > STEP_MS_MIN * 1000;
     if (behind_us > 0) {
         time_advance_locked(clock, behind_us);
-        set_offset_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
+        if (!clock->is_detached)
+            set_offset_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
     }
     mutex_unlock(&clock->lock);
 }
 
-/* Returns the time that passed between the wall clock readings `then_ms` and `wall_ms`, or 0 if the
- * clock seems to have been set in between. `clock_offset_ms` is how far store time was ahead of the
- * wall clock at `then_ms`. */
-static int64_t passed_since(int64_t then_ms, int64_t clock_offset_ms, int64_t wall_ms)
+void store_clock_adopt(struct store_clock *clock, struct clock_reading reading)
 {
-    int64_t passed_ms = wall_ms - then_ms;
-    const bool is_first_setting = then_ms < CLOCK_SET_MS && wall_ms >= CLOCK_SET_MS;
-    if (passed_ms < 0 || is_first_setting)
-        return 0;
-    /* If the wall clock was behind store time, ignore a large jump: it may be a correction. */
-    return clock_offset_ms > 0 && passed_ms > STEP_PASSED_MS_MAX ? 0 : passed_ms;
+    assert(clock->is_detached);
+    store_clock_raise(clock, reading.store_ms);
+    mutex_lock(&clock->lock);
+    set_offset_locked(clock, clamp_ms(reading.store_ms) - clamp_ms(reading.wall_ms));
+    mutex_unlock(&clock->lock);
 }
 
-/* The store time at the wall clock reading `now_ms`, if it was `store_ms` at `then_ms`. */
+/* Returns the store time at the wall clock reading `now_ms`, if it was `store_ms` at `then_ms`. */
 static int64_t time_resumed(int64_t store_ms, int64_t then_ms, int64_t now_ms)
 {
-    const int64_t clock_offset_ms = store_ms - then_ms;
-    store_ms += passed_since(then_ms, clock_offset_ms, now_ms);
+    const bool is_first_setting = then_ms < CLOCK_SET_MS && now_ms >= CLOCK_SET_MS;
+    if (now_ms < then_ms || (is_first_setting && store_ms < CLOCK_SET_MS))
+        return store_ms;
 
-    /* Store time that was not behind the wall clock catches up with it, unless that clock has been
-     * set for the first time meanwhile. */
-    const bool is_first_setting = store_ms < CLOCK_SET_MS && now_ms >= CLOCK_SET_MS;
-    if (clock_offset_ms >= 0 && store_ms < now_ms && !is_first_setting)
-        return now_ms;
-    return store_ms;
+    /* A correction brings the wall clock back to store time, so only the excess is downtime. If the
+     * wall clock stays far behind, the offset is permanent, and the whole difference counts. */
+    const bool is_correction = store_ms > then_ms && now_ms - then_ms > CORRECTION_MS_MIN &&
+                               now_ms > store_ms - CORRECTION_ERROR_MS;
+    if (is_first_setting || is_correction)
+        return now_ms > store_ms ? now_ms : store_ms;
+    return store_ms + (now_ms - then_ms);
 }
 
 void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms)
 {
     mutex_lock(&clock->lock);
     const struct clock_readings now = read_both_clocks(clock);
-    const int64_t now_ms = now.wall_ms, then_ms = clamp_ms(wall_ms);
+    const int64_t then_ms = clamp_ms(wall_ms), now_ms = clock->is_detached ? then_ms : now.wall_ms;
     const int64_t store_ms = time_resumed(clamp_ms(time_ms), then_ms, now_ms);
-    int64_t clock_offset_ms = clamp_ms(time_ms) - then_ms;
 
     /* If the wall clock seems to have been set while the store was closed, it does not show how
      * much time has passed. store_clock_pass_lease then adds a margin after a crash. */
     clock->downtime_is_unknown =
-        llabs(now_ms - then_ms - passed_since(then_ms, clock_offset_ms, now_ms)) > STEP_MS_MIN;
+        llabs((now_ms - then_ms) - (store_ms - clamp_ms(time_ms))) > STEP_MS_MIN;
 
     atomic_store(&clock->uptime_offset_us, store_ms * 1000 - now.uptime_us);
     set_offset_locked(clock, store_ms - now_ms);
-    clock_offset_ms = atomic_load(&clock->clock_offset_ms);
+    const int64_t clock_offset_ms = atomic_load(&clock->clock_offset_ms);
     mutex_unlock(&clock->lock);
 
     if (llabs(clock_offset_ms) >= STEP_REPORTED_MS_MIN)
@@ -398,6 +405,13 @@ uint64_t expiry_to_store(uint64_t given_ms, int64_t clock_offset_ms)
     if (given_ms >= EXPIRY_MARK && given_ms - EXPIRY_MARK < EXPIRY_MARKED_MAX)
         return max_u64(given_ms - EXPIRY_MARK, 1);
     return time_add(given_ms, clock_offset_ms);
+}
+
+uint64_t clock_reading_expiry(struct clock_reading reading, uint64_t unix_ms)
+{
+    if (reading.store_ms == 0)
+        return unix_ms;
+    return expiry_mark(expiry_to_store(unix_ms, clock_reading_offset_ms(reading)));
 }
 
 uint64_t expiry_to_unix(uint64_t store_ms, int64_t clock_offset_ms)

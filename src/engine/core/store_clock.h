@@ -8,6 +8,7 @@
 
 #include <stdatomic.h>
 
+#include "engine/core/clock_reading.h"
 #include "format/entry.h"
 #include "os/env.h"
 #include "os/log.h"
@@ -31,10 +32,17 @@ struct store_clock {
     _Atomic uint64_t steps;           /* jumps of the wall clock since the store was opened */
     atomic_bool unsaved;              /* the manifest should get the time soon */
     bool downtime_is_unknown; /* the wall clock did not show how long the store was closed */
+    bool is_detached;         /* true after store_clock_detach */
     struct mutex lock;        /* held while a jump is handled */
 };
 void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log);
 void store_clock_deinit(struct store_clock *clock);
+
+/* Makes the clock ignore the wall clock, and starts it at 0. Call it before any other use. Downtime
+ * then doesn't count, and only store_clock_resume and store_clock_adopt change the offset. */
+void store_clock_detach(struct store_clock *clock);
+/* Raises a detached clock to the time of `reading`, and gives it the offset of `reading`. */
+void store_clock_adopt(struct store_clock *clock, struct clock_reading reading);
 
 /* Returns the current store time, which decides expiry and never goes back. Sets *ret_stepped if
  * the wall clock has jumped; `unsaved` is then true. */

@@ -16,6 +16,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "base/text/decimal.h"
 #include "base/text/hex.h"
 #include "client/items/line_splitter.h"
 #include "engine/core/revision_bump.h"
@@ -39,6 +40,10 @@ void object_name_write(struct object *object)
         snprintf(object->name, sizeof object->name, HISTORY_FORMAT "/%s/%016" PRIu64 "-%013" PRIu64,
                  object->history, object->kind == OBJECT_FORK ? "fork" : "idle", object->last,
                  object->time_ms);
+    else if (object->kind == OBJECT_CLOCK)
+        snprintf(object->name, sizeof object->name,
+                 HISTORY_FORMAT "/clock/%013" PRIu64 "-%013" PRIu64 "-%013" PRIu64, object->history,
+                 object->time_ms, object->clock.store_ms, object->clock.wall_ms);
     else /* OBJECT_CHANGES */
         snprintf(object->name, sizeof object->name,
                  HISTORY_FORMAT "/changes/%016" PRIu64 "-%016" PRIu64 "-%013" PRIu64 ".zst",
@@ -83,8 +88,9 @@ static bool name_is(const char *name, const char *prefix, size_t digits)
            is_hex((const uint8_t *)name + size, digits);
 }
 
-/* Parses the name of an object in a history's folder: HISTORY/changes/SINCE-LAST-TIME, or
- * HISTORY/KIND/REVISION-TIME. Returns false if it is neither, or its numbers are out of range. */
+/* Parses the name of an object in a history's folder: HISTORY/changes/SINCE-LAST-TIME,
+ * HISTORY/clock/ORDER-STORE-WALL, or HISTORY/KIND/REVISION-TIME. Returns false if it is none of
+ * them, or its numbers are out of range. */
 static bool history_object_name_parse(const char *name, struct object *object)
 {
     if (sscanf(name, "%16" SCNx64 "/base/%16" SCNu64 "-%15" SCNu64, &object->history, &object->last,
@@ -93,6 +99,10 @@ static bool history_object_name_parse(const char *name, struct object *object)
     else if (sscanf(name, "%16" SCNx64 "/changes/%16" SCNu64 "-%16" SCNu64 "-%15" SCNu64,
                     &object->history, &object->since, &object->last, &object->time_ms) == 4)
         object->kind = OBJECT_CHANGES;
+    else if (sscanf(name, "%16" SCNx64 "/clock/%13" SCNu64 "-%13" SCNu64 "-%13" SCNu64,
+                    &object->history, &object->time_ms, &object->clock.store_ms,
+                    &object->clock.wall_ms) == 4)
+        object->kind = OBJECT_CLOCK;
     else if (sscanf(name, "%16" SCNx64 "/fork/%16" SCNu64 "-%15" SCNu64, &object->history,
                     &object->last, &object->time_ms) == 3)
         object->kind = OBJECT_FORK;
@@ -387,4 +397,21 @@ void change_read_group(const struct varve_client_change *change, char ret_group[
     ret_group[0] = '\0';
     if (slot_name_is_valid(name))
         *slice_copy((uint8_t *)ret_group, name) = '\0';
+}
+
+static bool time_read(struct varve_slice json, const char *name, uint64_t *ret_ms)
+{
+    int64_t time_ms = 0;
+    const bool is_number = digits_read_signed(scanner_find_member(json, name), &time_ms);
+    *ret_ms = (uint64_t)time_ms;
+    return is_number && time_ms >= 0;
+}
+
+struct clock_reading change_read_clock(const struct varve_client_change *change)
+{
+    struct clock_reading reading;
+    if (time_read(change->json, "store_time_ms", &reading.store_ms) &&
+        time_read(change->json, "wall_time_ms", &reading.wall_ms))
+        return reading;
+    return (struct clock_reading){0};
 }

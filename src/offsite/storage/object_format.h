@@ -11,6 +11,7 @@
 
 #include "base/buf.h"
 #include "client/items/item_reader.h"
+#include "engine/core/clock_reading.h"
 #include "format/backup_list.h"
 #include "json/slot_map.h"
 
@@ -36,6 +37,7 @@ enum object_kind {
     OBJECT_TEMPORARY, /* an object of a folder that is not written completely */
     OBJECT_BASE,
     OBJECT_CHANGES,
+    OBJECT_CLOCK, /* a reading of the server's clocks, after their offset changed */
     OBJECT_FORK,  /* a server was at this revision while the bucket had higher ones */
     OBJECT_IDLE,  /* the store stayed at this revision until this time */
     OBJECT_LABEL, /* the folder has all commits of this group of a sharded store */
@@ -49,7 +51,8 @@ struct object {
      * they are equal, the object marks the beginning of a recovery window, and may have the commit
      * `last`. */
     uint64_t history, since, last;
-    uint64_t time_ms; /* in Unix milliseconds; of changes, the latest of any commit */
+    uint64_t time_ms;           /* in Unix milliseconds; of changes, the latest of any commit */
+    struct clock_reading clock; /* of OBJECT_CLOCK, whose `time_ms` only sorts it */
 
     uint64_t bytes, modified_ms; /* as the bucket lists it, but without what encryption adds */
     bool is_archived;
@@ -114,5 +117,8 @@ MUST_CHECK enum varve_status change_read_map(const struct varve_client_change *h
                                              struct slot_map *ret_map);
 /* Copies the member "group" of a line, such as a handover. It is empty if there is no valid one. */
 void change_read_group(const struct varve_client_change *change, char ret_group[SLOT_NAME_BYTES]);
+
+/* Returns the clock reading in a line of the physical feed, or a zeroed one if it has none. */
+struct clock_reading change_read_clock(const struct varve_client_change *change);
 
 #endif

@@ -214,13 +214,10 @@ static enum varve_status choose_named_history(struct bucket_restore *job, const 
                            &folder->timeline, ret_error);
 }
 
-static bool is_of_a_server(const struct bucket_restore *job, const struct history *history)
+static const struct server_position *server_of(const struct bucket_restore *job,
+                                               const struct history *history)
 {
-    for (size_t i = 0; i < job->server_count; i++) {
-        if (timeline_share_store(history->id, job->servers[i].history))
-            return true;
-    }
-    return false;
+    return server_find(job->servers, job->server_count, history->id);
 }
 
 /* Whether the folder may be of a group that has left the store of the servers. No server can vouch
@@ -235,7 +232,7 @@ static bool is_of_former_group(const struct bucket_restore *job, const struct hi
     }
     for (size_t i = 0; i < job->catalog.history_count; i++) {
         if (job->catalog.histories[i].group != NULL &&
-            is_of_a_server(job, &job->catalog.histories[i]))
+            server_of(job, &job->catalog.histories[i]) != NULL)
             return true;
     }
     return job->histories->given;
@@ -248,7 +245,7 @@ static void add_remaining_histories(struct bucket_restore *job)
         const struct history *history = &job->catalog.histories[i];
         if (is_of_other_group(job, history) || rival_is_named(job, history))
             continue;
-        if (is_of_a_server(job, history))
+        if (server_of(job, history) != NULL)
             add_folder(job, history, FOLDER_OF_SERVER);
         else if (job->server_count == 0 || is_of_former_group(job, history))
             add_folder(job, history, FOLDER_FOUND);
@@ -378,6 +375,9 @@ enum varve_status bucket_restore_folder(struct bucket_restore *job, struct resto
     request.map = &folder->map;
     request.progress = show_progress;
     request.context = &progress;
+    const struct server_position *server = server_of(job, &folder->timeline);
+    if (server != NULL)
+        request.clock = server->clock;
 
     const enum varve_status status =
         restore_from_bucket(&request, store_path, &folder->result, ret_error);
@@ -602,6 +602,7 @@ struct joining {
     struct bucket_restore *job;
     struct scratch scratch; /* for one group at a time */
     struct varve_db *db;
+    uint64_t wall_ms; /* the earliest in the clock readings of the copied groups */
 };
 
 static enum varve_status copy_group(void *context, const char *path,
@@ -612,6 +613,7 @@ static enum varve_status copy_group(void *context, const char *path,
     struct restore_request request = joining->job->request;
     request.history = &folder->timeline;
     request.env = &joining->scratch.disk.env;
+    joining->wall_ms = min_u64(joining->wall_ms, folder->result.clock.wall_ms);
     return group_copy_keys(&request, path, &folder->slots, joining->db,
                            joining->job->stop_requested, ret_error);
 }
@@ -626,49 +628,22 @@ static enum varve_status join_groups(void *context, const char *path, struct var
     if (status == VARVE_OK)
         status = bucket_restore_each(job, joining->scratch.path, &joining->scratch.disk.env,
                                      copy_group, joining, ret_error);
+
+    /* Each group has its own store time, so the expiries were copied as Unix times. Starting at the
+     * earliest wall clock keeps one that is ahead from expiring the keys of other groups. */
+    if (status == VARVE_OK)
+        varve_clock_adopt(joining->db, (struct clock_reading){joining->wall_ms, joining->wall_ms});
     return restore_close_store(path, joining->db, status, ret_error);
-}
-
-/* Returns the server's time when it made the newest base that the restore may use, or 0 if there is
- * no such base. */
-static uint64_t base_time_ms(const struct restore_request *request, const struct history *history)
-{
-    for (size_t i = history->base_count; i > 0; i--) {
-        const struct object *base = &history->bases[i - 1];
-        if (base->last > request->until_revision || base->time_ms > request->until_ms)
-            continue;
-
-        /* If a later commit has an earlier time, the server's clock has been corrected since. */
-        return base->last < history->highest ? min_u64(base->time_ms, history_end_ms(history))
-                                             : base->time_ms;
-    }
-    return 0;
-}
-
-/* Makes the restore run on a clock that starts at the time of the backup. A store's time never goes
- * back, so a wrong local clock would expire live keys for good. The server that opens the store
- * later counts the time since then as downtime. */
-static void use_backup_time(struct bucket_restore *job)
-{
-    uint64_t time_ms = 0;
-    for (size_t i = 0; i < job->folder_count; i++)
-        time_ms = max_u64(time_ms, base_time_ms(&job->request, &job->folders[i].timeline));
-    job->clock = server_clock_starting_at(time_ms);
-    scratch_env_init_clock(&job->backup_time_env, job->clock);
-    job->request.env = &job->backup_time_env.env;
 }
 
 enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
                                      struct varve_error *ret_error)
 {
-    if (job->request.env == NULL)
-        use_backup_time(job);
     if (!job->joins_groups)
         return restore_only_folder(job, job->request, store_path, ret_error);
 
-    struct joining joining = {.job = job};
+    struct joining joining = {.job = job, .wall_ms = UINT64_MAX};
     RETURN_UNLESS_OK(scratch_create(&joining.scratch, "group", ret_error));
-    joining.scratch.disk.clock = job->clock;
     const enum varve_status status =
         staged_dir_build_store(env_posix(), store_path, join_groups, &joining, ret_error);
     const enum varve_status removed =

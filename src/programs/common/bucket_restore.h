@@ -22,7 +22,7 @@ struct bucket_restore {
      * any, all are. */
     const struct server_position *servers;
     size_t server_count;
-    struct server_clock clock; /* the wall clock of `request.env`, if the caller sets that */
+    struct server_clock clock;         /* from which a duration in `until` counts back */
     const atomic_bool *stop_requested; /* may be NULL */
 
     /* The caller may set `above`, `salvage`, `env` and the keys. bucket_restore_open sets the
@@ -42,7 +42,6 @@ struct bucket_restore {
     /* What the request borrows from. */
     struct bucket bucket;
     struct catalog catalog;
-    struct scratch_env backup_time_env;
 };
 
 /* Prepares a restore: lists the bucket, and chooses which folders to restore, and up to where.

@@ -31,19 +31,13 @@ static uint64_t read_wall_ms(struct env *env)
 {
     /* With the lower bound, a fresh backup could seem to be from the future. The store would take
      * that for a clock that was set back, and shift all expiries. */
-    const struct scratch_env *scratch = (const struct scratch_env *)env;
-    return scratch->time_ms != 0 ? scratch->time_ms : server_clock_latest_ms(&scratch->clock);
-}
-
-void scratch_env_init_clock(struct scratch_env *scratch, struct server_clock clock)
-{
-    *scratch = (struct scratch_env){{&scratch->ops}, *env_posix()->ops, .clock = clock};
-    scratch->ops.wall_ms = read_wall_ms;
+    return server_clock_latest_ms(&((const struct scratch_env *)env)->clock);
 }
 
 void scratch_env_init(struct scratch_env *scratch, const char *dir)
 {
-    scratch_env_init_clock(scratch, (struct server_clock){0});
+    *scratch = (struct scratch_env){.env = {&scratch->ops}, .ops = *env_posix()->ops};
+    scratch->ops.wall_ms = read_wall_ms;
     scratch->ops.space = read_space;
     scratch->ops.hold_dir = NULL; /* a held directory would have the real operations */
 

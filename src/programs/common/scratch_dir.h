@@ -18,11 +18,8 @@ struct scratch_env {
     struct env env; /* first, so that its operations find the rest */
     struct env_ops ops;
     uint64_t hidden_bytes;
-    uint64_t time_ms;          /* if the caller sets it, the wall clock stands still at that time */
-    struct server_clock clock; /* the wall clock otherwise; the caller may set it */
+    struct server_clock clock; /* the wall clock; the caller may set it */
 };
-/* Sets up only the clock. It hides no space, so it also suits a store that stays. */
-void scratch_env_init_clock(struct scratch_env *scratch, struct server_clock clock);
 /* Hides a tenth of the disk of `dir`, or half of its free space if that is less. */
 void scratch_env_init(struct scratch_env *scratch, const char *dir);
 

@@ -128,14 +128,9 @@ static int restore_backup(struct restoration *job)
         restore_check_room(job->scratch, job->scratch_dir, info.bytes, &error) != VARVE_OK)
         return tool_fail("the restore failed", error.status, &error);
 
-    /* Opening the store saves the time, so a wrong local clock would expire live keys for good. */
-    struct scratch_env backup_time;
-    scratch_env_init_clock(&backup_time, server_clock_starting_at(info.store_time_ms));
-
     enum varve_status status;
     if (job->above != 0)
-        status =
-            restore_above(job->source, job->store, job->above, &backup_time.env, &info, &error);
+        status = restore_above(job->source, job->store, job->above, &info, &error);
     else
         status = varve_backup_restore(job->source, job->store, &info, &error);
     if (status != VARVE_OK)

@@ -11,6 +11,7 @@
 
 #include "base/minmax.h"
 #include "base/text/hex.h"
+#include "engine/core/clock_reading.h"
 #include "service/config/limits.h"
 #include "service/transaction/transaction_follow.h"
 #include "shards/move_page.h"
@@ -167,6 +168,12 @@ static void write_history(const struct feed_subscriber *subscriber, struct item_
     writer_string(w, varve_slice_of(digits, sizeof digits));
 }
 
+static void write_clock(struct item_writer *w, struct clock_reading reading)
+{
+    writer_member_uint(w, "store_time_ms", reading.store_ms);
+    writer_member_uint(w, "wall_time_ms", reading.wall_ms);
+}
+
 /* A line that is not a change, such as "start" or "progress". */
 struct control_line {
     const char *op;
@@ -197,6 +204,8 @@ static enum varve_status write_control_line(struct feed_subscriber *subscriber,
         writer_member_text(&w, "group", line.group);
     if (line.more)
         writer_member_bool(&w, "more", true);
+    if (subscriber->query.physical && line.code == NULL)
+        write_clock(&w, varve_clock_read(subscriber->reader.db));
     writer_object_end(&w);
     RETURN_UNLESS_OK(writer_status(&w));
     return line_end(subscriber, out);
@@ -322,6 +331,18 @@ enum varve_status subscriber_end_poll(struct feed_subscriber *subscriber, struct
 
 /* Changes */
 
+/* Adds the clock reading of the last change to its JSON object, with which `out` ends. From that, a
+ * restore gets the store time of the expiry. */
+static enum varve_status append_change_clock(struct feed_subscriber *subscriber, struct buf *out)
+{
+    struct item_writer w;
+    out->size--; /* the closing brace */
+    writer_resume(&w, out, /* comma */ true);
+    write_clock(&w, varve_changes_read_clock(subscriber->changes));
+    writer_object_end(&w);
+    return writer_status(&w);
+}
+
 /* Writes the line of `change`. A large value takes several calls, each of which writes a part;
  * `is_mid_line` stays set until the last one. `value_bytes` is the size of the value, which is
  * known even if the value itself was not read. */
@@ -358,6 +379,8 @@ static enum varve_status write_change(struct feed_subscriber *subscriber,
     const bool has_more_parts = has_value && !item->complete;
     if (status != VARVE_OK || has_more_parts)
         return status;
+    if (subscriber->query.physical && (!change->more || change->attributes.expires_at_ms != 0))
+        RETURN_UNLESS_OK(append_change_clock(subscriber, out));
     subscriber->lines++;
     subscriber->is_mid_commit = change->more;
     return line_end(subscriber, out);

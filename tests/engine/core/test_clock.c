@@ -198,6 +198,36 @@ TEST_EACH(restart_counts_downtime_but_not_an_earlier_clock_step, ending, endings
     fixture_close_and_deinit(&f);
 }
 
+#define DAY_S (24 * HOUR_S)
+
+static const struct outage {
+    const char *name;
+    uint64_t set_back_s; /* while the store is open */
+    uint64_t advance_s;  /* of the wall clock, while the store is closed */
+    uint64_t counted_s;
+} outages[] = {
+    {"23 hours, far below the offset", YEAR_S, 23 * HOUR_S, 23 * HOUR_S},
+    {"a week, far below the offset", YEAR_S, 7 * DAY_S, 7 * DAY_S},
+    {"an hour below the offset", 2 * DAY_S, 2 * DAY_S - HOUR_S, 2 * DAY_S - HOUR_S},
+    {"under a day, above the offset", HOUR_S, 5 * HOUR_S, 5 * HOUR_S},
+    {"a correction and an hour", YEAR_S, YEAR_S + HOUR_S, HOUR_S},
+    {"a correction that falls a minute short", YEAR_S, YEAR_S - 60, 0},
+};
+
+TEST_EACH(downtime_counts_unless_the_wall_clock_is_back_at_store_time, outage, outages)
+{
+    const uint64_t lifetime_s = 2 * YEAR_S;
+    struct fixture f;
+    open_store_at(&f, START_S);
+    set_wall_clock(&f, START_S - outage->set_back_s);
+    put_for_seconds(&f, "k", lifetime_s);
+
+    reboot_at(&f, CLEAN_SHUTDOWN, wall_now_s + outage->advance_s);
+
+    expect_seconds_left(&f, "k", lifetime_s - outage->counted_s);
+    fixture_close_and_deinit(&f);
+}
+
 /* Each step is too small to count as one, but together they exceed the key's lifetime. */
 TEST(many_tiny_clock_steps_do_not_expire_a_key)
 {

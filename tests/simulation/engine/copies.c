@@ -4,6 +4,8 @@
  */
 #include <stdio.h>
 
+#include "engine/core/clock_reading.h"
+#include "engine/core/options.h"
 #include "engine/db.h"
 #include "workload.h"
 
@@ -26,20 +28,41 @@ static struct copy *add_copy(bool is_backup)
     return copy;
 }
 
-/* Opens a copy that is not a backup, and compares it with the model. */
-static void check_keys(const struct copy *copy)
+/* Gives a copy the time of the running store, as a restore from a bucket does, and returns that
+ * time. No step of the wall clock since the copy was made may count as downtime. */
+static uint64_t adopt_clock(struct varve_db *store)
 {
+    const struct clock_reading original = varve_clock_read(db);
+    varve_clock_adopt(store, original);
+
+    const struct clock_reading adopted = varve_clock_read(store);
+    CHECK(clock_reading_offset_ms(adopted) == clock_reading_offset_ms(original),
+          "a copy has another clock offset than the original");
+    CHECK(adopted.store_ms <= varve_clock_read(db).store_ms + ROUNDING_MS,
+          "the time of a copy is ahead of the original's");
+    sim_count("copies that adopted the store's clock", 1);
+    return original.store_ms;
+}
+
+/* Opens a copy that is not a backup, and compares it with the model. `adopts_clock` is only for the
+ * first open of a copy of the running store. */
+static void check_keys(const struct copy *copy, bool adopts_clock)
+{
+    struct varve_options copy_options = options;
+    if (adopts_clock)
+        options_detach_clock(&copy_options);
     struct varve_db *store = NULL;
     const enum varve_status status =
-        db_open(copy->path, &options, store_env, /* stepped */ false, &store, NULL);
+        db_open(copy->path, &copy_options, store_env, /* stepped */ false, &store, NULL);
     if (write_has_failed(status, "opening a copy"))
         return;
 
-    const struct view at_any_time = {copy->revision, copy->revision, .latest_ms = NEVER};
+    const uint64_t earliest_ms = adopts_clock ? adopt_clock(store) : 0;
+    const struct view view = {copy->revision, copy->revision, earliest_ms, .latest_ms = NEVER};
     for (int key = 0; key < workload.key_count; key++) {
         struct write *value = NULL;
         if (!read_has_failed(get_unchecked(store, key, NULL, &value), "a get from a copy"))
-            model_check_read(&at_any_time, key, value);
+            model_check_read(&view, key, value);
     }
     (void)write_has_failed(varve_close(store), "closing a copy");
     sim_count("copies that were opened", 1);
@@ -83,7 +106,7 @@ void copy_store(void)
      * some copies are left alone until the power fails. */
     const struct copy *store = copy->is_backup && !one_in(3) ? restore(copy) : copy;
     if (store != NULL && !store->is_backup && one_in(2))
-        check_keys(store);
+        check_keys(store, /* adopts_clock */ one_in(2));
 }
 
 /* A copy that was reported as complete must be intact. Any other must be intact or absent. */
@@ -106,7 +129,7 @@ static void check_after_outage(const struct copy *copy)
 
     const struct copy *store = copy->is_backup ? restore(copy) : copy;
     if (store != NULL)
-        check_keys(store);
+        check_keys(store, /* adopts_clock */ false);
     sim_count("copies that were checked after a power outage", 1);
 }
 

@@ -10,7 +10,8 @@
 
 /* The clock offset may miss a small jump of the wall clock; see STEP_MS_MIN in store_clock.c. */
 #define UNNOTICED_JUMP_MS 200
-#define ROUNDING_MS 2
+/* See CORRECTION_ERROR_MS in store_clock.c. */
+#define CORRECTION_ERROR_MS 600000
 
 static struct write writes[WRITES_MAX];
 static size_t write_count;
@@ -27,6 +28,7 @@ static struct {
 static struct {
     int64_t offset_min_ms, offset_max_ms; /* store time minus virtual time */
     int64_t unsaved_jumps_ms;             /* jumps ahead that the next open may take for downtime */
+    int64_t unsaved_jumps_back_ms;        /* they may hide as much downtime from the next open */
     uint64_t seen_expiry_ms;              /* the latest expiry that a read has seen pass */
     bool may_go_back;                     /* at a restart */
     bool may_be_unsaved; /* true if a fault may keep the store from saving its time */
@@ -313,6 +315,7 @@ void model_attach(struct varve_db *db)
     write_group = db->commit.env->write;
     db->commit.env->write = record_and_write_group;
 
+    const int64_t opened_offset_ms = store_clock_offset_ms(&db->core.clock);
     const uint64_t before_ms = sim_now() / MILLISECOND;
     const uint64_t time_ms = core_read_time_ms(&db->core);
     const int64_t offset_min_ms = (int64_t)(time_ms - sim_now() / MILLISECOND) - ROUNDING_MS;
@@ -323,8 +326,16 @@ void model_attach(struct varve_db *db)
         store_time.unsaved_jumps_ms + UNNOTICED_JUMP_MS + 2 * (int64_t)STORE_CLOCK_LEASE_MS;
     CHECK(!is_restart || offset_min_ms <= store_time.offset_max_ms + gain_ms_max,
           "a restart has cost the keys %" PRId64 " ms", offset_min_ms - store_time.offset_max_ms);
+
+    /* Downtime counts in full, unless the wall clock may have been corrected to store time. */
+    const int64_t offset_max_ms = (int64_t)(time_ms - before_ms) + ROUNDING_MS;
+    const int64_t loss_ms = store_time.offset_min_ms - offset_max_ms;
+    const bool may_be_corrected = opened_offset_ms <= CORRECTION_ERROR_MS;
+    CHECK(!is_restart || may_be_corrected ||
+              loss_ms <= store_time.unsaved_jumps_back_ms + UNNOTICED_JUMP_MS,
+          "a restart has not counted %" PRId64 " ms of downtime", loss_ms);
     store_time.offset_min_ms = offset_min_ms;
-    store_time.offset_max_ms = (int64_t)(time_ms - before_ms) + ROUNDING_MS;
+    store_time.offset_max_ms = offset_max_ms;
     CHECK(time_ms >= store_time.seen_expiry_ms || store_time.may_go_back,
           "a restart has revived a key that a read had found expired");
 }
@@ -333,15 +344,17 @@ void model_expect_all_durable(void)
 {
     revisions.durable = revisions.written;
     if (!store_time.may_be_unsaved)
-        store_time.unsaved_jumps_ms = 0;
+        store_time.unsaved_jumps_ms = store_time.unsaved_jumps_back_ms = 0;
 }
 
 void model_note_clock_jump(int64_t jump_ms)
 {
-    if (jump_ms > 0)
+    if (jump_ms > 0) {
         store_time.unsaved_jumps_ms += jump_ms;
-    else
+    } else {
+        store_time.unsaved_jumps_back_ms -= jump_ms;
         store_time.may_go_back = true; /* a restart may seem quicker than it was */
+    }
 }
 
 void model_allow_revived_keys(void)

@@ -13,6 +13,7 @@
 #define KEYS_MAX 96
 #define WRITES_MAX 16384 /* of one run */
 #define MUTATIONS_MAX 4  /* of one write */
+#define ROUNDING_MS 2    /* between two readings of clocks */
 
 struct key_span {
     int start, end; /* without `end` */

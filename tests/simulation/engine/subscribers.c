@@ -1,6 +1,7 @@
 /* The operations that wait for commits: subscribers of the change feed, and watches. */
 #include <string.h>
 
+#include "engine/core/store_clock.h"
 #include "workload.h"
 
 #define DEFAULT_KEEP_BYTES (256u << 20) /* more than any run writes */
@@ -126,6 +127,13 @@ static void apply_change(struct subscriber *subscriber, const struct varve_chang
     struct write *value = NULL;
     if (change->kind == VARVE_CHANGE_PUT)
         value = identify(change->value, change->revision, change->attributes);
+
+    /* A continuous backup gets the store time of an expiry like this. */
+    const struct clock_reading clock = varve_changes_read_clock(subscriber->changes);
+    CHECK(value == NULL || value->expires_ms == 0 ||
+              clock_reading_expiry(clock, change->attributes.expires_at_ms) ==
+                  expiry_mark(value->expires_ms),
+          "the clock reading of a change gives a wrong expiry");
     for (int key = keys.start; key < keys.end; key++)
         subscriber->copy.values[key] = value;
     sim_count("changes that subscribers got", 1);
@@ -143,6 +151,8 @@ static bool take_change(struct subscriber *subscriber)
 
     switch (status) {
     case VARVE_OK:
+        if (one_in(16)) /* the wall clock may be set while a large value is being sent */
+            think();
         if (change.kind != VARVE_CHANGE_PROGRESS)
             apply_change(subscriber, &change);
         if (change.kind == VARVE_CHANGE_PROGRESS || !change.more)

@@ -59,10 +59,10 @@ def launcher_of(daemon):
     return daemon.site.client_launcher if isinstance(daemon, Node) else []
 
 
-def export(place):
+def export(place, env=None):
     """{key: (value, time of change, expiry)} of a Daemon or a directory."""
     url = url_of(place) if isinstance(place, harness.Daemon) else str(place)
-    done = run_varve(url, "export", launcher=launcher_of(place))
+    done = run_varve(url, "export", env=env or {}, launcher=launcher_of(place))
     assert done.returncode == 0, done.stderr
     content = {}
     for item in map(json.loads, done.stdout.splitlines()[:-1]):
@@ -359,6 +359,7 @@ class BucketCase(unittest.TestCase):
             *self.key_args,
             *map(str, args),
             env=self.env,
+            launcher=launcher_of(daemon),
         )
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stderr.decode()

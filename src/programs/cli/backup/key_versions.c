@@ -13,7 +13,6 @@
 #include "base/text/log_escape.h"
 #include "client/items/item_json.h"
 #include "client/shard_groups.h"
-#include "engine/db.h"
 #include "offsite/recovery_target.h"
 #include "offsite/storage/prefetch.h"
 #include "os/utc.h"
@@ -174,7 +173,7 @@ static enum varve_status read_key_from_store(struct lister *lister, const struct
                                              const char *path, struct env *env)
 {
     struct varve_db *db = NULL;
-    RETURN_UNLESS_OK(db_open(path, NULL, env, /* stepped */ false, &db, &lister->error));
+    RETURN_UNLESS_OK(restore_reopen_store(path, env, &db, &lister->error));
 
     struct row *current = &lister->current;
     struct varve_value value = {0};
@@ -205,7 +204,6 @@ static enum varve_status read_base(struct lister *lister, const struct object *b
 {
     struct scratch scratch;
     RETURN_UNLESS_OK(scratch_create(&scratch, "versions", &lister->error));
-    scratch.disk.time_ms = base->time_ms;
     struct key_bound end;
     key_bound_after(&end, lister->key);
 

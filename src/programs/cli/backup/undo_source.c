@@ -13,7 +13,6 @@
 #include "client/shard_groups.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/partial_restore.h"
-#include "engine/db.h"
 #include "offsite/timeline.h"
 #include "programs/common/bucket_restore.h"
 
@@ -22,11 +21,7 @@
 /* Returns the server or group whose store has this history, or NULL. */
 static const struct server_position *find_server(const struct undo_source *source, uint64_t history)
 {
-    for (size_t i = 0; i < source->server_count; i++) {
-        if (timeline_share_store(source->servers[i].history, history))
-            return &source->servers[i];
-    }
-    return NULL;
+    return server_find(source->servers, source->server_count, history);
 }
 
 /* Sets source->slots for a backup of the store `history` that does not name its group: a single
@@ -349,14 +344,16 @@ static enum cli_exit choose_files(struct single *single)
     return status == VARVE_OK ? CLI_OK : cli_fail_error(&error);
 }
 
-/* Sets source->slots by the map in the temporary store, if that has one. */
-static enum cli_exit read_slots(const struct single *single)
+/* Gives the temporary store the server's time, and sets source->slots by its map, if it has one. */
+static enum cli_exit prepare_store(const struct single *single)
 {
     struct varve_db *db = NULL;
     struct varve_error error = {0};
-    if (db_open(single->path, NULL, single->source->env, /* stepped */ false, &db, &error) !=
-        VARVE_OK)
+    if (restore_reopen_store(single->path, single->source->env, &db, &error) != VARVE_OK)
         return cli_fail_error(&error);
+    const struct server_position *server = find_server(single->source, single->history);
+    if (server != NULL)
+        varve_clock_adopt(db, server->clock);
 
     bool has_own_map = false;
     struct slot_map *map = malloc(sizeof *map);
@@ -398,7 +395,7 @@ static enum cli_exit restore_single(struct undo_source *source, const char *path
     }
     progress_end(&progress);
     if (result == CLI_OK)
-        result = read_slots(&single);
+        result = prepare_store(&single);
 
     download_list_deinit(&single.served);
     backup_list_deinit(&single.all);
