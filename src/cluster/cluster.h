@@ -16,8 +16,6 @@
 #include "cluster/replication/request.h"
 #include "cluster/replication/tokens.h"
 
-struct checkpoints;
-
 /* Checks the options and the files that they name, without the network. VARVE_INVALID. */
 MUST_CHECK enum varve_status cluster_check(const struct cluster_options *options,
                                            struct varve_error *ret_error);
@@ -88,10 +86,6 @@ bool cluster_has_lost_with_priority(struct cluster *cluster, uint32_t conflicts)
 /* Submits one of the server's own requests, without a receiver, and waits for it. Returns its
  * status, which for a barrier is never VARVE_MOVED. */
 enum varve_status cluster_submit_and_wait(struct cluster *cluster, struct cluster_request *request);
-
-/* Returns the copies of its store that this node offers to peers (transfer/peer_checkpoints.h).
- * Borrowed until cluster_free. */
-struct checkpoints *cluster_checkpoints(struct cluster *cluster);
 
 /* Sets what this node tells the others of its settings. Call it before cluster_open, and after each
  * change. `count` must not be 0. */

@@ -14,7 +14,7 @@ import pytest
 
 import harness
 from buckets import FolderAsS3, age_files, export, forge_changes, format_utc, pack_object, url_of
-from cli_case import HOUR_S, UNREACHABLE_URL, start_daemon
+from cli_case import HOUR_S, UNREACHABLE_URL
 from cluster import LONG_TIMEOUTS, open_site
 from exit_status import ToolExit, VarveExit
 from offsite_case import (
@@ -522,7 +522,6 @@ class Settings(OffsiteCase):
     def test_a_bucket_or_a_server_that_cannot_be_used_fails_at_once_with_the_reason(self):
         fails, other = self.assert_backup_fails, VarveExit.OTHER_FAILURE
         no_keys = {"AWS_ACCESS_KEY_ID": "", "HOME": str(self.dir)}
-        without_backup_dir = start_daemon(self)
         self.folder.mkdir()
         (self.folder / "varve-bucket-3").touch()  # the mark of a future layout
 
@@ -536,13 +535,6 @@ class Settings(OffsiteCase):
             url=UNREACHABLE_URL,
             code=VarveExit.UNREACHABLE,
             says=UNREACHABLE_URL.removeprefix("http://"),
-        )
-        fails(
-            "to",
-            self.folder,
-            url=url_of(without_backup_dir),
-            code=VarveExit.REFUSED,
-            says="backup_dir",
         )
 
     def test_a_token_with_only_the_scope_backup_can_back_up_and_report(self):

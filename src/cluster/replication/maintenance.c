@@ -368,7 +368,7 @@ static enum varve_status run_round(struct maintenance *maintenance)
     return VARVE_OK;
 }
 
-/* The maintenance thread: looks after etcd's log, the disk space and the checkpoints, in rounds,
+/* The maintenance thread: looks after etcd's log and the disk space, in rounds,
  * until the node stops. */
 void *maintenance_main(void *context)
 {
@@ -387,7 +387,6 @@ void *maintenance_main(void *context)
 
         if (atomic_load(&cluster->db) != NULL)
             check_headroom(&maintenance);
-        checkpoints_expire(&cluster->checkpoints, monotonic_ms());
     } while (
         node_sleep(cluster, cluster_state(cluster) < CLUSTER_READY ? STARTING_ROUND_MS : ROUND_MS));
     grpc_close(&maintenance.link.channel);

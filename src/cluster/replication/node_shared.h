@@ -13,7 +13,6 @@
 #include "cluster/replication/node_clock.h"
 #include "cluster/replication/node_status.h"
 #include "cluster/replication/proposal_queue.h"
-#include "cluster/transfer/peer_checkpoints.h"
 #include "os/mutex.h"
 
 #define NODE_HASHES 65536u /* running hashes that a node remembers */
@@ -55,7 +54,6 @@ struct cluster {
     _Atomic uint64_t out_of_space_ms; /* for cluster_out_of_space_ms; the applier writes it */
     atomic_size_t started_channels;   /* beside channel 0 */
     atomic_bool reclaim_requested;    /* asks the syncer to have garbage removed */
-    struct checkpoints checkpoints;
     struct mutex tokens_lock; /* held while the node takes a new list; comes before `mu.lock` */
 
     struct {

@@ -2,6 +2,7 @@
 #include "cluster/transfer/peer_checkpoints.h"
 
 #include <stdio.h>
+#include <string.h>
 
 #include "base/slice.h"
 #include "cluster/transfer/served_files.h"
@@ -81,15 +82,16 @@ static void remove_files(const struct checkpoints *checkpoints, struct peer_chec
     backup_list_deinit(&checkpoint->list);
 }
 
-/* Removes the least recently used checkpoint, if its last use is before `before_ms`. Returns
- * whether it has removed one. */
-static bool remove_oldest(struct checkpoints *checkpoints, uint64_t before_ms)
+/* Removes the least recently used checkpoint in the first `slots` slots, if its last use is before
+ * `before_ms`. Unless `id` is NULL, it considers only that one. Returns whether it removed one. */
+static bool remove_oldest(struct checkpoints *checkpoints, size_t slots, const char *id,
+                          uint64_t before_ms)
 {
     struct peer_checkpoint *oldest = NULL;
     mutex_lock(&checkpoints->mu.lock);
-    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+    for (size_t i = 0; i < slots; i++) {
         struct peer_checkpoint *checkpoint = &checkpoints->mu.all[i];
-        if (checkpoint->is_ready &&
+        if (checkpoint->is_ready && (id == NULL || strcmp(id, checkpoint->id) == 0) &&
             checkpoint->used_ms < (oldest != NULL ? oldest->used_ms : before_ms))
             oldest = checkpoint;
     }
@@ -108,8 +110,15 @@ static bool remove_oldest(struct checkpoints *checkpoints, uint64_t before_ms)
 
 void checkpoints_expire(struct checkpoints *checkpoints, uint64_t at_ms)
 {
-    while (at_ms > CHECKPOINT_UNUSED_MS && remove_oldest(checkpoints, at_ms - CHECKPOINT_UNUSED_MS))
+    while (
+        at_ms > CHECKPOINT_UNUSED_MS &&
+        remove_oldest(checkpoints, CHECKPOINT_SLOTS, /* id */ NULL, at_ms - CHECKPOINT_UNUSED_MS))
         ;
+}
+
+void checkpoints_remove(struct checkpoints *checkpoints, const char *id)
+{
+    (void)remove_oldest(checkpoints, CHECKPOINT_SLOTS, id, UINT64_MAX);
 }
 
 void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, const struct log *log)
@@ -141,6 +150,37 @@ static struct peer_checkpoint *claim_slot(struct checkpoints *checkpoints, uint6
         snprintf(checkpoint->id, sizeof checkpoint->id, "%016" PRIx64, id);
     mutex_unlock(&checkpoints->mu.lock);
     return checkpoint;
+}
+
+enum varve_status checkpoints_reserve_base(struct checkpoints *checkpoints, const char *name,
+                                           struct peer_checkpoint **ret_slot)
+{
+    enum varve_status status = VARVE_BUSY;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = CHECKPOINTS_MAX; status != VARVE_EXISTS && i < CHECKPOINT_SLOTS; i++) {
+        struct peer_checkpoint *slot = &checkpoints->mu.all[i];
+        if (strcmp(slot->id, name) == 0) {
+            status = VARVE_EXISTS;
+        } else if (slot->id[0] == '\0') {
+            status = VARVE_OK;
+            *ret_slot = slot;
+        }
+    }
+    if (status == VARVE_OK)
+        snprintf((*ret_slot)->id, sizeof(*ret_slot)->id, "%s", name);
+    mutex_unlock(&checkpoints->mu.lock);
+    return status;
+}
+
+void checkpoints_publish(struct checkpoints *checkpoints, struct peer_checkpoint *slot,
+                         enum varve_status status)
+{
+    mutex_lock(&checkpoints->mu.lock);
+    slot->is_ready = true;
+    slot->used_ms = monotonic_ms();
+    if (status != VARVE_OK)
+        *slot = (struct peer_checkpoint){0};
+    mutex_unlock(&checkpoints->mu.lock);
 }
 
 static enum varve_status checkpoint_describe(const struct peer_checkpoint *checkpoint,
@@ -199,7 +239,8 @@ static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct
     /* If no slot is free, evict a checkpoint that no peer has used lately. */
     struct peer_checkpoint *checkpoint = claim_slot(checkpoints, id);
     if (checkpoint == NULL && monotonic_ms() > EVICT_AFTER_MS) {
-        if (remove_oldest(checkpoints, monotonic_ms() - EVICT_AFTER_MS))
+        if (remove_oldest(checkpoints, CHECKPOINTS_MAX, /* id */ NULL,
+                          monotonic_ms() - EVICT_AFTER_MS))
             checkpoint = claim_slot(checkpoints, id);
     }
     if (checkpoint == NULL)
@@ -214,14 +255,7 @@ static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct
     }
     if (status != VARVE_OK)
         remove_files(checkpoints, checkpoint);
-
-    /* Publish the checkpoint, or free its slot after a failure. */
-    mutex_lock(&checkpoints->mu.lock);
-    checkpoint->is_ready = true;
-    checkpoint->used_ms = monotonic_ms();
-    if (status != VARVE_OK)
-        *checkpoint = (struct peer_checkpoint){0};
-    mutex_unlock(&checkpoints->mu.lock);
+    checkpoints_publish(checkpoints, checkpoint, status);
     return status;
 }
 
@@ -242,7 +276,7 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
 void checkpoints_mark_used(struct checkpoints *checkpoints, struct varve_slice id)
 {
     mutex_lock(&checkpoints->mu.lock);
-    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+    for (size_t i = 0; i < CHECKPOINT_SLOTS; i++) {
         struct peer_checkpoint *checkpoint = &checkpoints->mu.all[i];
         if (checkpoint->is_ready && slice_is(id, checkpoint->id))
             checkpoint->used_ms = monotonic_ms();

@@ -1,8 +1,8 @@
 /*
- * cluster/transfer/peer_checkpoints.h: the copies of its store that a node offers to peers
- * (snapshot_transfer.h). Each is a backup in data_dir/checkpoints, which shares its files with the
- * store. Any server, also one without a cluster, keeps the temporary backups that `varve backup to`
- * asks for in that folder too (service/backup/backup_dir.h). Thread safe.
+ * cluster/transfer/peer_checkpoints.h: the copies of its store that a server offers for download:
+ * checkpoints for peers (snapshot_transfer.h), and base backups for `varve backup to`
+ * (service/backup/backup_dir.h). Each is a backup in data_dir/checkpoints, which shares its files
+ * with the store, and is removed once nobody uses it. Thread safe.
  */
 #ifndef CLUSTER_TRANSFER_PEER_CHECKPOINTS_H
 #define CLUSTER_TRANSFER_PEER_CHECKPOINTS_H
@@ -16,11 +16,12 @@
 #include "os/log.h"
 #include "os/mutex.h"
 
-#define CHECKPOINTS_MAX 4u
-#define CHECKPOINT_ID_BYTES 17u /* with the NUL */
+#define CHECKPOINTS_MAX 4u        /* for peers, which get the first slots */
+#define CHECKPOINT_SLOTS 32u      /* the others are for base backups */
+#define CHECKPOINT_ID_BYTES 17u   /* of a peer's, with the NUL */
+#define CHECKPOINT_NAME_BYTES 32u /* of any, with the NUL */
 #define CHECKPOINT_UNUSED_MS 60000u
 
-/* A node's is cluster_checkpoints(cluster); the node itself initializes and frees it. */
 struct checkpoints {
     const char *data_dir;
     const struct log *log;
@@ -28,14 +29,14 @@ struct checkpoints {
     struct {
         struct mutex lock; /* never held during I/O */
         struct peer_checkpoint {
-            char id[CHECKPOINT_ID_BYTES]; /* "": this one is free */
-            bool is_ready;                /* otherwise it is being made or removed */
-            uint64_t used_ms;             /* monotonic */
+            char id[CHECKPOINT_NAME_BYTES]; /* "": this one is free */
+            bool is_ready;                  /* otherwise it is being made or removed */
+            uint64_t used_ms;               /* monotonic */
             struct backup_list list;
-        } all[CHECKPOINTS_MAX];
+        } all[CHECKPOINT_SLOTS];
     } mu GUARDED;
 };
-/* Both arguments are borrowed. Deinit removes the checkpoints; no call may be running. */
+/* `data_dir` and `log` are borrowed. Deinit removes the checkpoints; no call may be running. */
 void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, const struct log *log);
 void checkpoints_deinit(struct checkpoints *checkpoints);
 
@@ -46,6 +47,19 @@ void checkpoints_deinit(struct checkpoints *checkpoints);
 MUST_CHECK enum varve_status checkpoints_create(struct checkpoints *checkpoints,
                                                 struct varve_db *db, struct buf *json,
                                                 struct varve_error *ret_error);
+
+/* Reserves a slot for the base backup `name`, which the caller then creates at checkpoints_path.
+ * Returns VARVE_EXISTS if that name is taken, or VARVE_BUSY if no slot is free. After a success,
+ * call checkpoints_publish. */
+MUST_CHECK enum varve_status checkpoints_reserve_base(struct checkpoints *checkpoints,
+                                                      const char *name,
+                                                      struct peer_checkpoint **ret_slot);
+/* Starts the expiry of a copy that has been created with `status`, or frees its slot if that is a
+ * failure. */
+void checkpoints_publish(struct checkpoints *checkpoints, struct peer_checkpoint *slot,
+                         enum varve_status status);
+/* Removes the published copy `id`, if there is one. */
+void checkpoints_remove(struct checkpoints *checkpoints, const char *id);
 
 /* Opens the file `name` of the checkpoint `id` for a peer, and marks the checkpoint as used. The
  * caller sends its first `*ret_bytes` bytes, and closes `*ret_fd`; the file may be longer. `id` and

@@ -18,6 +18,7 @@
 #include "cluster/transfer/peer_checkpoints.h"
 #include "cluster/transfer/served_files.h"
 #include "engine/backup/backup.h"
+#include "os/clock.h"
 #include "os/env.h"
 #include "service/state/node.h"
 #include "service/state/service.h"
@@ -124,7 +125,9 @@ enum varve_status backup_dir_make(struct service *service, const char *name, uns
 
     /* A base of `varve backup to` is staged in the store's folder; all others go to backup_dir. */
     enum varve_status status = VARVE_OK;
+    struct peer_checkpoint *slot = NULL;
     if (backup_name_is_base(name)) {
+        RETURN_UNLESS_OK(checkpoints_reserve_base(&service->checkpoints, name, &slot));
         status = base_path_make(service, name, &path);
         if (status == VARVE_OK)
             status = checkpoints_make_folder(service->config->data_dir, &error);
@@ -138,6 +141,8 @@ enum varve_status backup_dir_make(struct service *service, const char *name, uns
         status =
             link_or_copy(service, name, (const char *)path.data, flags, ret_info, ret_note, &error);
     buf_deinit(&path);
+    if (slot != NULL)
+        checkpoints_publish(&service->checkpoints, slot, status);
     if (status != VARVE_OK) {
         log_failure(service, "backup", name, status, &error);
         return status;
@@ -202,7 +207,7 @@ static enum varve_status find_backup_path(const struct service *service, const c
     return status_of_errno(errno);
 }
 
-enum varve_status backup_dir_remove(const struct service *service, const char *name)
+enum varve_status backup_dir_remove(struct service *service, const char *name)
 {
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
@@ -211,6 +216,8 @@ enum varve_status backup_dir_remove(const struct service *service, const char *n
         status = varve_backup_remove((const char *)path.data, &error);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         log_failure(service, "removing backup", name, status, &error);
+    else if (backup_name_is_base(name))
+        checkpoints_remove(&service->checkpoints, name); /* frees its slot */
     buf_deinit(&path);
     return status;
 }
@@ -240,13 +247,28 @@ static void run_startup_scan(struct thread_job *job)
     atomic_compare_exchange_strong(&service->backups.newest_ms, &none, newest_ms);
 }
 
-void backup_dir_clear_bases(const struct service *service)
+void backup_dir_clear_staged(const struct service *service)
 {
     const enum varve_status status = checkpoints_clear(service->config->data_dir);
     if (status != VARVE_OK)
         logger_print(service->logger, VARVE_LOG_WARNING,
-                     "cannot remove the old base backups in %s: %s", service->config->data_dir,
+                     "cannot remove the old checkpoints in %s: %s", service->config->data_dir,
                      status_reason(status));
+}
+
+static void run_expiry(struct thread_job *job)
+{
+    struct service *service = container_of(job, struct service, backups.expiry);
+    checkpoints_expire(&service->checkpoints, monotonic_ms());
+    atomic_store(&service->backups.is_expiring, false);
+}
+
+void backup_dir_expire_staged(struct service *service)
+{
+    if (atomic_exchange(&service->backups.is_expiring, true))
+        return;
+    service->backups.expiry = (struct thread_job){.run = run_expiry, .priority = THREAD_JOB_LOW};
+    thread_pool_submit(service->workers, &service->backups.expiry);
 }
 
 void backup_dir_open(struct service *service)
@@ -330,8 +352,8 @@ enum varve_status backup_dir_list(const struct service *service, struct buf *out
     json_t *backups = json_array();
     enum varve_status status = append_folder_json(service, dir, is_not_lost_and_found, &backups);
 
-    /* Also list the staged bases of `varve backup to`. One that a killed command has left behind
-     * keeps old tables on the disk, so the operator has to see it. */
+    /* Also list the staged bases of `varve backup to`. Each keeps old tables on the disk, so
+     * the operator has to see it. */
     if (status == VARVE_OK)
         status = checkpoints_path(bases, service->config->data_dir, "");
     if (status == VARVE_OK && access(bases, F_OK) == 0)

@@ -23,7 +23,7 @@ bool backup_name_is_valid(struct varve_slice name);
 bool backup_name_is_offsite(const char *name);
 /* Returns whether `name` is that of a base: a full backup that `varve backup to` makes in order to
  * upload it. Bases are staged in the store's own folder, where hard links work even if backup_dir
- * is another mount. They do not outlive the process, so a name that a person may choose, such as
+ * is another mount. They expire when they aren't used, so a name that a person may choose, such as
  * offsite-may, does not count. */
 bool backup_name_is_base(const char *name);
 
@@ -57,11 +57,13 @@ MUST_CHECK enum varve_status backup_dir_open_file(const struct service *service,
                                                   struct varve_slice file, int *ret_fd,
                                                   uint64_t *ret_bytes);
 /* Removes a backup. Fails like varve_backup_remove. */
-MUST_CHECK enum varve_status backup_dir_remove(const struct service *service, const char *name);
+MUST_CHECK enum varve_status backup_dir_remove(struct service *service, const char *name);
 
-/* Removes the bases that an earlier process has left. Call it on a single server, once its store is
- * locked, and before it serves. On a node, cluster_open does it. */
-void backup_dir_clear_bases(const struct service *service);
+/* Removes the bases and the checkpoints for peers that an earlier process has left. Call it once
+ * the store is locked, and before the server serves. */
+void backup_dir_clear_staged(const struct service *service);
+/* Submits a job that removes those of them that are no longer used. Call it every second or so. */
+void backup_dir_expire_staged(struct service *service);
 
 /*
  * Submits a job that removes incomplete backups and finds the newest backup. Call it once, when the

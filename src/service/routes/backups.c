@@ -157,7 +157,7 @@ static enum exchange_outcome handle_backup(struct exchange *exchange)
         request_body_parse_backup(buf_slice(&exchange->body), name, &salvage, problem);
     if (status == VARVE_OK)
         status = require_access(exchange, name);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && !backup_name_is_base(name))
         status = require_folder(exchange);
     if (status != VARVE_OK)
         return exchange_refuse(exchange);
@@ -222,8 +222,8 @@ static enum exchange_outcome fail_folder_request(struct exchange *exchange,
 
 struct served_file {
     route_open_fn *open;
-    route_progress_fn *on_progress; /* may be NULL */
-    int fd;                         /* -1: not open */
+    route_progress_fn *on_progress;
+    int fd; /* -1: not open */
     uint64_t left_bytes;
 };
 
@@ -248,8 +248,7 @@ static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk
     const size_t wanted = min_u64(download->left_bytes, LIMIT_SCAN_CHUNK_BYTES);
     if (wanted == 0)
         return VARVE_END;
-    if (download->on_progress != NULL)
-        download->on_progress(exchange);
+    download->on_progress(exchange);
 
     RETURN_UNLESS_OK(buf_reserve(chunk, wanted));
     const ssize_t size = read(download->fd, chunk->data, wanted);
@@ -286,13 +285,20 @@ enum exchange_outcome route_send_file(struct exchange *exchange, route_open_fn *
 
 /* /admin/backups. They need no store. */
 
+/* Postpones the expiry of the backup that exchange->value names, if it is a base. */
+static void keep_base(struct exchange *exchange)
+{
+    const char *name = (const char *)exchange->value.data;
+    if (backup_name_is_base(name))
+        checkpoints_mark_used(&exchange->loop->service->checkpoints, varve_slice_str(name));
+}
+
 /* Parses the path /admin/backups/NAME[/FILE], and checks the token's access to that backup. Leaves
  * NAME, a NUL and FILE in exchange->value. On failure the problem is set. */
 static enum varve_status parse_backup_path(struct exchange *exchange)
 {
     struct varve_slice file = slice_skip(exchange->target.path, strlen(BACKUP_PATH)), name = {0};
     (void)slice_take_part(&file, '/', &name);
-    RETURN_UNLESS_OK(require_folder(exchange));
     enum varve_status status =
         percent_decode(name, /* form */ false, &exchange->target.decoded, &name);
     if (status == VARVE_INVALID || (status == VARVE_OK && !backup_name_is_valid(name)))
@@ -306,13 +312,19 @@ static enum varve_status parse_backup_path(struct exchange *exchange)
         status = buf_append_slice(&exchange->value, file);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
-    return require_access(exchange, (const char *)exchange->value.data);
+
+    const char *text = (const char *)exchange->value.data;
+    if (!backup_name_is_base(text))
+        RETURN_UNLESS_OK(require_folder(exchange));
+    RETURN_UNLESS_OK(require_access(exchange, text));
+    keep_base(exchange);
+    return VARVE_OK;
 }
 
 /* Lists all backups, or removes or describes the one that exchange->value names. */
 static enum varve_status run_folder_request(struct exchange *exchange)
 {
-    const struct service *service = exchange->loop->service;
+    struct service *service = exchange->loop->service;
     const char *name = (const char *)exchange->value.data;
     if (exchange->value.size == 0) /* the path has no name */
         return backup_dir_list(service, &exchange->response.body);
@@ -346,7 +358,7 @@ static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint6
 
 static enum exchange_outcome handle_file(struct exchange *exchange)
 {
-    return route_send_file(exchange, open_file, /* on_progress */ NULL);
+    return route_send_file(exchange, open_file, keep_base);
 }
 
 const struct route backup_list_route = {

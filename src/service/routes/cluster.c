@@ -548,7 +548,7 @@ const struct route cluster_remove_node_route = {
 static enum varve_status run_checkpoint(struct exchange *exchange)
 {
     struct varve_error error = {0};
-    enum varve_status status = checkpoints_create(cluster_checkpoints(cluster_of(exchange)),
+    enum varve_status status = checkpoints_create(&exchange->loop->service->checkpoints,
                                                   exchange->db, &exchange->response.body, &error);
 
     /* VARVE_BUSY is not worth a warning: a peer asks again and again until it is its turn. */
@@ -586,7 +586,7 @@ static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint6
 {
     struct varve_slice id = {0}, name = exchange->target.key;
     (void)slice_take_part(&name, '/', &id);
-    return checkpoints_open_file(cluster_checkpoints(cluster_of(exchange)), id, name, ret_fd,
+    return checkpoints_open_file(&exchange->loop->service->checkpoints, id, name, ret_fd,
                                  ret_bytes);
 }
 
@@ -594,7 +594,7 @@ static void keep_checkpoint(struct exchange *exchange)
 {
     struct varve_slice id = {0}, name = exchange->target.key;
     (void)slice_take_part(&name, '/', &id);
-    checkpoints_mark_used(cluster_checkpoints(cluster_of(exchange)), id);
+    checkpoints_mark_used(&exchange->loop->service->checkpoints, id);
 }
 
 static enum exchange_outcome handle_file(struct exchange *exchange)

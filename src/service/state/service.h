@@ -1,8 +1,8 @@
 /*
  * service/state/service.h: the state that all event loops and handlers share: the store, the
  * settings, the quotas. It has no per-request state. The server owns it. Apart from `mu`,
- * `managed`, `loaded`, `disk_space`, `caches`, `backups`, `quotas` and `tombstones`, fields that
- * are not atomic do not change while an event loop runs.
+ * `managed`, `loaded`, `disk_space`, `caches`, `backups`, `checkpoints`, `quotas` and
+ * `tombstones`, fields that are not atomic do not change while an event loop runs.
  */
 #ifndef SERVICE_STATE_SERVICE_H
 #define SERVICE_STATE_SERVICE_H
@@ -13,6 +13,7 @@
 #include <time.h>
 
 #include "cluster/common/types.h"
+#include "cluster/transfer/peer_checkpoints.h"
 #include "os/mutex.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"
@@ -102,7 +103,11 @@ struct service {
         struct thread_job scan;         /* examines the folder once, after the start */
         _Atomic uint64_t newest_ms;     /* wall-clock time of the newest backup; 0: there is none */
         _Atomic uint64_t copying_bytes; /* the size of the backups that are being copied */
+        struct log log;                 /* for `checkpoints` */
+        struct thread_job expiry;       /* removes the unused `checkpoints` */
+        atomic_bool is_expiring;        /* true while `expiry` is queued or running */
     } backups;                          /* for backup/backup_dir.c */
+    struct checkpoints checkpoints;
     /* Wall-clock time of the newest state that `varve backup to` has reported as restorable; 0: no
      * report since the start. */
     _Atomic uint64_t offsite_ms;

@@ -495,6 +495,30 @@ TEST(checkpoints_are_limited_in_number_and_expire_when_unused)
     ck_assert_int_ne(access(tmpdir_path(&peer.dir, "peer/checkpoints"), F_OK), 0);
 }
 
+TEST(bases_expire_like_checkpoints_but_have_their_own_slots)
+{
+    struct checkpoints *checkpoints = &peer.checkpoints;
+    struct peer_checkpoint *slot = NULL, *other = NULL;
+    char name[CHECKPOINT_NAME_BYTES];
+    for (size_t i = CHECKPOINTS_MAX; i < CHECKPOINT_SLOTS; i++) {
+        snprintf(name, sizeof name, "base-%zu", i);
+        ck_ok(checkpoints_reserve_base(checkpoints, name, &slot));
+    }
+    ck_status(checkpoints_reserve_base(checkpoints, "one more", &other), VARVE_BUSY);
+    struct buf json = {0};
+    ck_ok(checkpoints_create(checkpoints, peer.db, &json, NULL));
+    buf_deinit(&json);
+
+    /* A base doesn't expire while it is being made. */
+    checkpoints_expire(checkpoints, UINT64_MAX);
+    checkpoints_publish(checkpoints, slot, VARVE_OK);
+    checkpoints_expire(checkpoints, slot->used_ms + CHECKPOINT_UNUSED_MS);
+    ck_status(checkpoints_reserve_base(checkpoints, name, &other), VARVE_EXISTS);
+
+    checkpoints_expire(checkpoints, slot->used_ms + CHECKPOINT_UNUSED_MS + 1);
+    ck_ok(checkpoints_reserve_base(checkpoints, name, &other));
+}
+
 int main(void)
 {
     return suite_run(setup, teardown);
