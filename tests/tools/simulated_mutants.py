@@ -33,7 +33,7 @@ MUTANTS = [
     ("long-downtime-counts-as-a-correction", "engine/core/store_clock.c",
      "now_ms > store_ms - CORRECTION_ERROR_MS;", "true;", ENGINE),
     ("copy-counts-a-step-as-downtime", "engine/core/store_clock.c",
-     "clock->is_detached ? then_ms : now.wall_ms;", "now.wall_ms;", ENGINE),
+     "clock->is_detached ? then_ms : now.wall_ms;", "clamp_ms(env_wall_ms(clock->env));", ENGINE),
     ("tombstone-dropped-too-early", "engine/picker/plan.c",
      "            if (table != NULL && !plan_has(plan, table) &&",
      "            if (table == NULL && plan_has(plan, table) &&", ENGINE),

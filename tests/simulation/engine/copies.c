@@ -49,8 +49,10 @@ static uint64_t adopt_clock(struct varve_db *store)
 static void check_keys(const struct copy *copy, bool adopts_clock)
 {
     struct varve_options copy_options = options;
-    if (adopts_clock)
+    if (adopts_clock) {
         options_detach_clock(&copy_options);
+        set_wall_clock_far_off();
+    }
     struct varve_db *store = NULL;
     const enum varve_status status =
         db_open(copy->path, &copy_options, store_env, /* stepped */ false, &store, NULL);
