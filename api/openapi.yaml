@@ -2672,6 +2672,16 @@ components:
           description: |
             The commit's wall-clock time, in Unix milliseconds. Every line of a commit includes it,
             but the existing keys that `initial` sends don't.
+        store_time_ms:
+          type: integer
+          format: int64
+          description: |
+            Only with `physical`: the time of the clock that decides expiry when the line was sent.
+        wall_time_ms:
+          type: integer
+          format: int64
+          description: |
+            Only with `physical`: the wall-clock time at `store_time_ms`, in Unix milliseconds.
         more:
           type: boolean
           const: true
