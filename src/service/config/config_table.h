@@ -75,7 +75,7 @@ enum config_kind {
     X(BOOL, create_if_missing, engine.create_if_missing, "true", 0, 0, NULL,                       \
       "create the store if it is missing")                                                         \
     X(OPTIONAL_TEXT, backup_dir, backup_dir, "none", 0, 0, NULL,                                   \
-      "existing directory for backups; none: backups are disabled")                                \
+      "existing directory for one-off backups; none: they are disabled")                           \
     X(BOOL, sync, engine.sync_writes, "true", 0, 0, NULL,                                          \
       "sync each write to disk before responding; requests can override this")                     \
     X(CHOICE, recovery_mode, engine.recovery_mode, "tail", 0, 0, "tail|strict|missing-tables",     \
