@@ -67,6 +67,10 @@ async function read(key, limit, signal) {
     error.code === "not_found" ? undefined : Promise.reject(error),
   );
   if (!response) return ABSENT;
+  // A proxy may remove our own header, but usually keeps the ETag.
+  const tag = response.headers.get("X-Varve-Revision") ?? response.headers.get("ETag");
+  const revision = tag?.match(/\d+/)?.[0];
+  if (!revision) throw new Error("A proxy has removed the X-Varve-Revision header.");
   const reader = response.body.getReader();
   const chunks = [];
   let length = 0;
@@ -88,7 +92,7 @@ async function read(key, limit, signal) {
     cut,
     text: decode(bytes, cut),
     size: cut ? item.size : length,
-    revision: response.headers.get("X-Varve-Revision"),
+    revision,
   };
 }
 

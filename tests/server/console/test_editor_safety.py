@@ -108,6 +108,25 @@ class Conflicts(EditorCase):
 
                 self.assert_only_overwrite_replaces_theirs()
 
+    def test_save_checks_revision_without_its_header(self) -> None:
+        strip = """{
+            const get = Headers.prototype.get;
+            Headers.prototype.get = function (name) {
+                return name == "X-Varve-Revision" ? null : get.call(this, name);
+            };
+        }"""
+        script = tab.call("Page.addScriptToEvaluateOnNewDocument", source=strip)
+        self.addCleanup(tab.call, "Page.removeScriptToEvaluateOnNewDocument", **script)
+        self.open_editor()
+        tab.type("textarea", "mine")
+        self.put(self.key(), b"theirs")
+
+        tab.press("Control+Enter")
+
+        tab.wait_for_text("Not saved")
+        wait_until_unlocked()
+        self.assert_only_overwrite_replaces_theirs()
+
     def test_second_ctrl_enter_does_not_overwrite(self) -> None:
         self.open_editor()
         tab.type("textarea", "mine")
