@@ -176,6 +176,7 @@ UNSAFE = (
     r"gets|strcpy|stpcpy|strcat|sprintf|vsprintf|strtok|atoi|atol|atoll|atof|alloca|tmpnam|"
     r"mktemp|system|popen"
 )
+PARSING = r"json_load\w*"  # see src/json/jansson_load.h
 LOCKING = r"pthread_(?:mutex|cond|rwlock|spin|barrier|key|once)\w*"
 
 # Calls that only one file of a layer may make: layer, call, file (or files), purpose.

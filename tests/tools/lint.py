@@ -374,6 +374,8 @@ def check_calls(sources):
             names += "|" + rules.PRINTING
         if source.layer != "os":
             names += "|" + rules.LOCKING
+        if source.path != "src/json/jansson_load.c":
+            names += "|" + rules.PARSING
         for match in re.finditer(r"(?<![\w.>])(%s)\s*\(" % names, source.code):
             line = source.line_of(match.start())
             yield source.path, line, f"{match[1]}() is not used here", False
