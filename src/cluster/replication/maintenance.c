@@ -368,8 +368,8 @@ static enum varve_status run_round(struct maintenance *maintenance)
     return VARVE_OK;
 }
 
-/* The maintenance thread: looks after etcd's log and the disk space, in rounds,
- * until the node stops. */
+/* The maintenance thread: looks after etcd's log and the disk space, in rounds, until the node
+ * stops. */
 void *maintenance_main(void *context)
 {
     struct cluster *cluster = context;

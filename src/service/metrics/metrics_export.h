@@ -25,8 +25,8 @@ struct metrics {
     struct { /* copied from the service and its settings */
         uint64_t started_at, uptime_seconds, http_threads, connections, scans, in_line;
         uint64_t reloads, reloads_failed, log_lines_dropped, disk_size_bytes, disk_free_bytes;
-        /* Each includes the resource for small requests. */
-        uint64_t body_bytes, response_bytes, response_limit, responses_refused;
+        uint64_t body_bytes;                                        /* including small batches */
+        uint64_t response_bytes, response_limit, responses_refused; /* of both resources */
         uint64_t file_unusable[SETTINGS_FILES];
         uint64_t offsite_at, offsite_failing;
         uint64_t keys_evicted, cache_puts_held;
