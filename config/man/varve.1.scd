@@ -495,7 +495,7 @@ See _backup.md_.
 
 	_BUCKET_ is a directory or *s3://*_NAME_*/*_PREFIX_. It must be empty or already contain a
 	continuous backup, and it must not be inside a store or inside another backup's directories. The
-	token needs the *backup* scope, and the server must have a *backup_dir*.
+	token needs the *backup* scope.
 
 	For a cluster, list all nodes in *--url*. In a sharded store, the command discovers all groups
 	automatically. With *--group*, it backs up only that group, using the nodes in *--url*. A

@@ -27,7 +27,8 @@
  * Every call that talks to the server may also return these; varve_client_failure says more:
  * VARVE_UNREACHABLE: there is no server, or it did not respond in time. No write was sent.
  * VARVE_OUTCOME_UNKNOWN: a write was sent, and the response is missing or is inconclusive, such as
- *     a 5xx status from a proxy.
+ *     a 5xx status from a proxy. A delete also returns this if the caller asks for its revision and
+ *     a proxy has removed it.
  * VARVE_BUSY: the server is overloaded or not ready. Nothing was written; try again later.
  * VARVE_READ_ONLY: a write or sync has failed in the server, which needs a restart. Nothing was
  *     written.
