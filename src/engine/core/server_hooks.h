@@ -11,6 +11,7 @@
 #include <varve/async.h>
 #include <varve/changes.h>
 
+#include "base/buf.h"
 #include "base/status.h"
 
 /* Writes */
@@ -55,6 +56,9 @@ struct varve_sender {
     /* The first revision that may have overtaken the write, or 0 if it wasn't held back. The store
      * sets it when the write loses its place in the queue, and the caller for its own waits. */
     uint64_t held_at;
+    /* An ascending array of uint64_t: the revisions of the client's own earlier commits that have
+     * passed the same check. They don't count as later writes. The caller owns it. */
+    struct buf own_revisions;
 };
 
 /* Makes the commit fail with VARVE_BUSY if the batch is superseded by then. `sender` is borrowed

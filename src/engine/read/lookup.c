@@ -319,9 +319,9 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
     return status == VARVE_NOT_FOUND ? VARVE_OK : status; /* an absent key has revision 0 */
 }
 
-enum varve_status lookup_memtables_state(const struct read_state *read_state,
-                                         struct varve_slice key, uint64_t sequence,
-                                         struct key_state *ret_state)
+/* Finds the key's newest entry in the memtables. Returns VARVE_NOT_FOUND if they have none. */
+static enum varve_status find_newest(const struct read_state *read_state, struct varve_slice key,
+                                     uint64_t *ret_tag, struct varve_slice *ret_value)
 {
     uint8_t target[ENTRY_KEY_BYTES_MAX];
     struct lookup lookup = {.read_state = (struct read_state *)(uintptr_t)read_state,
@@ -329,7 +329,26 @@ enum varve_status lookup_memtables_state(const struct read_state *read_state,
                             .target = lookup_target(target, key, ENTRY_SEQUENCE_MAX)};
 
     RETURN_UNLESS_OK(lookup_memtables(&lookup));
-    if (entry_tag_sequence(lookup.tag) <= sequence)
+    *ret_tag = lookup.tag;
+    *ret_value = lookup.value;
+    return VARVE_OK;
+}
+
+enum varve_status lookup_memtables_state(const struct read_state *read_state,
+                                         struct varve_slice key, uint64_t sequence,
+                                         struct key_state *ret_state)
+{
+    uint64_t tag = 0;
+    struct varve_slice value;
+    RETURN_UNLESS_OK(find_newest(read_state, key, &tag, &value));
+    if (entry_tag_sequence(tag) <= sequence)
         return VARVE_NOT_FOUND;
-    return entry_to_key_state(lookup.tag, lookup.value, ret_state);
+    return entry_to_key_state(tag, value, ret_state);
+}
+
+uint64_t lookup_memtables_sequence(const struct read_state *read_state, struct varve_slice key)
+{
+    uint64_t tag = 0;
+    struct varve_slice value;
+    return find_newest(read_state, key, &tag, &value) == VARVE_OK ? entry_tag_sequence(tag) : 0;
 }

@@ -96,4 +96,8 @@ MUST_CHECK enum varve_status lookup_memtables_state(const struct read_state *rea
                                                     struct varve_slice key, uint64_t sequence,
                                                     struct key_state *ret_state);
 
+/* Returns the sequence of the key's newest put or delete in the memtables, or 0 if they have none.
+ * Range deletions don't count. */
+uint64_t lookup_memtables_sequence(const struct read_state *read_state, struct varve_slice key);
+
 #endif

@@ -113,7 +113,7 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
     exchange->client_fd = client->peer.fd;
     exchange->wait.connection = connection;
     exchange->started_us = precise_now_us(loop);
-    exchange->scheduler.hold.sender.held_at = client->next_held_at;
+    hold_move(&exchange->scheduler.hold, &client->next_hold);
     note_arrival(exchange);
     exchange->raw_target_at = target;
     if (buf_append(&exchange->raw_target, target, strlen(target)) != VARVE_OK) {
@@ -310,10 +310,13 @@ static void cancel_work(struct exchange *exchange)
 /* Notes for how long a pipelined request, if there is one, has been held back behind this one. */
 static void pass_on_hold(struct exchange *exchange)
 {
-    const uint64_t held_at = hold_of_next(&exchange->scheduler.hold, exchange->committed_revision,
-                                          exchange->loop->now_ms);
-    http_connection_of(exchange->peer)->next_held_at =
-        held_at != 0 && socket_input_has_ended(exchange->client_fd) ? held_at : 0;
+    struct hold *hold = &exchange->scheduler.hold;
+    const uint64_t now_ms = exchange->loop->now_ms;
+    if (exchange->wait.life.offloaded || !hold_affects_next(hold, now_ms) ||
+        !socket_input_has_ended(exchange->client_fd))
+        return;
+    hold_pass_on(hold, exchange->committed_revision, /* input_has_ended */ true, now_ms);
+    hold_move(&http_connection_of(exchange->peer)->next_hold, hold);
 }
 
 /* Ends a request, when libmicrohttpd has sent its response or its connection has closed. Releases

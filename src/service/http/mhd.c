@@ -353,6 +353,7 @@ static void end_connection(struct http_loop *http, struct http_connection *conne
     const bool may_send = !connection->request_read || connection_has_unread(&connection->peer);
     event_loop_remove(&http->loop, &connection->peer, may_send);
     settings_unref(connection->settings);
+    hold_deinit(&connection->next_hold);
     free(connection);
 }
 

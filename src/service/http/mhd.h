@@ -15,6 +15,7 @@
 #include "base/status.h"
 #include "service/http/exchange_lifecycle.h"
 #include "service/net/event_loop.h"
+#include "service/scheduler/hold.h"
 
 struct exchange;
 struct peer_calls;
@@ -36,7 +37,7 @@ struct http_connection {
     struct settings *settings;     /* reference that keeps the TLS certificate alive; may be NULL */
     void *request;                 /* borrowed: the request in progress; NULL: none */
     bool request_read;             /* the last request has been received completely */
-    uint64_t next_held_at;         /* for a request that was sent behind it; see hold_of_next */
+    struct hold next_hold;         /* of a request that was sent behind it */
 
     bool has_spin_check; /* it is in its loop's list `spin_checks` */
     struct http_connection *next_spin_check;

@@ -172,6 +172,15 @@ static uint64_t body_charge(const struct exchange *exchange, uint64_t size, uint
     return size + min_u64(body_memory_estimate(&exchange->body_counts, size) - size, parsing_max);
 }
 
+/* `size` is that of the whole body, or a guess if more chunks may follow. */
+static enum body_kind kind_of_body(const struct exchange *exchange, uint64_t size)
+{
+    if (!exchange->body_counts.is_batch || size > LIMIT_SMALL_BATCH_BYTES)
+        return BODY_UPLOAD;
+    const bool is_guess = exchange->framing.chunked && size > exchange->body_seen;
+    return is_guess ? BODY_GROWING_BATCH : BODY_SMALL_BATCH;
+}
+
 /* Reserves body_charge for `size` bytes, unless the request holds enough for what has arrived.
  * Returns false if it has suspended the connection until that memory is granted. */
 static bool reserve_body(struct exchange *exchange, uint64_t size, uint64_t parsing_max)
@@ -185,13 +194,11 @@ static bool reserve_body(struct exchange *exchange, uint64_t size, uint64_t pars
     if (needed <= max_u64(LIMIT_UNCHARGED_BYTES, reserved_body_bytes(work->held)))
         return true;
 
-    /* A chunked body may still turn out to be large, unless it's complete. */
-    const bool is_small = exchange->body_counts.is_batch && size <= LIMIT_SMALL_BATCH_BYTES &&
-                          (!exchange->framing.chunked || size == exchange->body_seen);
     const uint64_t charge = body_charge(exchange, size, parsing_max);
-    const enum varve_status status = exchange->body_resource == RESOURCE_BODIES
-                                         ? work_reserve_body(work, charge, is_small)
-                                         : work_reserve(work, exchange->body_resource, charge);
+    const enum varve_status status =
+        exchange->body_resource == RESOURCE_BODIES
+            ? work_reserve_body(work, charge, kind_of_body(exchange, size))
+            : work_reserve(work, exchange->body_resource, charge);
     if (status == VARVE_OK)
         return true;
 

@@ -401,6 +401,16 @@ bool quota_response_is_awaited(struct quotas *quotas, const struct reservation *
            quota_is_awaited(quotas, RESOURCE_RESPONSES, &held[RESOURCE_RESPONSES]);
 }
 
+bool quota_leaves_half(struct quotas *quotas, enum resource resource,
+                       const struct reservation *reservation, size_t amount)
+{
+    const struct quota_pool *pool = &quotas->mu.pools[resource];
+    mutex_lock(&quotas->mu.lock);
+    const bool leaves_half = pool->used - reservation->amount + amount <= pool->limit / 2;
+    mutex_unlock(&quotas->mu.lock);
+    return leaves_half;
+}
+
 bool quota_is_above_share(struct quotas *quotas, enum resource resource,
                           const struct reservation *reservation)
 {

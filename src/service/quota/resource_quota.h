@@ -197,6 +197,9 @@ static inline bool quota_has_waiters(const struct quotas *quotas, enum resource 
 {
     return quotas->waiting[resource] > 0;
 }
+/* Returns whether half of the resource would still be free if the reservation held `amount`. */
+bool quota_leaves_half(struct quotas *quotas, enum resource resource,
+                       const struct reservation *reservation, size_t amount);
 /* Returns whether the reservation's token holds more than it could take now. */
 bool quota_is_above_share(struct quotas *quotas, enum resource resource,
                           const struct reservation *reservation);

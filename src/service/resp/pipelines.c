@@ -238,6 +238,7 @@ void pipelines_add(struct pipelines *pipelines, struct session *session,
     part->first_member = session;
     part->member_count = 1;
     hold_begin_if_late(&session->scheduler.hold);
+    session->scheduler.hold.is_checked = false; /* the part's sender stands in for its own */
     part->scheduler.hold.sender =
         (struct varve_sender){any_member_may_have_left, session->scheduler.hold.sender.held_at};
     part->conflicts = session->scheduler.conflicts;

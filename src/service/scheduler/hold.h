@@ -23,7 +23,22 @@ struct hold {
     struct varve_sender sender; /* the protocol sets `may_have_left` */
     uint64_t arrived_ms;        /* of monotonic_ms */
     uint64_t arrived_at;        /* varve_next_revision at that time, or 0 without a store */
+    bool is_checked;            /* true if the last planned commit has had the sender */
 };
+
+static inline void hold_deinit(struct hold *hold)
+{
+    buf_deinit(&hold->sender.own_revisions);
+}
+
+/* Hands the hold of `from` over to `to`, which must have none. */
+static inline void hold_move(struct hold *to, struct hold *from)
+{
+    to->sender.held_at = from->sender.held_at;
+    to->sender.own_revisions = from->sender.own_revisions;
+    from->sender.held_at = 0;
+    from->sender.own_revisions = (struct buf){0};
+}
 
 /* Notes that a request, or more of it, has arrived. `db` may be NULL. */
 static inline void hold_note_arrival(struct hold *hold, struct varve_db *db, uint64_t now_ms)
@@ -45,23 +60,33 @@ static inline void hold_begin_if_late(struct hold *hold)
         hold_begin(hold);
 }
 
-/*
- * Returns the `held_at` of a request that has waited on its connection behind this one, or 0 if it
- * wasn't held back. `revision` is that of this request's commit, or 0 if it has none. The result
- * only applies if the client's input has ended. Otherwise, the client hasn't given up yet, and the
- * next request starts afresh.
- */
-static inline uint64_t hold_of_next(const struct hold *hold, uint64_t revision, uint64_t now_ms)
+/* Returns whether this request may hold back those that its client has sent behind it. */
+static inline bool hold_affects_next(const struct hold *hold, uint64_t now_ms)
 {
-    /* The client's own commit must not count as a later write, so skip it if it comes first. */
-    const uint64_t held_at = hold->sender.held_at;
-    if (held_at != 0)
-        return held_at == revision ? revision + 1 : held_at;
-    if (now_ms < hold->arrived_ms + HOLD_MS)
-        return 0;
+    return hold->sender.held_at != 0 || now_ms >= hold->arrived_ms + HOLD_MS;
+}
 
-    /* This commit went to the store in time, so it preceded whatever the client sent afterward. */
-    return revision != 0 ? revision + 1 : hold->arrived_at;
+/* Turns the hold of a finished request into that of the next one on its connection. `revision` is
+ * that of the finished request's commit, or 0 if it has none. */
+static inline void hold_pass_on(struct hold *hold, uint64_t revision, bool input_has_ended,
+                                uint64_t now_ms)
+{
+    struct varve_sender *sender = &hold->sender;
+
+    /* If this commit went to the store in time, or the client is still there, then the commit
+     * precedes whatever the client sends after giving up. */
+    if (sender->held_at == 0 || !input_has_ended) {
+        const bool is_late = now_ms >= hold->arrived_ms + HOLD_MS;
+        const uint64_t since = revision != 0 ? revision + 1 : hold->arrived_at;
+        sender->held_at = is_late ? since : 0;
+        return;
+    }
+
+    /* Otherwise the hold continues. Without memory, the client's own commit counts against it. */
+    if (revision == sender->held_at)
+        sender->held_at++;
+    else if (revision != 0 && hold->is_checked)
+        (void)!buf_append(&sender->own_revisions, &revision, sizeof revision);
 }
 
 #endif

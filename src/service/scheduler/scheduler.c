@@ -379,8 +379,9 @@ void scheduler_plan_commit(struct scheduler *scheduler, struct transaction *tran
     scheduler->request.write.batch = transaction->batch;
     scheduler->request.write.sync = sync;
     hold_begin_if_late(&scheduler->hold);
-    if (transaction_replaces_values(transaction, (struct transaction_mark){0},
-                                    transaction_mark(transaction)))
+    scheduler->hold.is_checked = transaction_replaces_values(
+        transaction, (struct transaction_mark){0}, transaction_mark(transaction));
+    if (scheduler->hold.is_checked)
         varve_batch_set_sender(transaction->batch, &scheduler->hold.sender);
     if (work_is_rerun(transaction->work)) { /* it is inside its commit already */
         scheduler->request.write.status = transaction_join_turn(transaction);

@@ -68,11 +68,15 @@ static enum varve_status reserve_either(struct work *work, enum resource small, 
     return VARVE_OK;
 }
 
-enum varve_status work_reserve_body(struct work *work, size_t bytes, bool is_small)
+enum varve_status work_reserve_body(struct work *work, size_t bytes, enum body_kind kind)
 {
-    if (work->quotas == NULL ||
-        bytes <= max_u64(LIMIT_UNCHARGED_BYTES, work->held[RESOURCE_SMALL_BODIES].amount))
+    const struct reservation *small = &work->held[RESOURCE_SMALL_BODIES];
+    if (work->quotas == NULL || bytes <= max_u64(LIMIT_UNCHARGED_BYTES, small->amount))
         return VARVE_OK;
+
+    const bool is_small = kind == BODY_SMALL_BATCH ||
+                          (kind == BODY_GROWING_BATCH &&
+                           quota_leaves_half(work->quotas, RESOURCE_SMALL_BODIES, small, bytes));
     return reserve_either(work, RESOURCE_SMALL_BODIES, RESOURCE_BODIES, bytes, is_small);
 }
 

@@ -274,11 +274,13 @@ class EachResource:
         self.until_waiting_for("body_bytes", at_least=1)
 
         # The first batch exceeds 64 KiB only once it's parsed, and the second as text too.
-        for count in 300, 3000:
+        for count in 300, 2100:
             keys = ["g/tenants/0012/users/%08d" % n for n in range(count)]
             body = json.dumps({"ops": [{"op": "get", "key": key} for key in keys]}).encode()
 
             self.assert_served("greedy", "POST", "/kv/batch", body)
+            in_chunks = chunked(body, [5000]), [("Transfer-Encoding", "chunked")]
+            self.assert_served("greedy", "POST", "/kv/batch", *in_chunks)
             self.assertEqual(self.resp("greedy").call("mget", *keys), [None] * count)
 
     def test_responses_beyond_a_tokens_share_wait_while_others_are_served(self):

@@ -182,6 +182,35 @@ TEST(own_earlier_commits_do_not_supersede_command)
     ck_assert(is_stored("file", "third"));
 }
 
+/* Another client's commit comes between the client's own, which then form no unbroken series. */
+TEST(own_commits_after_unrelated_write_do_not_supersede_command)
+{
+    struct http_client client;
+    redis_client_open(&client);
+    begin_slow_commit(&client, "SET own first\r\n");
+    send_text(&client, "MULTI\r\nSET own second\r\nEXEC\r\nSET own third\r\n");
+
+    give_up(&client);
+    put_newer_value();
+
+    ck_assert_ptr_null(strstr(read_to_end(&client), "BUSY"));
+    ck_assert(is_stored("own", "third"));
+}
+
+TEST(own_commits_after_unrelated_write_do_not_supersede_pipelined_put)
+{
+    struct http_client client;
+    client_open(&client, loop_address);
+    begin_slow_commit(&client, PUT_OF_5_BYTES("own", "first") PUT_OF_5_BYTES("own", "again")
+                                   PUT_OF_5_BYTES("own", "third"));
+
+    give_up(&client);
+    put_newer_value();
+
+    ck_assert_ptr_null(strstr(read_to_end(&client), "HTTP/1.1 503"));
+    ck_assert(is_stored("own", "third"));
+}
+
 /* The batch is so large that it waits for a worker, which counts as being held back. */
 TEST(half_closed_batch_of_adds_commits_after_other_write)
 {

@@ -427,16 +427,17 @@ class ArgumentLists(BothPortsCase):
 
     def test_a_command_waits_for_the_memory_of_its_lists_after_earlier_writes_are_committed(self):
         holders, waiter = [self.begin_command_that_takes_the_tokens_share()], self.resp("both")
-        for _ in range(2):  # each takes almost 2 MiB, the token's share for small batches
-            holders.append(self.resp("both"))
-            holders[-1].send(pack("unknown", *[b""] * 45_000)[:-1])
-        waiting = 'varve_token_requests_in_line{token="both",resource="small_body_bytes"}'
-        self.daemon.until(lambda: metric(self.daemon, waiting, bearer("root")) == 1)
+        # The lists of a second command leave 40 KB of the 2 MiB for small Redis batches.
+        holders.append(self.resp("both"))
+        small = 'varve_token_resource_used{token="both",resource="small_body_bytes"}'
+        holders[-1].send(b"*%d\r\n$1\r\nx\r\n" % ((2 * MIB - 40_000) // self.LISTED_BYTES))
+        self.daemon.until(lambda: metric(self.daemon, small, bearer("root")))
         keys = ["k"] * 2100  # their lists exceed the 64 KiB that need no reservation
 
         waiter.send(pack("incr", "k") + pack("exists", *keys) + pack("incr", "k"))
         self.assertEqual(waiter.reply(), 1)
-        self.daemon.until(lambda: metric(self.daemon, waiting, bearer("root")) == 2)
+        waiting = 'varve_token_requests_in_line{token="both",resource="body_bytes"}'
+        self.daemon.until(lambda: metric(self.daemon, waiting, bearer("root")) == 1)
         for holder in holders:
             holder.close()
 
