@@ -151,7 +151,7 @@ static enum varve_status ask(const struct lock_lease *lease, struct lock_record 
     return status_raise(VARVE_LOCKED);
 }
 
-/* Returns whether the lock file is all that its directory holds, or false if that is unknown. */
+/* Returns whether the directory holds no data beside the lock file, or false if unknown. */
 static bool directory_is_new(const struct lock_lease *lease)
 {
     const int fd = openat(lease->dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -164,7 +164,8 @@ static bool directory_is_new(const struct lock_lease *lease)
     bool is_new = true;
     errno = 0;
     for (const struct dirent *entry; is_new && (entry = readdir(dir)) != NULL;)
-        is_new = entry->d_name[0] == '.' || strcmp(entry->d_name, lease->name) == 0;
+        is_new = entry->d_name[0] == '.' || strcmp(entry->d_name, lease->name) == 0 ||
+                 strcmp(entry->d_name, "lost+found") == 0;
     is_new = is_new && errno == 0;
     closedir(dir);
     return is_new;

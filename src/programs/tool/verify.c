@@ -334,6 +334,13 @@ static enum varve_status copy_store(struct store_copy *copy)
 {
     struct env *env = env_posix();
     struct env_lock *lock = NULL;
+
+    /* Without a signed lock file, opening the copy would wait for a holder that can't exist. */
+    char lock_path[FILENAME_BYTES_MAX];
+    RETURN_UNLESS_OK(filename_path(lock_path, copy->to, FILE_LOCK, 0));
+    RETURN_UNLESS_OK(env_lock_file(env, lock_path, &lock));
+    env_unlock_file(env, lock);
+
     RETURN_UNLESS_OK(env_lock_file(env, copy->from, &lock));
     const enum varve_status status = env_list(env, copy->from, copy_file, copy);
     env_unlock_file(env, lock);
