@@ -18,6 +18,7 @@
 #include "os/env.h"
 #include "os/secret_file.h"
 #include "json/jansson_load.h"
+#include "json/jansson_tree.h"
 
 #define MEMBERS_FILE "members.json"
 #define FILE_BYTES_MAX (64u << 10)
@@ -190,16 +191,13 @@ static json_t *encode_membership(const struct membership *membership)
 enum varve_status etcd_dir_write(const struct etcd_dir *dir, const struct membership *membership,
                                  struct varve_error *ret_error)
 {
-    json_t *root = encode_membership(membership);
-    char *text = json_dumps(root, JSON_INDENT(2));
-    json_decref(root);
-    if (text == NULL)
+    [[gnu::cleanup(buf_deinit)]] struct buf text = {0};
+    if (tree_write(encode_membership(membership), &text) != VARVE_OK)
         return error_no_memory(ret_error);
 
     char path[PATH_MAX];
     const enum varve_status status = env_replace_file(
-        env_posix(), dir->path, path_of(dir, MEMBERS_FILE, path), varve_slice_str(text));
-    free(text);
+        env_posix(), dir->path, path_of(dir, MEMBERS_FILE, path), buf_slice(&text));
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, path, "cannot write it: %s",
                               status_reason(status));
