@@ -104,7 +104,7 @@ info:
     route accepts any IP address, and any host name as well unless `server_names` is set.
 
     **The HTTP layer.** Some requests are rejected before they're routed. The response is at most a
-    short message, without a media type or `X-Request-Id`, and the connection closes:
+    short message, which may be missing the usual headers, and the connection closes:
 
     | Status | Reason |
     |---|---|
@@ -2676,12 +2676,13 @@ components:
           type: integer
           format: int64
           description: |
-            Only with `physical`: the time of the clock that decides expiry when the line was sent.
+            In `start`, and with `physical` in other lines: the time of the clock that decides
+            expiry when the line was sent. Backups use it.
         wall_time_ms:
           type: integer
           format: int64
           description: |
-            Only with `physical`: the wall-clock time at `store_time_ms`, in Unix milliseconds.
+            The wall-clock time at `store_time_ms`, in Unix milliseconds.
         more:
           type: boolean
           const: true

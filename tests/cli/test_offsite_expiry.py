@@ -11,6 +11,7 @@ from cli_case import DAY_S, HOUR_S
 from cluster import LONG_TIMEOUTS, open_site, settled_claims, shard, start_groups, varve
 from offsite_case import YEAR_S, SteppedClockCase, wait_for_more_bases
 from programs import run_varve
+from tokens import digest, use_token_file
 
 STEPS_S = {"ahead": 3 * HOUR_S, "back": -6 * HOUR_S}  # each exceeds the keys' time to live
 SESSIONS = {"s/base": 1, "s/changes": 1}  # with their hours to live
@@ -46,6 +47,22 @@ class Undo(ExpiryCase):
                 self.undo_into(self.daemon, "s/", "--until", revision)
 
                 self.assertEqual(self.hours_left(self.daemon), SESSIONS)
+
+    def test_undo_follows_missed_step_without_backup_scope(self) -> None:
+        revision = self.back_up_sessions()
+        self.sender.stop()
+        self.run_varve("del", *SESSIONS)
+        args = list(self.daemon.args)
+        use_token_file(self.daemon, "app read,write %s\n" % digest("secret"))
+        self.restart_daemon()
+        self.step_clock(STEPS_S["ahead"])
+        self.env = self.env | {"VARVE_CLIENT_TOKEN": "secret"}
+
+        self.undo_into(self.daemon, "s/", "--until", revision)
+
+        self.daemon.args = args
+        self.restart_daemon()
+        self.assertEqual(self.hours_left(self.daemon), SESSIONS)
 
     def test_undo_from_one_off_backup_follows_later_step(self) -> None:
         self.put_session("s/1")

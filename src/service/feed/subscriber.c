@@ -181,7 +181,8 @@ struct control_line {
     uint64_t revision;
     const char *group; /* may be NULL */
     bool has_history;
-    bool more; /* a client must not resume at this revision yet */
+    bool has_clock; /* true if it has a clock reading even outside the physical feed */
+    bool more;      /* a client must not resume at this revision yet */
 };
 
 static enum varve_status write_control_line(struct feed_subscriber *subscriber,
@@ -204,7 +205,7 @@ static enum varve_status write_control_line(struct feed_subscriber *subscriber,
         writer_member_text(&w, "group", line.group);
     if (line.more)
         writer_member_bool(&w, "more", true);
-    if (subscriber->query.physical && line.code == NULL)
+    if (line.has_clock || (subscriber->query.physical && line.code == NULL))
         write_clock(&w, varve_clock_read(subscriber->reader.db));
     writer_object_end(&w);
     RETURN_UNLESS_OK(writer_status(&w));
@@ -239,6 +240,7 @@ static enum varve_status write_start(struct feed_subscriber *subscriber, struct 
 {
     struct control_line line = {
         .op = "start",
+        .has_clock = true,
         .has_history = true,
         .revision = varve_changes_position(subscriber->changes),
         /* If the initial keys follow, a client that resumed here would miss them. */

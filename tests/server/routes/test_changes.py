@@ -159,7 +159,9 @@ class Forms(FeedCase):
     def test_a_stream_has_each_commit_in_order_and_only_the_part_within_its_prefix(self):
         self.start_daemon()
         stream = self.follow("prefix=a/")
-        self.assertEqual(next(stream), {"op": "start", "history": self.history, "revision": 0})
+        start = {"op": "start", "history": self.history, "revision": 0}
+        clock = {"store_time_ms": RECENT_MS, "wall_time_ms": RECENT_MS}
+        self.assertEqual(next(stream), start | clock)
         # A proxy must neither cache the stream nor hold its lines back.
         self.assertEqual(stream.head.header("Cache-Control"), "no-store")
         self.assertEqual(stream.head.header("X-Accel-Buffering"), "no")
