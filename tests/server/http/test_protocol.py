@@ -381,7 +381,7 @@ class LengthRequired(Case):
         self.assertIsNone(self.get(self.key()))
 
     def test_only_a_raw_value_gets_the_advice_to_send_an_empty_body(self):
-        self.assert_rejected("PUT", "/raw/" + self.prefix, 411, names="Content-Length: 0")
+        self.assert_rejected("PUT", "/raw/" + self.prefix + "k", 411, names="Content-Length: 0")
         self.assert_rejected("PUT", "/kv/" + self.prefix, 411, names="this route needs one")
 
     def test_a_batch_without_a_length_gets_411(self):

@@ -195,7 +195,7 @@ class Slow(LogCase):
         conn = self.resp()
         self.switches.set("sync_slow", ALWAYS)  # each takes 100 ms
 
-        for key in "session/hidden", "hidden-0123456789abcdef/cart", "hidden/":
+        for key in "session/hidden", "hidden-0123456789abcdef/cart", "hidden%2F":
             self.request("PUT", "/raw/" + key, b"", RAW)
         self.request("DELETE", "/kv?start=s/hidden&end=s/hidden2")
         conn.call("mset", "user:hidden", "", "hidden", "")

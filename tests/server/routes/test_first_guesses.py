@@ -150,9 +150,9 @@ class LineFeeds(RouteCase):
             self.assertEqual(head.header("Content-Length"), str(len(get.body)), target)
 
     def test_a_raw_value_gets_no_line_feed_even_if_it_is_json(self):
-        self.request("PUT", "/raw/" + self.prefix, b"{}", JSON)
+        self.request("PUT", "/raw/" + self.prefix + "k", b"{}", JSON)
 
-        self.assertEqual(self.request("GET", "/raw/" + self.prefix, None, JSON).body, b"{}")
+        self.assertEqual(self.request("GET", "/raw/" + self.prefix + "k", None, JSON).body, b"{}")
 
 
 class Nulls(RouteCase):

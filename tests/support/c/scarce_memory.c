@@ -30,7 +30,9 @@ void *malloc(size_t size)
     static typeof(malloc) *next;
     if (next == NULL)
         next = (typeof(malloc) *)dlsym(RTLD_NEXT, "malloc");
-    if (countdown == NULL || *countdown <= 0 || --*countdown != 0)
+    if (countdown == NULL || *countdown <= 0)
+        return next(size);
+    if (--*countdown != 0)
         return next(size);
     errno = ENOMEM;
     return NULL;

@@ -11,7 +11,9 @@ static int allocations_before_failure = NEVER;
 
 static bool allocation_fails(void)
 {
-    return allocations_before_failure != NEVER && allocations_before_failure-- == 0;
+    if (allocations_before_failure == NEVER)
+        return false;
+    return allocations_before_failure-- == 0;
 }
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names */
