@@ -14,6 +14,7 @@ import pytest
 from guides.pages import read_blocks, shell_scripts
 from harness import TOP, Daemon, clean_env, make_certificate
 from programs import TIMEOUT_S, varve_path
+from tokens import digest, use_token_file
 
 pytestmark = pytest.mark.gate
 
@@ -40,9 +41,11 @@ class Procedures(unittest.TestCase):
         self.addCleanup(shutil.rmtree, self.root)
         self.url = (self.root / "no-store").as_posix()
 
-    def start_server(self):
-        """Starts a server without a backup_dir."""
+    def start_server(self, tokens=None):
+        """Starts a server without a backup_dir. `tokens` is the text of its token file."""
         daemon = Daemon()
+        if tokens:
+            use_token_file(daemon, tokens)
         self.addCleanup(daemon.remove)
         self.url = daemon.start().url
 
@@ -71,13 +74,14 @@ class Procedures(unittest.TestCase):
         )
 
     def test_backup_example_deletes_nothing_without_a_backup(self):
-        self.start_server()
+        self.start_server("app read,write %s\n" % digest("secret"))
+        sign_in = "export VARVE_CLIENT_TOKEN=secret\n"
 
-        done = self.paste(commands("backup.md", "varve del --prefix"))
+        done = self.paste(sign_in + commands("backup.md", "varve del --prefix"))
 
         self.assertNotEqual(done.returncode, 0)
-        self.assertIn("no backup directory", done.stderr)
-        self.assertEqual(self.paste("varve count").stdout, "1\n")  # the example's first put
+        self.assertIn("scope", done.stderr)
+        self.assertEqual(self.paste(sign_in + "varve count").stdout, "1\n")  # the first put
 
     def test_server_stays_stopped_after_failed_restore(self):
         self.write("etc/varve/backup.env", "")
