@@ -325,20 +325,23 @@ size_t pipelines_commit(struct pipelines *pipelines)
 
 bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_request *write)
 {
+    /* VARVE_WOULD_BLOCK: checking the conditions needs the disk, so a worker submits the batch
+     * again. That also applies to a session's own transaction. */
+    struct scheduler *scheduler = container_of(write, struct scheduler, request.write);
+    if (write->status == VARVE_WOULD_BLOCK && scheduler_is_committing(scheduler)) {
+        enum varve_status status = scheduler_take_back(scheduler);
+        if (scheduler_decide(scheduler, &status) == SCHEDULER_OFFLOAD) {
+            scheduler_hand_over(scheduler);
+            return true;
+        }
+    }
+
     const bool is_in_parts =
         (uintptr_t)write - (uintptr_t)pipelines->parts < sizeof pipelines->parts;
     if (!is_in_parts)
         return false;
 
-    /* VARVE_WOULD_BLOCK: checking the conditions needs the disk, so a worker submits the batch
-     * again. Any other failure is handled for each member, in end_pipeline. */
-    struct scheduler *scheduler = container_of(write, struct scheduler, request.write);
-    enum varve_status status = scheduler_take_back(scheduler);
-    if (status == VARVE_WOULD_BLOCK && scheduler_decide(scheduler, &status) == SCHEDULER_OFFLOAD) {
-        scheduler_hand_over(scheduler);
-        return true;
-    }
-
+    (void)!scheduler_take_back(scheduler); /* end_pipeline handles a failure for each member */
     pipelines->pending--;
     if (pipelines->pending == 0)
         end_all_pipelines(pipelines);

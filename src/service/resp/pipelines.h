@@ -61,7 +61,8 @@ void pipelines_wake(struct pipelines *pipelines);
  */
 size_t pipelines_commit(struct pipelines *pipelines);
 /* Handles the result of a part's commit, and ends all pipelines once every part has its result.
- * Returns false, and does nothing, if `write` belongs to no part. */
+ * Passes any commit that would block on to a worker. Returns false, and does nothing, for any other
+ * `write`. */
 bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_request *write);
 
 /* Runs a step of an offloaded command, on a worker or scanner. If the command writes, it is a
