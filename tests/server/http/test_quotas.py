@@ -267,6 +267,7 @@ class EachResource:
         results = in_parallel([lambda upload=upload: finish(*upload) for upload in uploads])
         self.assertEqual(results, [412] * len(puts) + [None] * len(sets))
 
+    @pytest.mark.normal_limits
     def test_small_batches_pass_stalled_uploads(self):
         for _ in range(3):  # the token's share has room for two
             put = make_request("PUT", "/raw/g/stalled", bytes(BIG), bearer_token("greedy"))
