@@ -205,7 +205,6 @@ const commands = {
     const listed = (await db.range({ prefix: key }).next()).value;
     return [await db.get(key), listed, copy.get(key)].map((item) => item.value.length);
   },
-  cpu_time: () => (process.cpuUsage().user + process.cpuUsage().system) / 1e6,
   close_mirror: () => copy.close(),
   last_callback: () => seen,
   read_mirror: () => ({

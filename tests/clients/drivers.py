@@ -17,7 +17,6 @@ import os
 import pathlib
 import subprocess
 import threading
-import time
 
 from chromium import Browser, Tab
 from harness import (
@@ -289,9 +288,6 @@ class PythonDriver:
         self.open_quiet_mirror(key)
         items = self.db.get(key), *self.db.range(key), *self.copy.values()
         return [len(item.value) for item in items]
-
-    def cpu_time(self):
-        return time.process_time()
 
     def close_mirror(self):
         self.copy.close()

@@ -1,14 +1,17 @@
 """The cost of a call does not grow with unrelated keys, or with the number of waiting calls.
 
-Tests count requests or timers where they can. The others compare the client's CPU time at two
-sizes, with a limit far below what visiting everything would cost.
+The tests in the gate count steps, requests, or timers. They don't use CPU time, because a garbage
+collection can cost as much as visiting every key.
 """
 
 import asyncio
+import gc
 import math
+import os
+import sys
+import threading
 import time
 import unittest.mock
-from collections.abc import Callable
 
 import pytest
 
@@ -19,14 +22,18 @@ from scenario import ENDLESS_S, LONG_TTL_S, Scenario
 
 pytestmark = pytest.mark.integration
 
-FEW, MANY = 1000, 50_000
-SLOWDOWN_MAX = 5  # of one operation, with 50 times as many keys or callers beside it
-ROUNDS = 3  # the fastest counts, since garbage collection or a compiler may slow any one down
+FEW, MANY = 1000, 50_000  # waiting callers
+SLOWDOWN_MAX = 5  # of one operation, with 50 times as many callers beside it
+ROUNDS = 3  # the fastest counts, since another process may slow any one down
+MIRRORED_KEYS = 5000
 
 JS_SOURCES = (TOP / "api/clients/js/src").as_uri()
 
 
 class Growth(Scenario):
+    """A subclass defines `begin_counting_steps`, and `take_step_count`, which returns the number of
+    steps since its last call. A step is one run of a line or a block in the client's code."""
+
     token = None
 
     @classmethod
@@ -36,40 +43,33 @@ class Growth(Scenario):
         cls.owner = Daemon()
         cls.addClassCleanup(cls.owner.remove)
         cls.urls = [cls.owner.start().url]
-        for size in FEW, MANY:
-            put = {"op": "put", "value": b64(b"v"), "ttl": LONG_TTL_S}
-            puts = [{**put, "key": "%d/%06d" % (size, i)} for i in range(size)]
-            for at in range(0, size, BATCH_OPS_MAX):
-                batch = {"ops": puts[at : at + BATCH_OPS_MAX]}
-                assert cls.owner.request("POST", "/kv/batch", batch).status == 200
+        put = {"op": "put", "value": b64(b"v"), "ttl": LONG_TTL_S}
+        puts = [{**put, "key": "mirrored/%06d" % i} for i in range(MIRRORED_KEYS)]
+        for at in range(0, MIRRORED_KEYS, BATCH_OPS_MAX):
+            batch = {"ops": puts[at : at + BATCH_OPS_MAX]}
+            assert cls.owner.request("POST", "/kv/batch", batch).status == 200
 
-    def assert_mirror_cost_is_flat(self, work: Callable[[str], float]) -> None:
-        """`work` gets the prefix of the open mirror, and returns its CPU time."""
-        costs = {}
-        for size in FEW, MANY:
-            self.call("open_quiet_mirror", "%d/" % size)
-            costs[size] = min(work("%d/" % size) for _ in range(ROUNDS))
-            self.call("close_mirror")
-        self.assertLess(costs[MANY], SLOWDOWN_MAX * costs[FEW])
+    def open_mirror_and_count_steps(self) -> None:
+        self.begin_counting_steps()
+        self.call("open_quiet_mirror", "mirrored/")
+        self.addCleanup(self.call, "close_mirror")
+        self.assertGreater(self.take_step_count(), MIRRORED_KEYS)  # loading does visit each key
 
     def test_mirror_length_does_not_visit_keys(self) -> None:
-        def read_length(_prefix: str) -> float:
-            began = self.call("cpu_time")
-            for _ in range(50):
-                self.call("mirror_size")
-            return self.call("cpu_time") - began
+        self.open_mirror_and_count_steps()
 
-        self.assert_mirror_cost_is_flat(read_length)
+        self.assertEqual(self.call("mirror_size"), MIRRORED_KEYS)
+
+        self.assertLess(self.take_step_count(), MIRRORED_KEYS)
 
     def test_mirror_range_delete_does_not_visit_other_keys(self) -> None:
-        def delete_ranges(prefix: str) -> float:
-            deletes = [op("delete_range", "%s%06d/" % (prefix, i)) for i in range(100)]
-            began = self.call("cpu_time")
-            revision = self.call("batch", deletes)["revision"]
-            until(lambda: self.call("mirror_revision") >= revision)
-            return self.call("cpu_time") - began
+        self.open_mirror_and_count_steps()
 
-        self.assert_mirror_cost_is_flat(delete_ranges)
+        empty_range = "mirrored/%06d/" % (MIRRORED_KEYS // 2)
+        revision = self.call("batch", [op("delete_range", empty_range)])["revision"]
+        until(lambda: self.call("mirror_revision") >= revision)
+
+        self.assertLess(self.take_step_count(), MIRRORED_KEYS)
 
     def send_get_many(self, key_count: int) -> bytes:
         """Returns what the client has sent."""
@@ -99,6 +99,26 @@ class Growth(Scenario):
 class Python(Growth, unittest.TestCase):
     Driver = PythonDriver
 
+    def begin_counting_steps(self) -> None:
+        """Traces this thread and those that start later, such as a mirror's."""
+        sources = os.path.dirname(require_module("varve").__file__)
+
+        def count_event(_frame, _event, _argument):
+            self.step_count += 1
+            return count_event
+
+        def trace_client(frame, _event, _argument):
+            return count_event if frame.f_code.co_filename.startswith(sources) else None
+
+        self.step_count = 0
+        for module in sys, threading:
+            self.addCleanup(module.settrace, module.gettrace())
+            module.settrace(trace_client)
+
+    def take_step_count(self) -> int:
+        count, self.step_count = self.step_count, 0
+        return count
+
     def test_waiting_updates_sleep(self) -> None:
         require_module("httptools")
         aio = require_module("varve.aio")
@@ -126,6 +146,26 @@ class Python(Growth, unittest.TestCase):
 class Node(Growth, unittest.TestCase):
     Driver = NodeDriver
 
+    def begin_counting_steps(self) -> None:
+        script = """
+            const { Session } = await import("node:inspector/promises");
+            if (globalThis.profiler) return;
+            globalThis.profiler = new Session();
+            profiler.connect();
+            await profiler.post("Profiler.enable");
+            const options = { callCount: true, detailed: true };
+            await profiler.post("Profiler.startPreciseCoverage", options);"""
+        self.call("evaluate", script)
+
+    def take_step_count(self) -> int:
+        script = """
+            const { result } = await profiler.post("Profiler.takePreciseCoverage");
+            return result
+              .filter(({ url }) => url.startsWith("%s"))
+              .flatMap(({ functions }) => functions.flatMap(({ ranges }) => ranges))
+              .reduce((sum, { count }) => sum + count, 0);"""
+        return self.call("evaluate", script % JS_SOURCES)
+
     def test_calls_that_share_a_signal_add_one_listener(self) -> None:
         """Node visits all of a signal's listeners to add one."""
         script = """
@@ -143,7 +183,8 @@ class Node(Growth, unittest.TestCase):
 
 
 class LongQueues(unittest.TestCase):
-    """These use the queues directly, because requests would hide their cost."""
+    """These compare CPU time at two sizes, because a search inside a built-in container has no
+    steps to count. They use the queues directly, because requests would hide their cost."""
 
     def test_cancelling_in_asyncio_does_not_visit_other_callers(self) -> None:
         require_module("httptools")
@@ -179,6 +220,8 @@ class LongQueues(unittest.TestCase):
                 await asyncio.wait(tasks)
                 return min(costs)
 
+        gc.disable()  # a collection visits all tasks
+        self.addCleanup(gc.enable)
         for queue in "turn", "slot":
             with self.subTest(queue):
                 few, many = (asyncio.run(cost_of_cancelling_last(queue, n)) for n in (FEW, MANY))
