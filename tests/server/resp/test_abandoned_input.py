@@ -2,6 +2,7 @@
 its end yet. tests/server/loop/test_abandoned.c has the cases with little input."""
 
 import socket
+import time
 import unittest
 
 import pytest
@@ -17,6 +18,7 @@ pytestmark = [pytest.mark.gate, pytest.mark.unforced]
 
 BACKLOG_BYTES = 500 * KIB  # more than the server's socket takes, but less than the client's
 UPLOAD_BYTES = 16 * MIB
+CLIENT_TIMEOUT_S = 0.05  # longer than HOLD_MS in hold.h
 FIN_WAIT2 = b"\x05"  # the TCP state after the peer has acknowledged a FIN
 
 
@@ -80,6 +82,7 @@ class AbandonedInput(unittest.TestCase):
         )
         for _ in range(2):  # the loop finishes the iteration in which it sees that
             self.resp().call("ping")
+        time.sleep(CLIENT_TIMEOUT_S)  # a write that waits less doesn't count as held back
         newer = self.enterContext(self.daemon.connect())
         newer.send(make_request("PUT", "/raw/k", b"newer"))
         self.switches.clear()
