@@ -43,6 +43,15 @@ class SecondOpenerCase(unittest.TestCase):
     def files(self):
         return {path.name: path.read_bytes() for path in pathlib.Path(self.old.data_dir).iterdir()}
 
+    def run_tool(self, *args):
+        return subprocess.run(
+            [require_built("VARVE_TOOL"), *args],
+            env=clean_env(self.switches.env()),
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
     def assert_new_server_is_refused(self):
         self.new.start(wait=False)
         self.assertEqual(self.new.wait_for_exit(), EXIT_IN_USE, self.new.log())
@@ -136,6 +145,39 @@ class LockFile(SecondOpenerCase):
         self.assertEqual(self.get(self.new, "k%d" % (writer.result() - 1)), 200)
 
 
+@pytest.mark.quick
+class WaitForHolder(SecondOpenerCase):
+    """A blank lock file beside data makes an opener wait until a holder's lease has expired."""
+
+    def setUp(self):
+        super().setUp()
+        self.switches.set("sleep_skipped", ALWAYS)  # each counts as an injected fault
+
+    def test_store_without_lock_file_waits_once(self):
+        self.old.start().stop()
+        pathlib.Path(self.old.data_dir, "LOCK").unlink()
+
+        for _ in range(2):
+            self.old.start().stop()
+
+        self.assertEqual(self.switches.injected_count(), 1)
+
+    def test_fresh_volume_does_not_wait(self):
+        pathlib.Path(self.old.data_dir, "lost+found").mkdir(parents=True)
+
+        self.old.start()
+
+        self.assertEqual(self.switches.injected_count(), 0)
+
+    def test_deep_verify_does_not_wait(self):
+        self.old.start().stop()
+
+        result = self.run_tool("verify", "--deep", self.old.data_dir)
+
+        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertEqual(self.switches.injected_count(), 0)
+
+
 @pytest.mark.gate
 class UnderUnit(SecondOpenerCase):
     def scope_of_next_start(self):
@@ -164,15 +206,6 @@ class RunningHolder(SecondOpenerCase):
         super().setUp()
         self.disable_locks()
         self.old.start()
-
-    def run_tool(self, *args):
-        return subprocess.run(
-            [require_built("VARVE_TOOL"), *args],
-            env=clean_env(self.switches.env()),
-            capture_output=True,
-            text=True,
-            check=False,
-        )
 
     def test_second_server_is_refused_without_locks(self):
         self.assert_new_server_is_refused()

@@ -59,6 +59,7 @@ enum kind {
     FILE_SYNC_FAILS, /* like SYNC_FAILS, but syncs of directories succeed */
     NO_LOCKS,        /* flock and F_OFD_SETLK succeed without locking anything */
     MANDATORY_LOCKS, /* pread fails with EACCES if another descriptor has locked the bytes */
+    SLEEP_SKIPPED,   /* clock_nanosleep returns immediately from a sleep of a second or more */
     KINDS,
 };
 
@@ -352,6 +353,14 @@ int getsockopt(int fd, int level, int name, void *value, socklen_t *size)
     if (result == 0 && level == IPPROTO_TCP && name == TCP_INFO && injects(NO_TCP_COUNTERS, fd))
         memset((char *)value + 1, 0, *size - 1); /* the state is the first byte */
     return result;
+}
+
+int clock_nanosleep(clockid_t clock, int flags, const struct timespec *time, struct timespec *rest)
+{
+    NEXT(clock_nanosleep);
+    if (flags == 0 && time->tv_sec >= 1 && injects(SLEEP_SKIPPED, NO_FD))
+        return 0;
+    return next(clock, flags, time, rest);
 }
 
 int sysinfo(struct sysinfo *info)

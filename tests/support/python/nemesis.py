@@ -49,6 +49,7 @@ SWITCHES = (
     "file_sync_fails",
     "no_locks",
     "mandatory_locks",
+    "sleep_skipped",
 )
 ALWAYS = 1000000  # a rate, in faults per million calls
 SPARE_FILES = 4  # free descriptors during a shortage
