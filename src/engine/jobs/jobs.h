@@ -36,8 +36,7 @@ void background_init(struct background *background, struct core *core, const str
 /* Before a close: waits until no compaction is due and no garbage is left to remove, unless the
  * store has already been in that state since it was opened. Also returns when a job has failed,
  * when a manual compaction is queued, when a close's part of the work is done, and at the
- * monotonic time `until_us`. No writes may arrive meanwhile. See "Short-lived programs" in
- * README.md. */
+ * monotonic time `until_us`. No writes may arrive meanwhile. */
 void background_catch_up(struct background *background, uint64_t until_us);
 
 /* Stops scheduling jobs, then waits until no job is queued or running and no thread waits for a
