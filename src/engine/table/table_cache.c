@@ -12,7 +12,7 @@
  * used.
  *
  * To switch between resident and partitioned, a table is closed and reopened, so its sstable_reader
- * never changes while in use. "Index and filter" in README.md has the rules.
+ * never changes while in use.
  *
  * If the process runs out of file descriptors, each of its stores closes a table.
  *
