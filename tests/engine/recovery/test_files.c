@@ -1,7 +1,7 @@
 /*
  * Tests which states of the manifest, CURRENT and tables recovery accepts or rejects. There is one
- * case for each rule on these files under "Recovery" in engine/recovery/README.md. Also tests
- * interrupted store creation.
+ * case for each rule on these files in engine/recovery and engine/manifest/store_check.h. Also
+ * tests interrupted store creation.
  */
 #include <inttypes.h>
 #include <stdio.h>

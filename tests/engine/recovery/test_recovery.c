@@ -1,6 +1,6 @@
 /*
  * Tests which WALs recovery accepts or rejects, and which files it leaves. There is one case for
- * each rule on segments, revisions and time under "Recovery" in engine/recovery/README.md.
+ * each rule on segments, revisions and time in engine/recovery and engine/manifest/store_check.h.
  */
 #include <inttypes.h>
 #include <stdio.h>
