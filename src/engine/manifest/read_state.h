@@ -64,7 +64,8 @@ uint64_t read_state_oldest_sequence(const struct read_state *read_state, uint64_
  * none. */
 uint64_t read_state_logged_range(const struct read_state *read_state, uint64_t sequence);
 void read_state_ref(struct read_state *read_state);
-/* Drops a reference; accepts NULL. It may remove files, so the caller must hold no lock. */
+/* Drops a reference; accepts NULL. It may remove files, so the caller must hold no lock. The one
+ * exception is that it may hold the WAL's locks during a commit, a WAL rotation, or a seal. */
 void read_state_unref(struct read_state *read_state);
 
 /* Holds the current read state and the visible sequence. The read-write lock has a stripe for each

@@ -1,7 +1,8 @@
 /*
  * engine/manifest/table_removal.h: removes the files of tables that no version contains any more.
  * Removing a large file takes milliseconds, so a reader or event loop that drops the last reference
- * to a table only queues it. Thread safe.
+ * to a table only queues it. File IDs are never reused, so the delayed removal can't delete a newer
+ * file. Thread safe.
  */
 #ifndef ENGINE_MANIFEST_TABLE_REMOVAL_H
 #define ENGINE_MANIFEST_TABLE_REMOVAL_H
