@@ -1,8 +1,9 @@
 /*
  * service/config/auto_settings.h: replaces each setting that is "auto" by a number that fits the
  * machine. A number that the operator has set stays, unless the process lacks the file descriptors
- * for it. This file asks the kernel nothing (machine_limits.h does), and enforces nothing. Thread
- * safe.
+ * for it. This file asks the kernel nothing (machine_limits.h does), and enforces nothing. The rest
+ * of the service sees only the values in effect, which are also what /stats shows. --print-config
+ * and the log messages for a reload show the settings as they were written. Thread safe.
  */
 #ifndef SERVICE_CONFIG_AUTO_SETTINGS_H
 #define SERVICE_CONFIG_AUTO_SETTINGS_H

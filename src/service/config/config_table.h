@@ -1,7 +1,8 @@
 /*
  * service/config/config_table.h: the table of settings behind service/config/config.h. A new
  * setting needs a row here, a member in struct service_config, and a paragraph in
- * config/varved.conf.
+ * config/varved.conf. Put the paragraph in one of that file's tuning groups, unless the setting
+ * concerns access, addresses, clusters, durability, or what is deleted.
  */
 #ifndef SERVICE_CONFIG_CONFIG_TABLE_H
 #define SERVICE_CONFIG_CONFIG_TABLE_H

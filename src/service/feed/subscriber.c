@@ -268,7 +268,8 @@ enum varve_status subscriber_begin(struct feed_subscriber *subscriber, struct sc
     if (subscriber->query.form == FEED_POLL)
         return buf_append_slice(out, varve_slice_str("{\"changes\":["));
 
-    /* The initial keys come from a snapshot, and the feed continues at exactly its revision. They
+    /* The initial keys come from a snapshot, and the feed continues at exactly its revision. The
+     * subscriber is opened before the snapshot is taken, so the WAL is kept from then on. The keys
      * count as one commit, so that no client resumes among them. */
     if (scan != NULL) {
         const enum varve_status status =

@@ -1,7 +1,8 @@
 /*
  * service/message/problem.h: the error of a request, and its application/problem+json body (RFC
- * 9457). All error responses of handlers come from the table below. This file sends nothing. Not
- * thread safe.
+ * 9457). All error responses of handlers come from the table below, which a test compares with the
+ * OpenAPI document. Like the rest of this directory, this file uses neither sockets nor a store, so
+ * it can be fuzzed. Not thread safe.
  */
 #ifndef SERVICE_MESSAGE_PROBLEM_H
 #define SERVICE_MESSAGE_PROBLEM_H

@@ -18,8 +18,9 @@ struct batch_increments {
 };
 
 /* Chooses the adds whose sums can be left to the nodes of a cluster: those whose key no other
- * operation reads or writes. Chooses none on a single server, if the cluster's format doesn't allow
- * it, or if the batch has more than VARVE_BATCH_INCREMENTS_MAX adds. */
+ * operation reads or writes. A check of a revision is not a read. Chooses none on a single server,
+ * if the cluster's format doesn't allow it, or if the batch has more than
+ * VARVE_BATCH_INCREMENTS_MAX adds. */
 void operations_choose_increments(const struct transaction *transaction,
                                   const struct varve_client_op *ops, size_t count,
                                   struct batch_increments *ret_increments);
