@@ -98,8 +98,8 @@ If a base backup is damaged, the restore tries an older one, in which case *dril
 *--until* _WHEN_
 	Stop before the first commit that is later than this time or above this revision. A time must
 	include a time zone, as in 2026-03-01T14:05Z or 2026-03-01T15:05:10.250+01:00. A duration such
-	as 90m means that long ago. Times in the future are rejected. By default, the restore continues
-	to the end of the bucket.
+	as 90m means that long ago by this machine's clock. Times in the future are rejected. By default,
+	the restore continues to the end of the bucket.
 
 *--history* _ID_
 	The store to restore. This option is required if the bucket contains several stores, because the
@@ -124,7 +124,8 @@ If a base backup is damaged, the restore tries an older one, in which case *dril
 *--salvage*
 	Only for *restore* from a bucket. If an exact restore is impossible, repair the base backup,
 	skip unreadable changes, and print what was lost. If anything was or may have been lost, the
-	store is still created, but the exit status is 1.
+	store is still created, but the exit status is 1. In an encrypted bucket, no part of a damaged
+	object can be salvaged.
 
 *--replace*
 	Only for *restore*. If _STORE_ exists, restore into a new directory next to it, rename _STORE_
@@ -156,7 +157,7 @@ If a base backup is damaged, the restore tries an older one, in which case *dril
 the restored store. If you omit _STORE_, it uses a new directory in *TMPDIR* (by default
 _/var/tmp_). Every drill needs as much free space as the backup occupies, and stops before the disk
 gets nearly full. A drill of a bucket removes its directory even if a signal stops it. Every drill
-also removes directories left behind by drills that were killed.
+also removes directories left behind by drills that were killed. A drill uses this machine's clock.
 
 # DUMP OPTIONS
 

@@ -35,7 +35,7 @@ value counts, so that *BACKUP_OPTIONS* can override the default of the *varve-ba
 
 	_URL_ may also be the directory of a store that no other process has open. *put*, *incr*, *batch*
 	and *import* create the store if it is missing. In that case the path must contain a slash, as
-	in *./data*.
+	in *./data*. Without a server, this machine's clock decides which keys have expired.
 
 	For a cluster, list the addresses of several nodes, separated by commas. *varve* tries the next
 	node if it can't connect, or if a node is starting, stopping, or cut off. It never retries a
@@ -491,7 +491,15 @@ See _backup.md_.
 	such as 14d. Older data is removed.
 
 	*--keep* is required. The unit *m* is rejected, because it could mean minutes or months. A
-	period that is shorter than both *--every* and one hour is also rejected.
+	period that is shorter than both *--every* and one hour is also rejected. The minimum
+	*--interval* is 1s.
+
+	The command prunes at startup and with each new base. If the backup stops running for a while,
+	pruning counts that downtime as at most one *--every* interval. A pruned base's files are kept
+	until seven days after their upload, because a base that is still being uploaded might need them.
+
+	A base uploads only the files that aren't in the bucket yet. The server reads its whole store for
+	each base, but doesn't make a local copy. More frequent bases make a busy store faster to restore.
 
 	_BUCKET_ is a directory or *s3://*_NAME_*/*_PREFIX_. It must be empty or already contain a
 	continuous backup, and it must not be inside a store or inside another backup's directories. The
@@ -518,7 +526,8 @@ See _backup.md_.
 	if the backup doesn't exist or begins after _WHEN_.
 
 	A missing key gets its old modification time back. An overwritten key gets a new one, so that
-	clients such as *curl -z* download it again.
+	clients such as *curl -z* download it again. The command downloads all changes since the last
+	base.
 
 	The command deletes nothing, and skips keys that have expired or that someone writes in the
 	meantime. The token must allow reading and writing _PREFIX_. Only the tables that may contain
@@ -537,12 +546,17 @@ See _backup.md_.
 	changes are missing from the bucket. _WHEN_ defaults to the oldest state. *--json* prints one
 	object per line, including the full value. The command doesn't need a server, and needs disk
 	space only for the tables that may contain the key. The exit status is 7 if the list is
-	incomplete because of corruption.
+	incomplete because of corruption. When a key expires, that isn't listed as a change, but the line
+	for the put shows the expiry time.
 
 *backup key*
 	Print a new key for an encrypted bucket. Keep it in a private file, and pass that file as
 	*--key-file* _FILE_ to every command that uses the bucket. Without the key, nothing can be
 	restored.
+
+	Drills, *undo*, and *versions* decrypt data into a private temporary directory, which they remove
+	afterward. If *kill -9* or a power outage leaves that directory behind, it's removed the next time
+	you run one of these commands.
 
 ## Maintenance
 
