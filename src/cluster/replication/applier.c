@@ -4,8 +4,9 @@
  * 2. It starts a watch at the head, reads what lies before that, and follows the watch.
  * 3. If it falls behind, it ends the watch and begins again.
  * While the node is not ready, it takes what it has missed from its own etcd if it can, because
- * that has to fetch the same entries anyway. There is no queue between etcd and the store: the
- * connection's flow control bounds what waits in memory.
+ * that has to fetch the same entries anyway. Only the applier waits for that member. The node sends
+ * its own entries through any member, so that the other nodes keep hearing from it. There is no
+ * queue between etcd and the store: the connection's flow control bounds what waits in memory.
  *
  * A second thread, the syncer, makes durable what has been applied.
  */

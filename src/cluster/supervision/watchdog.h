@@ -1,7 +1,6 @@
 /*
  * cluster/supervision/watchdog.h: restarts a child that runs but does not work: it hangs, or it is
- * deaf, which means that its peer port accepts no connection. "The child" in README.md explains the
- * design. For the thread "cluster-members".
+ * deaf, which means that its peer port accepts no connection. For the thread "cluster-members".
  */
 #ifndef CLUSTER_SUPERVISION_WATCHDOG_H
 #define CLUSTER_SUPERVISION_WATCHDOG_H

@@ -262,7 +262,8 @@ static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct
 enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct varve_db *db,
                                      struct buf *json, struct varve_error *ret_error)
 {
-    /* Two at once would each read the whole store. The later one can build on the earlier. */
+    /* Two at once would each read the whole store. The later one can build on the earlier, which is
+     * therefore finished even if no node is waiting for it anymore. */
     if (atomic_exchange(&checkpoints->is_making, true))
         return error_set(ret_error, VARVE_BUSY, "another checkpoint is being created");
 
