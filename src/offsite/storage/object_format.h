@@ -81,8 +81,9 @@ MUST_CHECK enum varve_status object_digest(struct varve_slice bytes,
  * VARVE_TOO_LARGE, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status object_pack(const char *name, struct varve_slice content,
                                          struct buf *out);
-/* Checks what object_pack has made, without keeping its content in memory. VARVE_CORRUPT: the bytes
- * are truncated or altered, were packed under another name, or have a line of an impossible size.
+/* Checks what object_pack has made, without keeping its content in memory: an object of a few
+ * kilobytes can decompress to more than a gigabyte. VARVE_CORRUPT: the bytes are truncated or
+ * altered, were packed under another name, or have a line of an impossible size.
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status object_check(const char *name, struct varve_slice packed);
 /* Returns the decompressed size of an object that has passed object_check. */

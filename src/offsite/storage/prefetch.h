@@ -1,6 +1,7 @@
 /*
  * offsite/storage/prefetch.h: downloads many objects of a bucket at once, and hands them over in
- * the order in which they were added. "Downloads" in offsite/README.md explains the design. It runs
+ * the order in which they were added. A failure therefore has the same effect as if the objects
+ * were downloaded one at a time, and a failure beyond the restore's target has no effect. It runs
  * threads of its own, but only one thread may call these functions.
  */
 #ifndef OFFSITE_STORAGE_PREFETCH_H

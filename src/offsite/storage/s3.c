@@ -273,7 +273,8 @@ static enum varve_status on_error_element(void *context, struct varve_slice path
     return VARVE_OK;
 }
 
-/* Returns whether an error code calls for a retry, whatever its HTTP status. */
+/* Returns whether an error code calls for a retry, whatever its HTTP status. We retry the failures
+ * that botocore treats as transient. */
 static bool is_transient_code(const char *code)
 {
     static const char *const codes[] = {
