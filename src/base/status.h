@@ -1,6 +1,7 @@
 /*
- * base/status.h: raising a status. Every failure that originates in varve's own code passes through
- * status_raise, so one breakpoint there catches them all.
+ * base/status.h: raising a status. By convention, a failure originates in a call to status_raise,
+ * either directly or through error_set, so a single breakpoint there shows where it comes from.
+ * Some code returns a status without that call, most often VARVE_CANCELLED.
  */
 #ifndef BASE_STATUS_H
 #define BASE_STATUS_H
