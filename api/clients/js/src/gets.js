@@ -1,4 +1,5 @@
 // Lets gets that are issued together share a batch, which costs far less than a request for each.
+// A batch of 100 gets takes about as long as seven separate gets.
 //
 // The batch is only a shortcut. If it fails for any reason, each get is sent by itself, so an error
 // always comes from the call's own request.
@@ -113,7 +114,9 @@ export class Gets {
 
   /**
    * Resolves to whether a batch can read all the keys that single gets can. A request for the slot
-   * map gets a 404 only if the store isn't sharded and the client isn't anonymous.
+   * map gets a 404 only if the store isn't sharded and the client isn't anonymous. A sharded store
+   * accepts a batch only if all its keys are in one slot, and an anonymous reader doesn't have the
+   * token that a batch requires.
    */
   async #askServer() {
     try {
