@@ -1,5 +1,5 @@
-/* A setting that is "auto" has the value 0 until it is resolved. config/guides/tuning.md states the
- * rule for each setting. */
+/* A setting that is "auto" has the value 0 until it is resolved. config/varved.conf states the rule
+ * for each setting. */
 #include "service/config/auto_settings.h"
 
 #include "base/minmax.h"

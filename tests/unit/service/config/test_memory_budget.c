@@ -137,7 +137,7 @@ static int resolve_for(uint64_t memory, struct service_config *config)
     return warnings;
 }
 
-/* The rules are in config/guides/tuning.md. Sizes are in MiB, and 0 is "auto". */
+/* The rules are in config/varved.conf. Sizes are in MiB, and 0 is "auto". */
 static const struct sizing {
     const char *name;
     uint64_t memory;
