@@ -27,6 +27,9 @@ add_project_arguments(cc.get_supported_arguments([
     '-Wundef', '-Wvla', '-Wformat=2', '-Wno-unused-parameter',
     '-Wno-missing-field-initializers',
   ]), language: 'c')
+# Makes enum varve_status [[nodiscard]]. Project arguments reach neither a parent project nor the
+# pkg-config files, so users' programs are not affected.
+add_project_arguments('-DVARVE_OWN_BUILD', language: 'c')
 # clang 19 checks the locks; see src/os/README.md. Without the second flag, it would take a lock
 # that is reached through a local pointer for another one. clang 22 can't do this check, because it
 # reports each use of a lock in a GUARDED struct as an unlocked read.

@@ -50,7 +50,14 @@ extern "C" {
     X(CANCELLED, -19, "the operation was canceled")                                                \
     X(UNREACHABLE, -20, "the server cannot be reached")
 
-enum varve_status {
+/* varve's own build, which is C23, defines VARVE_OWN_BUILD so that the compiler warns about every
+ * ignored status. Other programs get warnings only for functions marked VARVE_MUST_CHECK. */
+#ifdef VARVE_OWN_BUILD
+#define VARVE_NODISCARD [[nodiscard]]
+#else
+#define VARVE_NODISCARD
+#endif
+enum VARVE_NODISCARD varve_status {
 #define VARVE_STATUS_ENUM(name, number, text) VARVE_##name = (number),
     VARVE_STATUS_MAP(VARVE_STATUS_ENUM)
 #undef VARVE_STATUS_ENUM
@@ -62,6 +69,7 @@ enum varve_status {
     VARVE_STATUS_RESERVED_4 = -18,
     VARVE_STATUS_RESERVED_5 = -21,
 };
+#undef VARVE_NODISCARD
 
 /* These return a status's name without the prefix ("NOT_FOUND") and its text. The
  * strings are static. An unknown number gives "UNKNOWN" and "unknown status". */

@@ -10,6 +10,9 @@
 #include "base/threshold.h"
 
 #define PRINTF_LIKE(format_at, args_at) __attribute__((format(printf, format_at, args_at)))
+
+/* A function that returns enum varve_status doesn't need this, because that type is [[nodiscard]].
+ * To ignore a status on purpose, cast the call to void, or write (void)! if it has this mark. */
 #define MUST_CHECK VARVE_MUST_CHECK
 
 /* The number of elements of an array. Not for pointers. */

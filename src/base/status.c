@@ -25,7 +25,7 @@ __attribute__((noinline)) enum varve_status status_raise(enum varve_status statu
 
 enum varve_status status_raise_errno(enum varve_status status, int error)
 {
-    status_raise(status);
+    (void)status_raise(status); /* it returns its argument */
     if (status == VARVE_IO)
         io_errno = error;
     else if (status == VARVE_NO_SPACE)

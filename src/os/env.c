@@ -47,7 +47,7 @@ enum varve_status env_read_file(struct env *env, const char *path, size_t max_by
     RETURN_UNLESS_OK(env_open(env, path, ENV_OPEN_READ, &file));
     struct buf content = {0};
     const enum varve_status status = read_whole(file, max_bytes, &content);
-    env_file_close(file); /* opened for reading only */
+    (void)env_file_close(file); /* opened for reading only */
     if (status != VARVE_OK) {
         buf_deinit(&content);
         return status;

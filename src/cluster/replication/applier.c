@@ -690,8 +690,8 @@ void *syncer_main(void *context)
             /* A transient failure only makes etcd keep more of the log, until a later sync. */
             const enum varve_status status = varve_replica_sync(db);
             if (status != VARVE_OK && !is_transient(status))
-                node_end(cluster, VARVE_CORRUPT, "cannot sync the store: %s",
-                         status_reason(status));
+                (void)node_end(cluster, VARVE_CORRUPT, "cannot sync the store: %s",
+                               status_reason(status));
         }
 
         /* Remove garbage from the store if the maintenance thread has found disk space to be short.

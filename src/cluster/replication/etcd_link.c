@@ -288,7 +288,8 @@ void link_fail_over(struct link *link, enum varve_status status)
 
     /* Count this member as damaged. If most members are, the node cannot continue. */
     if (status == VARVE_CORRUPT && link_confirm_objection(link)) {
-        node_end(cluster, status, "etcd at %s: %s", link->address.authority, link->channel.error);
+        (void)node_end(cluster, status, "etcd at %s: %s", link->address.authority,
+                       link->channel.error);
         return;
     }
 

@@ -68,10 +68,11 @@ static void compare_hashes(struct cluster *cluster)
     mutex_unlock(&cluster->mu.lock);
 
     if (differing >= 2 && differing > same)
-        node_end(cluster, VARVE_CORRUPT,
-                 "this store differs from those of %u other nodes, such as %s at entry %" PRIu64
-                 "; empty its directory so that the node fetches a peer's store",
-                 differing, other.name, other.version);
+        (void)node_end(
+            cluster, VARVE_CORRUPT,
+            "this store differs from those of %u other nodes, such as %s at entry %" PRIu64
+            "; empty its directory so that the node fetches a peer's store",
+            differing, other.name, other.version);
     else if (differing > 0)
         node_warn(cluster, "the store of %s differs from this one at entry %" PRIu64, other.name,
                   other.version);

@@ -165,7 +165,8 @@ bool node_sleep(struct cluster *cluster, uint64_t ms);
  * cluster_end_reason, unless it is NULL or the node has stopped already. */
 void node_stop(struct cluster *cluster, const struct varve_error *reason);
 
-/* Like node_stop, with a reason made of the status and the text. Returns VARVE_CANCELLED. */
+/* Like node_stop, with a reason made of the status and the text. Always returns VARVE_CANCELLED,
+ * which a caller may pass on or ignore. */
 enum varve_status node_end(struct cluster *cluster, enum varve_status status, const char *format,
                            ...) PRINTF_LIKE(3, 4);
 

@@ -106,8 +106,8 @@ static void report_peer_result(struct cluster *cluster, const struct cluster_nod
 
     /* These two errors concern this node's directory, so another peer would not help. */
     if (status == VARVE_LOCKED || status == VARVE_INVALID)
-        node_end(cluster, status, "cannot fetch into %s: %s", cluster->options.data_dir,
-                 error->text);
+        (void)node_end(cluster, status, "cannot fetch into %s: %s", cluster->options.data_dir,
+                       error->text);
     else if (status != VARVE_OK && !node_stop_requested(cluster))
         node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error->text);
 }

@@ -705,10 +705,11 @@ static bool claim_name(struct proposer *proposer)
 
     /* The claim is the newest entry, so it must come after all that the store has applied. */
     if (proposer->fence <= position.log_revision) {
-        node_end(cluster, VARVE_CORRUPT,
-                 "etcd is at revision %" PRIu64 ", but this store has applied revision %" PRIu64
-                 "; was etcd restored from a snapshot?",
-                 proposer->fence, position.log_revision);
+        (void)node_end(cluster, VARVE_CORRUPT,
+                       "etcd is at revision %" PRIu64
+                       ", but this store has applied revision %" PRIu64
+                       "; was etcd restored from a snapshot?",
+                       proposer->fence, position.log_revision);
         return false;
     }
 

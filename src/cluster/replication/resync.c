@@ -199,7 +199,7 @@ static void try_to_resync(struct resync *resync, enum fault fault, struct varve_
         obstacle = "the problem has changed in the meantime";
 
     if (obstacle == NULL) {
-        node_end(cluster, VARVE_HISTORY_GONE, "%s", fault_text(fault));
+        (void)node_end(cluster, VARVE_HISTORY_GONE, "%s", fault_text(fault));
         return;
     }
     if (!node_stop_requested(cluster))

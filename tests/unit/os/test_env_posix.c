@@ -323,7 +323,7 @@ TEST(no_space_has_its_own_status)
     struct env_file *file = NULL;
     must_ok(env_open(env, "/dev/full", ENV_OPEN_WRITE, &file));
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_NO_SPACE);
-    env_file_close(file);
+    must_ok(env_file_close(file));
 }
 
 TEST(disk_space_is_reported_only_for_an_existing_path)

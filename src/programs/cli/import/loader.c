@@ -287,8 +287,8 @@ static enum varve_status check_put(const struct loader_options *options, struct 
     const struct varve_slice stripped = slice_skip(put->key, options->strip.size);
     if (!joined_begins(options->add, stripped, options->token_prefix)) {
         char text[ESCAPE_SHORT_BYTES];
-        input_fail(input, "this token may use only the keys that begin with \"%s\"",
-                   escape_short(options->token_prefix, text));
+        (void)input_fail(input, "this token may use only the keys that begin with \"%s\"",
+                         escape_short(options->token_prefix, text));
         return status_raise(VARVE_DENIED);
     }
     return VARVE_OK;
