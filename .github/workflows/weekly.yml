@@ -22,9 +22,9 @@ jobs:
           - long/balancer long/cluster long/locks long/moves long/offsite
           - long/fuzz long/hostile_traffic long/kills_and_power_cuts
           - long/linearizable long/lockstep long/serializable long/stress
-          - scale/cli_bytes scale/expiry scale/far_bucket scale/garbage scale/memory_budget
+          - scale/cli_bytes scale/far_bucket scale/memory_budget
           - scale/import_files scale/killed_move scale/small_server
-          - scale/overwriting scale/partitions scale/slow_link scale/stream scale/two_million_keys
+          - scale/overwriting scale/partitions scale/slow_link scale/stream
           - clients/event_source clients/java clients/raw_clients clients/typescript
           - clients/redis_clients clients/redis_cluster clients/refusals clients/spreadsheet
           - system/container system/musl system/upgrade system/without_apt

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Compares the engine with LevelDB and RocksDB in the workloads A to F of YCSB: microseconds per
-# operation, with one thread and the settings of engine.sh. ycsb.sh measures the server instead.
+# operation, with one thread and the settings of engine.sh.
 #
 #   sh tests/bench/engine_ycsb.sh
 #

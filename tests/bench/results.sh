@@ -5,8 +5,8 @@
 #
 #   sh tests/bench/results.sh [NAME]...
 #
-# The names are engine, engine_ycsb, cold, scenarios, wear, lmdb, http, cost, ycsb, raw, resp,
-# counter, ingest, latency, import, changes, scaling, breadth, cluster and shards.
+# The names are engine, engine_ycsb, cold, scenarios, wear, lmdb, http, cost, raw, resp, counter,
+# latency, changes, scaling, breadth, cluster and shards.
 #
 # Without arguments it runs all, which takes three hours on two processors. ROUNDS overrides
 # the number of rounds, and ROCKSDB and VALKEY select newer peers. The machine should be idle.
@@ -22,9 +22,8 @@ settings_of() {
     scenarios | wear) echo "ROUNDS=${ROUNDS:-1}" ;;
     http) echo "ROUNDS=${ROUNDS:-3} CONNECTIONS='32 256'" ;;
     resp) echo "ROUNDS=${ROUNDS:-3}" ;;
-    ingest) echo "KEYS=3000000 SECONDS_MOST=15 SECONDS_STEADY=30 SHARE=50" ;;
     lmdb) echo "ROUNDS=${ROUNDS:-7}" ;;
-    ycsb | raw | counter | import | changes | cluster) echo "ROUNDS=${ROUNDS:-3}" ;;
+    raw | counter | changes | cluster) echo "ROUNDS=${ROUNDS:-3}" ;;
     latency) echo "ROUNDS=${ROUNDS:-5} PICTURE=tests/bench/latency.png" ;;
     scaling | breadth) echo "ROUNDS=${ROUNDS:-3}" ;;
     shards) echo "ROUNDS=${ROUNDS:-2}" ;;
@@ -33,8 +32,8 @@ settings_of() {
 }
 
 [ $# -gt 0 ] ||
-    set -- engine engine_ycsb cold scenarios wear lmdb http cost ycsb raw resp counter ingest \
-        latency import changes scaling breadth cluster shards
+    set -- engine engine_ycsb cold scenarios wear lmdb http cost raw resp counter latency \
+        changes scaling breadth cluster shards
 prepare
 export SHOW_BUILD="$build"
 unset BESIDE # the recorded tables show only this build

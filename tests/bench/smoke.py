@@ -101,6 +101,23 @@ class VerifiedRun(unittest.TestCase):
         self.assertEqual(read_bytes["scanrandom"], reads * scan_keys * entry_bytes)
         self.assertEqual(read_bytes["scanreverse"], reads * scan_keys * entry_bytes)
 
+    def test_rate_and_duration_limit_the_operations(self):
+        """A busy machine may drop operations, but never starts more than were scheduled."""
+        rate, seconds = 200, 1
+
+        done = run_varve_bench(
+            "--num=2000",
+            f"--rate={rate}",
+            f"--duration={seconds}s",
+            "--json",
+            "--benchmarks=fillseq,overwrite",
+        )
+
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        overwrite = json.loads(done.stdout.splitlines()[-1])
+        self.assertEqual(overwrite["rate"], rate)
+        self.assertLessEqual(overwrite["ops"], rate * seconds)
+
     def test_run_fails_if_the_store_lacks_keys(self):
         """If varve-bench accepted wrong results, a run that passes would prove nothing."""
         complaints = {
@@ -131,12 +148,8 @@ TINY_SIZES = {
     "NUM": "50",
     "THREADS": "2",
     "SECONDS_EACH": "1",
-    "SIZES": "500 1000",
-    "WRITES": "300",
     "READS": "300",
     "KEYS": "1000",
-    "SECONDS_MOST": "1",
-    "SECONDS_STEADY": "1",
     "MEMTABLE": "64K",
     "LENGTH": "30",
     "LOOPS": "8",
@@ -206,24 +219,6 @@ TABLES = {
         ]
     },
     "cold": {"cold read": COLD_READS, "from the disk": COLD_READS},
-    "growth": {
-        "workload": [
-            "fillseq",
-            "filluniquerandom",
-            "overwrite",
-            "readrandom",
-            "readrandom: bytes from the device",
-            "readmissing",
-            "readseq",
-            "seekrandom",
-            "compact, seconds",
-            "readrandom, compacted",
-            "readrandom, compacted: bytes from the device",
-            "readhot, compacted",
-            "readseq, compacted",
-        ]
-    },
-    "ingest": {"what": ["load", "as fast as it goes", "at a steady rate"]},
     "scenarios": {
         "write amplification": SCENARIOS,
         "space amplification": SCENARIOS,
@@ -249,18 +244,6 @@ COLUMNS = {
         "the same, crc in software",
     ],
     "engine_ycsb": ["varve", "LevelDB", "RocksDB", "tuned RocksDB", "vs. best peer"],
-    "growth": ["varve, 500 keys", "varve, 1000 keys"],
-    "ingest": [
-        "operations per second",
-        "seconds",
-        "p50 us",
-        "p99 us",
-        "p99.9 us",
-        "longest us",
-        "longest pause ms",
-        "silent seconds",
-        "write amplification",
-    ],
     "scenarios": [
         "varve, tiered",
         "varve, leveled",

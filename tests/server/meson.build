@@ -3,8 +3,6 @@ counters_exe = executable('counters', 'load/counters.c',
   dependencies: [http_client_dep, threads_dep])
 lockstep_exe = executable('lockstep', 'load/lockstep.c',
   dependencies: [http_client_dep, threads_dep])
-executable('load_verify', 'load/load_verify.c',
-  dependencies: [http_client_dep, dependency('jansson')])
 
 # A single event loop, and workers whose jobs the test runs itself.
 one_loop_lib = static_library('one-loop', 'loop/one_loop.c',

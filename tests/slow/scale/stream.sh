@@ -25,8 +25,12 @@ watch_memory() {
 
 prepare
 start_varved
-"$build/tests/server/load_verify" --address "$address" --count "$count" --value-bytes 20 --seed 3 \
-    --load || fail "the load"
+awk -v count="$count" 'BEGIN {
+    for (i = 0; i < count; i++) # with values of 20 random digits
+        printf "{\"key\":\"load/%016d\",\"value\":\"%010d%010d\",\"encoding\":\"utf8\"}\n",
+            i, rand() * 2e9, rand() * 2e9
+    printf "{\"count\":%d}\n", count
+}' | "$build/src/programs/varve" --url "http://$address" import || fail "the load"
 curl -sf -X POST "http://$address/admin/compact?wait=true" >/dev/null || fail "compact"
 stop_varved
 start_varved
