@@ -76,7 +76,7 @@ class Open(RecipeCase):
 
     def test_curl_uploads_a_file_and_resumes_its_download(self):
         require_program("curl")
-        _, upload = self.recipe("curl")
+        upload, _ = self.recipe("curl")
         self.write_netrc()
         self.request("DELETE", "example/photo.jpg")
         (self.home / "photo.jpg").write_bytes(PHOTO)
@@ -91,7 +91,7 @@ class Open(RecipeCase):
 
     def test_curl_upload_names_its_key(self):
         """Before a query such as ?ttl=, curl 8 doesn't append the file's name to the URL."""
-        _, upload = self.recipe("curl")
+        upload, _ = self.recipe("curl")
 
         self.assertRegex(upload, r"-T (\S+) \S+/\1$")
 

@@ -99,7 +99,7 @@ class RecipeCase(unittest.TestCase):
         return re.findall(r"^```\w+\n(.*?)^```", section, re.S | re.M)
 
     def write_netrc(self, token="example"):
-        self.write(".netrc", self.recipe("curl", token)[0]).chmod(0o600)
+        self.write(".netrc", self.recipe("curl", token)[1]).chmod(0o600)
 
     def pass_token(self, variable, token="example"):
         """Sets an environment variable to the token, if the server has tokens."""
