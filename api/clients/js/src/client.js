@@ -270,6 +270,7 @@ export class Client {
    * are repeated with `fn`. If one throws an `OutcomeUnknownError`, that is passed on at once.
    *
    * Transactions of this client that conflict take turns, so that none starves the others.
+   * Other clients and plain writes don't wait for a turn, so share one client.
    *
    * It suits up to about a hundred keys, because in the first attempt each one that it reads is a
    * request. A retry fetches them in one batch. For a consistent read of more, use `getMany`.

@@ -169,6 +169,7 @@ class Client:
         and are repeated with `fn`. If one raises OutcomeUnknown, that is passed on at once.
 
         Transactions of this client that conflict take turns, so that none starves the others.
+        Other clients and plain writes don't wait for a turn, so share one client.
 
         It suits up to about a hundred keys, because in the first attempt each one that it reads is
         a request. A retry fetches them in one batch. For a consistent read of more, use `get_many`.
@@ -318,7 +319,8 @@ class Client:
             on_change: Called with the mirror when the keys are loaded, after each commit or expiry,
                 and when the connection is lost. The first call comes before this method returns,
                 and the others from the mirror's threads, one at a time. The mirror waits for each
-                call. An exception is logged, and does not stop the mirror.
+                call. An exception is logged, and does not stop the mirror. After a fork, it is
+                called in both processes.
         """
         return Mirror(self._transport, prefix, on_change)
 
