@@ -2,6 +2,9 @@
 
 `driver.call(NAME, ARGUMENT..., OPTION=...)` calls the method NAME of PythonDriver, or its twin in
 driver.js. Keys and values are strings with a character for each byte, and times are in seconds.
+
+The Python clients use whichever httptools is installed for the Python that runs pytest. Debian 12
+ships the oldest supported version, which wraps http-parser. Later versions wrap llhttp.
 """
 
 import asyncio

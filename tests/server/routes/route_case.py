@@ -1,4 +1,8 @@
-"""Helpers and constants that several files of this folder share."""
+"""Helpers and constants that several files of this folder share.
+
+slow/clients/one_store.sh also runs many of the route tests against a sharded store. one_store.py
+beside it lists the ones that are allowed to fail there, so check that list when you rename a test.
+"""
 
 import concurrent.futures
 
