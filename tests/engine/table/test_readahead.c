@@ -97,7 +97,7 @@ static const struct scan_kind {
     {"backward, values in value blocks", BACKWARD, 20000},
 };
 
-/* Nobody knows where a scan will stop; see "Readahead" in engine/table/README.md. */
+/* Nobody knows where a scan will stop; see format/sstable_iterator.c. */
 TEST_EACH(scan_prefetches_in_proportion_to_its_length, kind, scan_kinds)
 {
     const size_t value_bytes = kind->value_bytes;
