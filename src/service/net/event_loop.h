@@ -134,7 +134,8 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
  * the connection is then unauthenticated. With `is_exempt`, it is let in uncounted instead. If new
  * settings later revoke the token, or it expires, the loop sets the connection's `cancel` to
  * CANCEL_REVOKED and makes it unauthenticated. A request in progress then has half a second to end.
- */
+ * A connection is rejected instead of queued, because its token is unknown until its header is
+ * read. */
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
                          const struct token *token, bool is_exempt);
 /* Makes the connection unauthenticated, and gives it `timeout_ms` to show a token. Does nothing if
