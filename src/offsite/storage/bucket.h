@@ -1,7 +1,8 @@
 /*
  * offsite/storage/bucket.h: a place for named objects, in S3 or in a folder. An object appears
  * whole or not at all, and is durable when it has been put. With a key, objects are encrypted on
- * their way. It does not know what they contain. Not thread safe; each thread opens its own.
+ * their way, so no caller can forget that. It does not know what they contain. Not thread safe;
+ * each thread opens its own.
  *
  * Every failure sets `ret_error`, whose path is the address of the object. The statuses are those
  * of offsite/storage/s3.h and os/env.h.
