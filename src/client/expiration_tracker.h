@@ -1,7 +1,11 @@
 /*
  * client/expiration_tracker.h: finds out which keys of a followed range have expired, for
- * `varve watch --expirations`. The change feed does not say that, because expiry is no commit. The
- * README of this folder explains the method. A tracker is for one thread at a time.
+ * `varve watch --expirations`. The change feed does not say that, because expiry is no commit. A
+ * tracker is for one thread at a time.
+ *
+ * If a key expires and is rewritten between two probes, the tracker compares the write's commit
+ * time with the key's old expiry time. Both times come from the server, but in a cluster they may
+ * come from different nodes, whose wall clocks can disagree.
  */
 #ifndef CLIENT_EXPIRATION_TRACKER_H
 #define CLIENT_EXPIRATION_TRACKER_H

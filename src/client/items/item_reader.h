@@ -18,7 +18,8 @@
  * its JSON has the members "group" and "map". */
 #define CHANGE_HANDOVER ((enum varve_client_change_kind)(VARVE_CLIENT_CHANGE_RETRY + 1))
 
-/* Names are searched in this order, so the frequent ones come first. */
+/* Names are searched in this order, so the frequent ones come first. To read a new field, add it
+ * here and to the table of field names. */
 enum item_field {
     ITEM_FIELD_KEY,
     ITEM_FIELD_VALUE,
