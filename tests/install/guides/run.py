@@ -60,10 +60,8 @@ PAGES = (
     "api/guides/tour.md",
     "api/guides/files.md",
     "api/guides/library.md",
-    "config/guides/operate.md",
     "config/guides/access.md",
     "config/guides/backup.md",
-    "config/guides/tuning.md",
     "api/clients/python/README.md",
     "api/clients/js/README.md",
 )
