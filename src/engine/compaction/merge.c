@@ -33,6 +33,7 @@ struct merge_output {
     /* The number of entries in the open table that a newer entry of the same key hides, and the
      * sequence range of those newer entries. */
     uint64_t superseded_count, superseded_min, superseded_max;
+    uint64_t tombstone_min; /* the smallest sequence of a tombstone in the open table, or 0 */
 };
 
 /* Returns the Bloom filter bits per key for an output table. A lookup checks the filters of all
@@ -83,6 +84,7 @@ static enum varve_status output_begin(struct merge_output *output)
         output->file_id = atomic_load(&versions->manifest.next_file_id);
 
     output->superseded_count = output->superseded_min = output->superseded_max = 0;
+    output->tombstone_min = 0;
     const struct sstable_writer_options options =
         compaction_merge_writer_options(core, output->file_id, output->job->level,
                                         output->job->time_min_ms, output->job->time_max_ms);
@@ -116,6 +118,7 @@ static enum varve_status output_end(struct merge_output *output)
         table.superseded_count = output->superseded_count;
         table.superseded_min = output->superseded_min;
         table.superseded_max = output->superseded_max;
+        table.tombstone_min = output->tombstone_min;
         table.compression = output->compression;
         table.applied = tombstone_view_newest(output->job->ranges);
         status = manifest_edit_add_table(output->edit, &table);
@@ -255,7 +258,12 @@ static enum varve_status entry_write(struct merge_output *output, struct merge_k
     if (state->newer_sequence != 0)
         superseded_record(output, state->newer_sequence);
     struct varve_slice key = output->job->input->key;
-    if (!entry_has_expired(output->job, state))
+    const bool has_expired = entry_has_expired(output->job, state);
+    const uint64_t sequence = entry_tag_sequence(state->tag);
+    if ((has_expired || entry_tag_kind(state->tag) == ENTRY_DELETE) &&
+        (output->tombstone_min == 0 || sequence < output->tombstone_min))
+        output->tombstone_min = sequence;
+    if (!has_expired)
         return put_write(output, &state->put);
 
     uint8_t tombstone[ENTRY_KEY_BYTES_MAX];

@@ -78,6 +78,14 @@ size_t topmost_wanted(const struct version *version, const struct compaction_pol
     return level;
 }
 
+size_t deepest_level(const struct version *version)
+{
+    size_t deepest = VARVE_LEVELS_MAX - 1;
+    while (deepest > 0 && version->levels[deepest].run_count == 0)
+        deepest--;
+    return deepest;
+}
+
 size_t deepest_wanted(const struct version *version, const struct compaction_policy *policy,
                       size_t from, size_t to)
 {

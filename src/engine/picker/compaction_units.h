@@ -23,6 +23,8 @@ bool level_has_wanted(const struct version *version, const struct compaction_pol
                       size_t level);
 /* The topmost level that has a wanted table; VARVE_LEVELS_MAX if there is none. */
 size_t topmost_wanted(const struct version *version, const struct compaction_policy *policy);
+/* Returns the deepest level that has tables, or 0 if there are none. */
+size_t deepest_level(const struct version *version);
 /* The deepest level between `from` and `to` that has a wanted table; 0 if there is none. */
 size_t deepest_wanted(const struct version *version, const struct compaction_policy *policy,
                       size_t from, size_t to);

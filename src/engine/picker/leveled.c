@@ -146,8 +146,8 @@ enum varve_status compaction_push_leveled(const struct version *version,
 }
 
 /* Plans the next step of a manual compaction, which takes the wanted tables down to the deepest
- * level that has some. No level begins before the one above it is done, because the level below it
- * would then be rewritten twice. */
+ * level that has any table. Only there can all their tombstones be dropped. No level begins before
+ * the one above it is done, because the level below it would then be rewritten twice. */
 static enum varve_status plan_manual(const struct version *version,
                                      const struct compaction_policy *policy,
                                      struct compaction_plan *plan)
@@ -155,7 +155,7 @@ static enum varve_status plan_manual(const struct version *version,
     const size_t level = topmost_wanted(version, policy);
     if (level == 0 && policy->max_levels > 2) /* level 1 is small, so a split would save nothing */
         return compaction_push_leveled(version, policy, 0, plan);
-    if (level > 0 && level >= deepest_wanted(version, policy, 1, policy->max_levels - 1))
+    if (level > 0 && level >= deepest_level(version))
         return VARVE_OK;
 
     struct table *beyond = table_beyond_request(version, policy, level, level + 1);

@@ -9,15 +9,6 @@
 #include "engine/picker/compaction_units.h"
 #include "format/range_tombstone.h"
 
-/* The deepest level that has tables; 0 if there are none. */
-static size_t deepest_level(const struct version *version)
-{
-    size_t deepest = VARVE_LEVELS_MAX - 1;
-    while (deepest > 0 && version->levels[deepest].run_count == 0)
-        deepest--;
-    return deepest;
-}
-
 /*
  * The last step of a manual compaction.
  */
@@ -34,12 +25,26 @@ static bool table_has_garbage(const struct table *table, const struct compaction
     if (policy->manual_sequence != 0)
         sequence = min_u64(sequence, policy->manual_sequence);
 
-    /* `keep` has the sequence and the time of the oldest reader. */
-    const bool drops_tombstone =
-        meta->tombstone_count > 0 && meta->sequence_max <= policy->keep.sequence;
+    /* `keep` has the sequence and the time of the oldest reader. Every reader is newer than all
+     * entries of a table from an earlier process, for which tombstone_min is unknown. */
+    const uint64_t tombstone = meta->tombstone_min != 0 ? meta->tombstone_min : meta->sequence_max;
+    const bool drops_tombstone = meta->tombstone_count > 0 && tombstone <= sequence;
     const bool drops_expired = meta->expiring_count > 0 && meta->expiry_min_ms <= now_ms;
     const bool drops_overwritten = meta->superseded_count > 0 && meta->superseded_min <= sequence;
     return drops_tombstone || drops_expired || drops_overwritten;
+}
+
+/* True if another run of the level overlaps the table, so that one may hide entries of the other.
+ * A quarantine or a change of options leaves such runs in the deepest level. */
+static bool overlaps_other_run(const struct level *level, const struct table *table)
+{
+    struct key_range range = {0};
+    key_range_add(&range, table);
+    for (size_t r = 0; r < level->run_count; r++)
+        if (level->runs[r].id != table->meta.run_id &&
+            key_range_tables(&range, &level->runs[r]).count > 0)
+            return true;
+    return false;
 }
 
 /* Plans to rewrite a table together with those that it overlaps in its level. */
@@ -75,7 +80,8 @@ enum varve_status plan_manual_rewrite(const struct version *version,
             /* Beside a quarantined table, a rewrite may have to keep the tombstones, and would then
              * repeat forever. */
             const bool can_shrink =
-                table_has_garbage(table, policy) && !quarantine_covers(policy->quarantine, table);
+                (table_has_garbage(table, policy) || overlaps_other_run(level, table)) &&
+                !quarantine_covers(policy->quarantine, table);
             if ((needs_compression || can_shrink) && policy_wants(policy, table))
                 RETURN_UNLESS_OK(plan_rewrite(version, policy, deepest, table, plan));
         }
