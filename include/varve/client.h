@@ -342,7 +342,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_client_read(struct varve_clie
                                                                struct varve_slice *ret_json);
 
 /* Flush the server's memtable, or compact a range, and block until that is done. A range with empty
- * bounds is the whole store. */
+ * bounds is the whole store. The compaction erases deleted data, and may return VARVE_NOT_ERASED;
+ * see varve_erase in varve/db.h. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_client_flush(struct varve_client *client);
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_compact(struct varve_client *client, struct varve_slice start, struct varve_slice end);

@@ -204,6 +204,18 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact_range(struct varve_db
                                                                  struct varve_slice start,
                                                                  struct varve_slice end, bool wait);
 
+/* Compacts the keys from `start` to `end` like varve_compact_range with `wait`, and erases what
+ * that drops. When it succeeds, no file of the store holds a key or value in the range that was
+ * deleted, overwritten, or expired before the call, and neither does a checkpoint or backup begun
+ * afterward. The exceptions are the directory lost/, and the WAL that is kept for the change feed.
+ * Freed disk blocks are not overwritten. The call holds a snapshot while it compacts. Fails like
+ * varve_compact_range, and with:
+ * VARVE_NOT_ERASED: the compaction has finished, but after five more seconds, an older snapshot or
+ *     iterator or a running checkpoint or backup may still hold such data. Call again when that
+ *     has ended. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_erase(struct varve_db *db, struct varve_slice start, struct varve_slice end);
+
 /* Discards the unreadable parts of the damaged tables (`tables_damaged` in the statistics), so that
  * all reads, scans and backups work again. A key whose newest entry may have been in a damaged part
  * is absent afterwards, also for snapshots: its older value is deleted, because it may have been

@@ -32,6 +32,7 @@ extern "C" {
     X(CONFLICT, 4, "a condition does not hold")                                                    \
     X(EXISTS, 5, "exists already")                                                                 \
     X(WOULD_BLOCK, 6, "would have to wait for the disk")                                           \
+    X(NOT_ERASED, 8, "the compaction finished, but deleted data is still in use")                  \
     X(INVALID, -1, "invalid argument")                                                             \
     X(TOO_LARGE, -2, "too large")                                                                  \
     X(NO_MEMORY, -3, "out of memory")                                                              \

@@ -11,6 +11,7 @@
 #include "engine/backup/checkpoint.h"
 #include "engine/changes/api.h"
 #include "engine/compaction/discard_damage.h"
+#include "engine/compaction/erase.h"
 #include "engine/compaction/manual.h"
 #include "engine/compaction/quarantine.h"
 #include "engine/core/core.h"
@@ -216,15 +217,29 @@ enum varve_status varve_compact(struct varve_db *db, bool wait)
     return varve_compact_range(db, varve_slice_of(NULL, 0), varve_slice_of(NULL, 0), wait);
 }
 
-enum varve_status varve_compact_range(struct varve_db *db, struct varve_slice start,
-                                      struct varve_slice end, bool wait)
+static enum varve_status compaction_check(const struct varve_db *db, struct varve_slice start,
+                                          struct varve_slice end)
 {
     if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
-    if (start.size > VARVE_KEY_BYTES_MAX || end.size > VARVE_KEY_BYTES_MAX ||
-        (end.size > 0 && varve_slice_compare(start, end) >= 0))
-        return status_raise(VARVE_INVALID);
+    return range_is_valid(start, end) ? VARVE_OK : status_raise(VARVE_INVALID);
+}
+
+enum varve_status varve_compact_range(struct varve_db *db, struct varve_slice start,
+                                      struct varve_slice end, bool wait)
+{
+    RETURN_UNLESS_OK(compaction_check(db, start, end));
     return manual_compact(&db->manual, start, end, wait);
+}
+
+enum varve_status varve_erase(struct varve_db *db, struct varve_slice start, struct varve_slice end)
+{
+    RETURN_UNLESS_OK(compaction_check(db, start, end));
+    const struct eraser eraser = {.manual = &db->manual,
+                                  .iterators = &db->iterators,
+                                  .removal = &db->removal,
+                                  .reserve = &db->reserve};
+    return erase_run(&eraser, start, end);
 }
 
 enum varve_status varve_discard_damaged(struct varve_db *db, bool accept_data_loss,

@@ -103,7 +103,7 @@ static enum varve_status state_capture_locked(const struct checkpoint_source *so
 
     checkpoint->manifest_id = manifest_new_file_id(source->manifest);
     if (!checkpoint->must_copy) {
-        atomic_store(&source->wal->last_linked_id, state->last_segment);
+        wal_stop_recycling(source->wal, state->last_segment);
         return segments_link_or_copy(source->core, dir, checkpoint);
     }
     wal_pin(&source->wal->pins, pin, state->first_live_segment, state->last_segment);

@@ -70,6 +70,8 @@ static enum varve_status run_write(struct version_set *versions, struct flush_in
                                         .version = input->version,
                                         .ranges = ranges,
                                         .flushed_ranges = input->flushed_ranges};
+    if (atomic_load(&versions->core->gauges.erasures) > 0)
+        small.erased_by_ms = core_store_time_ms(versions->core);
     RETURN_UNLESS_OK(small_range_deletes_attach(&small, &input->entries));
     job.input = input->entries;
     do {
@@ -302,7 +304,7 @@ static enum varve_status flush_finding_space(struct flush *flush, struct memtabl
         return status;
 
     /* From here on, write the smallest possible table. */
-    for (;;) {
+    for (unsigned attempts = 0;;) {
         too_large = false;
         status = flush_memtable(flush, memtable, /* is_disk_full */ true, &too_large);
         if (!core_lacks_space(flush->core, status))
@@ -313,7 +315,7 @@ static enum varve_status flush_finding_space(struct flush *flush, struct memtabl
          * can help. */
         bool has_freed = false;
         if (!too_large)
-            has_freed = reserve_free_space(flush->reserve);
+            has_freed = reserve_free_for_retry(flush->reserve, &attempts);
         if (!has_freed)
             has_freed = sweep_free_space(flush->sweep);
         if (!has_freed)

@@ -236,9 +236,11 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
 
     /* Write the table. Each time that the disk is full, release more of the space set aside. */
     enum varve_status status = VARVE_OK;
+    unsigned attempts = 0;
     do
         status = table_replace(job, &merge);
-    while (core_lacks_space(sweep->core, status) && reserve_free_space(sweep->reserve));
+    while (core_lacks_space(sweep->core, status) &&
+           reserve_free_for_retry(sweep->reserve, &attempts));
     if (status != VARVE_OK) {
         pass->failed_bytes = size.disk_bytes;
         return status;

@@ -244,19 +244,13 @@ enum varve_status manual_compact_for_reads(const struct manual *manual, struct v
     return VARVE_OK;
 }
 
-/* Starts a flush, and queues a compaction of the keys in [start, end). With `wait`, returns when
- * both are done. */
+/* Queues a compaction of the keys in [start, end). With `wait`, returns when it is done. */
 static enum varve_status manual_request(const struct manual *manual, struct varve_slice start,
-                                        struct varve_slice end, bool wait)
+                                        struct varve_slice end, struct manual_extent extent,
+                                        bool wait)
 {
     struct background *background = manual->background;
     struct manual_compaction *queued = NULL;
-    struct manual_extent extent = {
-        .sequence = atomic_load(&manual->versions->read_state.visible),
-    };
-
-    /* A compaction reads only tables, so flush what has been written until now. */
-    RETURN_UNLESS_OK(manual_flush_begin(manual, &extent.segment_id));
     if (wait)
         RETURN_UNLESS_OK(manual_flush_wait(manual, extent.segment_id));
     if (core_state(manual->core) == VARVE_STATE_READ_ONLY)
@@ -277,27 +271,46 @@ static enum varve_status manual_request(const struct manual *manual, struct varv
     return status;
 }
 
-enum varve_status manual_compact(const struct manual *manual, struct varve_slice start,
-                                 struct varve_slice end, bool wait)
+enum varve_status manual_compact_flushed(const struct manual *manual, struct varve_slice start,
+                                         struct varve_slice end, uint64_t sequence)
 {
-    /* Count this thread as a waiter, so that a close does not free the store under it. */
+    return manual_request(manual, start, end, (struct manual_extent){.sequence = sequence},
+                          /* wait */ true);
+}
+
+enum varve_status manual_enter(const struct manual *manual)
+{
     struct background *background = manual->background;
     mutex_lock(&background->mu.lock);
-    bool closing = background->mu.closing;
+    const bool closing = background->mu.closing;
     if (!closing)
         background->mu.waiters++;
     mutex_unlock(&background->mu.lock);
-    if (closing)
-        return VARVE_CANCELLED;
+    return closing ? VARVE_CANCELLED : VARVE_OK;
+}
 
-    enum varve_status status = manual_request(manual, start, end, wait);
-
+void manual_leave(const struct manual *manual)
+{
+    struct background *background = manual->background;
     mutex_lock(&background->mu.lock);
     background->mu.waiters--;
     /* Wake the waiting threads before unlocking, because the store may be freed right after the
      * unlock. */
     background_signal_locked(background);
     mutex_unlock(&background->mu.lock);
+}
+
+enum varve_status manual_compact(const struct manual *manual, struct varve_slice start,
+                                 struct varve_slice end, bool wait)
+{
+    RETURN_UNLESS_OK(manual_enter(manual));
+    struct manual_extent extent = {.sequence = atomic_load(&manual->versions->read_state.visible)};
+
+    /* A compaction reads only tables, so flush what has been written until now. */
+    enum varve_status status = manual_flush_begin(manual, &extent.segment_id);
+    if (status == VARVE_OK)
+        status = manual_request(manual, start, end, extent, wait);
+    manual_leave(manual);
     return status;
 }
 

@@ -37,6 +37,16 @@ MUST_CHECK enum varve_status manual_flush_wait(const struct manual *manual, uint
 MUST_CHECK enum varve_status manual_compact(const struct manual *manual, struct varve_slice start,
                                             struct varve_slice end, bool wait);
 
+/* Counts the calling thread as a waiter until it calls manual_leave, so that a close doesn't free
+ * the store under it. Returns VARVE_CANCELLED if the store is closing. */
+enum varve_status manual_enter(const struct manual *manual);
+void manual_leave(const struct manual *manual);
+
+/* Like manual_compact with `wait`, for the writes up to `sequence`, which are already flushed. Call
+ * it between manual_enter and manual_leave. */
+enum varve_status manual_compact_flushed(const struct manual *manual, struct varve_slice start,
+                                         struct varve_slice end, uint64_t sequence);
+
 /* Requests a compaction of the user keys in [start, end), where reads have found much garbage. It
  * starts once the log segments up to `segment_id` are flushed. VARVE_NO_MEMORY, VARVE_BUSY,
  * VARVE_CANCELLED. */

@@ -71,7 +71,7 @@ struct allowance {
 
 /* Adds a point tombstone to `points` for each entry of `source` that the range tombstone deletes,
  * unless it is deleted already. Charges what it reads to `left`. VARVE_TOO_LARGE: that is used up,
- * so the range is not small. */
+ * so the range is not small. Returns VARVE_NOT_ERASED for an entry that `erased_by_ms` excludes. */
 static enum varve_status source_collect(const struct small_range_deletes *job,
                                         const struct range_tombstone *tombstone,
                                         struct entry_iterator *source, struct allowance *left,
@@ -114,6 +114,8 @@ static enum varve_status source_collect(const struct small_range_deletes *job,
         RETURN_UNLESS_OK(entry_decode(tag, source->value, &put));
         if (put.reference.value_bytes > left->bytes || (is_covered && left->entries == 0))
             return VARVE_TOO_LARGE;
+        if (expiry_has_passed(put.attributes.expires_at_ms, job->erased_by_ms))
+            return VARVE_NOT_ERASED;
         left->bytes -= put.reference.value_bytes;
         if (is_covered)
             left->entries--;
@@ -170,7 +172,7 @@ static bool overlaps_many(const struct tombstone_list *list,
 
 /* Tries to convert a range tombstone into point tombstones, one for each key that it deletes, and
  * adds them to `points`. Returns false, and adds none, if it must remain a range: the work would
- * exceed a limit, or a table cannot be read. */
+ * exceed a limit, a table cannot be read, or a key is being erased. */
 static bool range_collect(struct small_range_deletes *job, const struct range_tombstone *tombstone)
 {
     struct points *points = job->points;
@@ -187,7 +189,7 @@ static bool range_collect(struct small_range_deletes *job, const struct range_to
     if (status == VARVE_OK)
         return true;
 
-    /* The range is too large, or a read has failed. Take its points out again. */
+    /* The range must remain a range. Take its points out again. */
     points->count = count;
     points->array.size = count * sizeof(struct point);
     points->keys.size = key_bytes;

@@ -19,6 +19,10 @@ struct small_range_deletes {
     struct tombstone_list *ranges; /* the tombstones that are flushed with the input */
     /* Ranges of earlier flushes. What they hide is deleted in `version`. May be NULL. */
     struct tombstone_list *flushed_ranges;
+    /* A range stays a range if it covers an entry that had expired by this time. A point tombstone
+     * would write the key that an erasure is removing to a new table. 0 if no erasure is
+     * running. */
+    uint64_t erased_by_ms;
     /* The caller leaves the rest zeroed. */
     struct entry_iterator *input; /* the entries that are flushed */
     struct points *points;        /* the point tombstones of the current part */

@@ -154,6 +154,13 @@ bool background_is_compacting_locked(const struct background *background)
     return false;
 }
 
+bool background_is_working_locked(const struct background *background)
+{
+    return background->mu.flush.queued || background->mu.log.queued ||
+           background->mu.sweep.queued || background->mu.sample.queued ||
+           background_is_compacting_locked(background);
+}
+
 /* True if memtables that wait for a flush need no further job: one is on its way, or the store is
  * closing or read-only. */
 static bool flush_is_taken_care_of_locked(const struct background *background)
@@ -288,6 +295,14 @@ bool background_is_sweeping(struct background *background)
     bool queued = background->mu.sweep.queued;
     mutex_unlock(&background->mu.lock);
     return queued;
+}
+
+bool background_is_working(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    const bool is_working = background_is_working_locked(background);
+    mutex_unlock(&background->mu.lock);
+    return is_working;
 }
 
 void background_signal(struct background *background)

@@ -128,6 +128,7 @@ bool background_has_manual(struct background *background);
 bool background_is_compacting(struct background *background);
 bool background_is_flushing(struct background *background);
 bool background_is_sweeping(struct background *background);
+bool background_is_working(struct background *background); /* true for a job of any kind */
 
 /* Wakes all threads in background_wait. */
 void background_signal(struct background *background);
@@ -152,6 +153,8 @@ void background_submit_slot(struct background *background, struct compaction_slo
 bool background_manual_is_ready_locked(const struct background *background)
     REQUIRES(background->mu.lock);
 bool background_is_compacting_locked(const struct background *background)
+    REQUIRES(background->mu.lock);
+bool background_is_working_locked(const struct background *background)
     REQUIRES(background->mu.lock);
 /* True if a job is to look for an automatic or a manual compaction, and may start. */
 bool background_compaction_is_requested_locked(const struct background *background)

@@ -102,6 +102,16 @@ void core_space_back(struct core *core, enum core_no_space_cause cause)
         log_write(&core->log, VARVE_LOG_WARNING, "there is free space again");
 }
 
+bool core_has_no_space(struct core *core, enum core_no_space_cause cause)
+{
+    if (core_state(core) != VARVE_STATE_NO_SPACE)
+        return false;
+    mutex_lock(&core->state_mu.lock);
+    const bool is_cause = (core->state_mu.no_space_causes & cause) != 0;
+    mutex_unlock(&core->state_mu.lock);
+    return is_cause;
+}
+
 void core_read_only(struct core *core, enum varve_status cause, const char *what)
 {
     mutex_lock(&core->state_mu.lock);

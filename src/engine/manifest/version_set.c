@@ -128,6 +128,20 @@ enum varve_status version_set_repair(struct version_set *versions)
     return status;
 }
 
+enum varve_status version_set_rewrite(struct version_set *versions, uint64_t *ret_manifest_id)
+{
+    struct manifest *manifest = &versions->manifest;
+    mutex_lock(&manifest->mu.lock);
+    const enum varve_status status = manifest_rotate_locked(manifest);
+    *ret_manifest_id = manifest->mu.writer.manifest_id;
+    mutex_unlock(&manifest->mu.lock);
+    RETURN_UNLESS_OK(status);
+    RETURN_UNLESS_OK(version_set_repair(versions));
+
+    atomic_store(&versions->live.due, true); /* a crash may have left an outdated file */
+    return live_list_writer_write(&versions->live, manifest);
+}
+
 void version_set_drop_outputs(struct version_set *versions, const struct manifest_edit *edit,
                               enum varve_status failure)
 {

@@ -95,6 +95,11 @@ void version_set_begin(struct version_set *versions, struct read_state *read_sta
  * them, and removes the tables that they would have added. */
 MUST_CHECK enum varve_status version_set_repair(struct version_set *versions);
 
+/* Replaces the manifest and the LIVE file with files that contain only the current state, and sets
+ * *ret_manifest_id to the ID of the new manifest. After a failure, the next edit starts a new
+ * manifest. */
+enum varve_status version_set_rewrite(struct version_set *versions, uint64_t *ret_manifest_id);
+
 /* Removes the tables that `edit` would have added, after version_set_install returned `failure`. If
  * the outcome is unknown, the removal is deferred to version_set_repair. */
 void version_set_drop_outputs(struct version_set *versions, const struct manifest_edit *edit,

@@ -35,6 +35,9 @@
  * reserve. The rest of the space is for the flush. */
 #define RESERVE_LOG_FRACTION 4u
 
+/* One attempt frees the kept and spare segments, and the next the reserve. Both may return once. */
+#define ATTEMPTS_MAX 4u
+
 #define CHUNK_BYTES ((size_t)64 << 10)
 #define RESTORE_RETRY_US ((uint64_t)500000)
 
@@ -162,6 +165,12 @@ static bool reserve_release(struct reserve *reserve)
 bool reserve_free_space(struct reserve *reserve)
 {
     return wal_free_space(reserve->wal) || reserve_release(reserve);
+}
+
+bool reserve_free_for_retry(struct reserve *reserve, unsigned *attempts)
+{
+    *attempts += 1;
+    return *attempts <= ATTEMPTS_MAX && reserve_free_space(reserve);
 }
 
 uint64_t reserve_available_bytes(struct reserve *reserve)

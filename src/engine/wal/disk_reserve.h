@@ -39,6 +39,11 @@ void reserve_open(struct reserve *reserve);
  * caller may hold wal.lock and wal.full.lock, but no other lock. */
 bool reserve_free_space(struct reserve *reserve);
 
+/* Like reserve_free_space, for a job that repeats its attempt. `*attempts` counts the job's calls,
+ * from 0. Returns false after a few: puts may restore the reserve during each attempt, so a failure
+ * that space doesn't cure would repeat forever. */
+bool reserve_free_for_retry(struct reserve *reserve, unsigned *attempts);
+
 /* Returns the free space, plus what removing the reserve and the kept and spare segments would
  * free. */
 uint64_t reserve_available_bytes(struct reserve *reserve);

@@ -100,7 +100,7 @@ static bool wal_spares_keep(struct wal_spares *spares, uint64_t id, uint64_t byt
         return false;
     uint64_t most = free_bytes(core) / SPARES_FREE_FRACTION;
     mutex_lock(&spares->mu.lock);
-    bool keep = spares->mu.count < core->options.wal_segments_spare &&
+    bool keep = id > spares->mu.barred_id && spares->mu.count < core->options.wal_segments_spare &&
                 atomic_load_explicit(&spares->bytes, memory_order_relaxed) + bytes <= most;
     if (keep) {
         spares->mu.ids[spares->mu.count] = id;
@@ -578,7 +578,9 @@ void wal_flush_early(struct wal_set *wal, uint64_t segment_id)
         atomic_load(&wal->core->gauges.waiting_memtables) == 0)
         status = wal_rotate_locked(wal); /* also schedules the flush */
     mutex_unlock(&wal->lock);
-    if (status != VARVE_OK)
+    if (status == VARVE_NO_SPACE) /* nothing else would start the sweeps that make room */
+        core_no_space(wal->core, CORE_NO_SPACE_LOG, "starting a new WAL segment");
+    else if (status != VARVE_OK)
         log_write(&wal->core->log, VARVE_LOG_DEBUG, "memtable flush postponed: %s",
                   status_reason(status));
 }
@@ -612,6 +614,32 @@ void wal_trim(struct wal_set *wal)
     wal_writer_trim(&wal->next.writer);
     next_gauges_update_locked(wal);
     mutex_unlock(&wal->next.lock);
+}
+
+void wal_stop_recycling(struct wal_set *wal, uint64_t id)
+{
+    mutex_lock(&wal->spares.mu.lock);
+    wal->spares.mu.barred_id = max_u64(wal->spares.mu.barred_id, id);
+    mutex_unlock(&wal->spares.mu.lock);
+}
+
+enum varve_status wal_forget_files_locked(struct wal_set *wal)
+{
+    char next_path[FILENAME_BYTES_MAX];
+    const uint64_t active_id = wal->writer.segment_id;
+    RETURN_UNLESS_OK(filename_path(next_path, wal->core->dir, FILE_WAL, active_id + 1));
+    wal_stop_recycling(wal, active_id);
+    (void)wal_spares_drop(&wal->spares);
+
+    /* The next segment may be a recycled file. It has no frames yet, and the manifest doesn't name
+     * it, so the rotation can create it again. */
+    mutex_lock(&wal->next.lock);
+    wal_writer_close(&wal->next.writer);
+    wal->next.writer = (struct wal_writer){0};
+    next_gauges_update_locked(wal);
+    const enum varve_status status = env_remove(wal->core->env, next_path);
+    mutex_unlock(&wal->next.lock);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
 void wal_maintain(struct wal_set *wal)
@@ -654,12 +682,13 @@ static enum varve_status next_take(struct wal_set *wal, uint64_t id, struct wal_
     return status;
 }
 
-/* Undoes next_take after a failed rotation. If the following segment has been created meanwhile,
- * its file is overwritten later. */
+/* Undoes next_take after a failed rotation, and removes the following segment if it has been
+ * created in the meantime. */
 static void next_put_back(struct wal_set *wal, const struct wal_writer *writer)
 {
     mutex_lock(&wal->next.lock);
     wal_writer_close(&wal->next.writer);
+    core_remove_file(wal->core, FILE_WAL, wal->next.id);
     wal->next.writer = *writer;
     wal->next.id = writer->segment_id;
     next_gauges_update_locked(wal);
@@ -762,9 +791,10 @@ static void wal_retire(struct wal_set *wal, uint64_t id)
         status = env_info(wal->core->env, path, &info);
 
     /* A file with a second hard link must not be overwritten. The link count shows the links of
-     * other programs too, but FUSE may report one that is stale, or always 1. */
-    const bool may_be_linked = id <= atomic_load(&wal->last_linked_id) || info.link_count != 1;
-    if (status == VARVE_OK && !may_be_linked && wal_spares_keep(&wal->spares, id, info.size_bytes))
+     * other programs too, but FUSE may report one that is stale, or always 1, so checkpoints also
+     * call wal_stop_recycling. */
+    if (status == VARVE_OK && info.link_count == 1 &&
+        wal_spares_keep(&wal->spares, id, info.size_bytes))
         return;
     if (status == VARVE_OK)
         status = env_remove(wal->core->env, path);

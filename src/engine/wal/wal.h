@@ -58,6 +58,7 @@ struct wal_spares {
         uint64_t ids[WAL_SPARES_MAX];
         uint64_t segment_bytes[WAL_SPARES_MAX];
         size_t count;
+        uint64_t barred_id; /* no segment up to this one becomes a spare */
     } mu GUARDED;
     _Atomic uint64_t bytes; /* total size of the spare segments */
     atomic_bool wanted;     /* segments fill fast enough to make recycling worthwhile */
@@ -110,8 +111,7 @@ struct wal_set {
         uint64_t id;              /* the segment that is needed next; 0: not known yet */
     } next GUARDED;
     struct wal_spares spares;
-    _Atomic uint64_t last_linked_id; /* checkpoints may have hard links to segments up to this */
-    struct wal_pins pins;            /* segments that are being copied */
+    struct wal_pins pins; /* segments that are being copied */
     struct wal_segments segments;
     struct mutex drop_lock; /* held while kept segments are dropped, so that they retire in order */
 };
@@ -145,7 +145,8 @@ bool wal_is_long_at_rest(const struct wal_set *wal);
 MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal) REQUIRES(wal->lock);
 
 /* Starts a flush of the active memtable before it is full, if its segment is still `segment_id` and
- * no other memtable waits for its flush. A failure is only logged. The caller holds no lock. */
+ * no other memtable waits for its flush. A full disk puts the store in state NO_SPACE, and any
+ * other failure is only logged. The caller holds no lock. */
 void wal_flush_early(struct wal_set *wal, uint64_t segment_id);
 
 /* Seals the previous segment (`full`), if there is one: syncs it, records its length in the
@@ -180,6 +181,14 @@ MUST_CHECK enum varve_status wal_finish(struct wal_set *wal);
 /* For the background job after a rotation: seals the previous segment and creates the next one. If
  * a step fails, the next write that depends on it retries it and reports any error. */
 void wal_maintain(struct wal_set *wal);
+
+/* Makes the segments up to `id` be removed instead of recycled when they become obsolete, for
+ * example because a checkpoint may have hard links to them. The caller may hold any lock. */
+void wal_stop_recycling(struct wal_set *wal, uint64_t id);
+
+/* Ensures that no segment after the active one reuses a file that exists now, because a recycled
+ * file keeps its old frames behind the new ones. Fails like env_remove. */
+enum varve_status wal_forget_files_locked(struct wal_set *wal) REQUIRES(wal->lock);
 
 /* Frees spare segments and preallocated WAL space. */
 void wal_trim(struct wal_set *wal);

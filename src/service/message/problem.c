@@ -105,6 +105,8 @@ enum problem_code problem_code_of(enum varve_status status)
         return PROBLEM_PRECONDITION_FAILED;
     case VARVE_EXISTS:
         return PROBLEM_CONFLICT;
+    case VARVE_NOT_ERASED:
+        return PROBLEM_NOT_ERASED;
     case VARVE_INVALID:
         return PROBLEM_INVALID_REQUEST;
     case VARVE_TOO_LARGE:
