@@ -7,8 +7,10 @@
 
 #include "cluster/etcd/replicated_log.h"
 
-#define HEADROOM_VERSIONS 16384u          /* how many entries it remembers */
-#define WRITE_QUOTA_BYTES_MIN (64u << 10) /* below this, all puts are refused */
+#define HEADROOM_VERSIONS 16384u /* how many entries it remembers */
+/* Below this quota, all puts are rejected and the node reports a full disk. Otherwise it would look
+ * healthy while it rejects all but small puts. */
+#define WRITE_QUOTA_BYTES_MIN (256u << 10)
 
 /* A *limit* is the value of `written_bytes` at which a disk has no headroom left. */
 struct headroom {

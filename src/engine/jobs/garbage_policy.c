@@ -41,6 +41,10 @@
 /* Smaller changes wait for a pause: this time, plus a multiple of the last sample's duration. */
 #define PAUSE_US THRESHOLD((uint64_t)10000000, 100000)
 #define PAUSE_FACTOR 50u
+/* While less than a quarter of the usable space is free, somebody is probably waiting for the space
+ * of deleted data, so the fixed part of the pause is a tenth as long. */
+#define SHORT_OF_SPACE_FRACTION 4u
+#define SHORT_OF_SPACE_PAUSE_US (PAUSE_US / 10)
 /* The pause doubles, at most this often, while the work that samples ask for fails. */
 #define PAUSE_DOUBLINGS_MAX 8u
 
@@ -118,21 +122,28 @@ void garbage_check_after_job(struct garbage *garbage)
         garbage_schedule_sample(garbage);
 }
 
-void garbage_check_after_pause(struct garbage *garbage)
+bool garbage_check_after_pause(struct garbage *garbage)
 {
     const struct core *core = garbage->core;
     const struct garbage_survey last = last_survey(garbage);
-    if (env_mono_us(core->env) < last.pause_until_us)
-        return;
 
     /* The same tables give the same sample points, so without one of these events the result would
      * be the same too. The GC horizon (keep.sequence) moves with each write, and when the oldest
      * snapshot is released. */
     const struct snapshots_keep keep = version_set_keep(garbage->compactions->versions);
-    if (last.must_repeat || keep.sequence != last.horizon || keep.time_ms >= last.next_expiry_ms ||
-        atomic_load(&core->gauges.tables_bytes) != last.tables_bytes ||
-        activity_now(core) != last.activity)
-        garbage_schedule_sample(garbage);
+    const bool may_act = core_state(core) != VARVE_STATE_NO_SPACE;
+    const bool may_differ = (last.must_repeat && may_act) || keep.sequence != last.horizon ||
+                            keep.time_ms >= last.next_expiry_ms ||
+                            atomic_load(&core->gauges.tables_bytes) != last.tables_bytes ||
+                            activity_now(core) != last.activity;
+    if (!may_differ)
+        return false;
+
+    /* The next call may otherwise be ten seconds away, which is too late for a short pause. */
+    if (env_mono_us(core->env) < last.pause_until_us)
+        return last.is_short_of_space && last.futile_count == 0;
+    garbage_schedule_sample(garbage);
+    return false;
 }
 
 /*
@@ -251,11 +262,7 @@ static bool flush_pays(const struct core *core, const struct core_space *space,
         bytes_min = max_double(bytes_min, memtable_bytes_of(core, space));
     else if (survey->activity == GARBAGE_TRICKLE)
         bytes_min = max_double(bytes_min, TRICKLE_UNFLUSHED_BYTES_MIN);
-
-    /* An early flush also starts a new WAL segment, which a nearly full disk avoids; see "Disk
-     * space" in engine/wal/README.md. */
-    return sample->bytes[FATE_UNFLUSHED] >= bytes_min &&
-           (space->free_bytes >= space->usable_bytes / 8 || core_disk_has_space(core));
+    return sample->bytes[FATE_UNFLUSHED] >= bytes_min;
 }
 
 /* Returns the fraction of a table that must be droppable garbage for the table to be rewritten now.
@@ -362,8 +369,11 @@ void garbage_sample_and_act(struct garbage *garbage)
     const uint64_t now_us = env_mono_us(core->env);
     survey.must_repeat |= status != VARVE_OK || core_state(core) == VARVE_STATE_NO_SPACE;
     survey.next_expiry_ms = sample.sampler.next_expiry_ms;
+    const struct core_space space = core_space(core);
+    survey.is_short_of_space = space.free_bytes < space.usable_bytes / SHORT_OF_SPACE_FRACTION;
+    const uint64_t pause_us = survey.is_short_of_space ? SHORT_OF_SPACE_PAUSE_US : PAUSE_US;
     survey.pause_until_us =
-        now_us + (PAUSE_US << survey.futile_count) + PAUSE_FACTOR * (now_us - began_us);
+        now_us + (pause_us << survey.futile_count) + PAUSE_FACTOR * (now_us - began_us);
     mutex_lock(&garbage->mu.lock);
     garbage->mu.last = survey;
     mutex_unlock(&garbage->mu.lock);

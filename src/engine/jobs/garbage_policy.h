@@ -34,6 +34,7 @@ struct garbage_survey {
     uint64_t next_expiry_ms; /* store time at which expiry can change the result */
     bool must_repeat;        /* the sample has requested work, has failed, or could not act */
     unsigned futile_count;   /* earlier samples in a row whose requested work was not done */
+    bool is_short_of_space;  /* true if the disk was nearly full, which shortens the pause */
     uint64_t pause_until_us; /* monotonic */
 };
 
@@ -58,8 +59,9 @@ void garbage_schedule_sample(struct garbage *garbage);
  * compaction is left. Does not block. */
 void garbage_check_after_job(struct garbage *garbage);
 /* Schedules the job that estimates the garbage in tables from a sample, if the pause after the last
- * sample is over and the result can have changed. Call it regularly. Does not block. */
-void garbage_check_after_pause(struct garbage *garbage);
+ * sample is over and the result can have changed. Call it regularly. Does not block. Returns true
+ * if it should be called again soon. */
+bool garbage_check_after_pause(struct garbage *garbage);
 
 /* Estimates the garbage in the tables from a sample, and starts a flush or marks tables for a
  * rewrite if that pays. This is a background job: it blocks on the disk, and one runs at a time. A

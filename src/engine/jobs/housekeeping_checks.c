@@ -35,11 +35,6 @@
 /* While the store has many range tombstones, a memtable with this many is flushed. */
 #define FLUSH_RANGES_MIN (RANGE_TOMBSTONES_MAX / 16)
 
-/* The free space needed to end CORE_NO_SPACE_LOG: this many bytes or 1/16 of the disk, whichever is
- * less. */
-#define SPACE_BACK_BYTES ((uint64_t)32 << 20)
-#define SPACE_BACK_FRACTION 16u
-
 /* Measures the write rate once per TRICKLE_WINDOW_US, and publishes whether it is so low (a
  * trickle) that the store counts as quiet. It does while the total of written bytes is below
  * `trickle_until_bytes`, so 0 there means that the store is busy. */
@@ -84,8 +79,7 @@ static void idle_compactions_request(struct housekeeping *self)
 static void long_wal_flush(struct housekeeping *self)
 {
     const uint64_t segment_id = atomic_load(&self->core->gauges.active_segment);
-    if (wal_is_long_at_rest(self->wal) && core_state(self->core) == VARVE_STATE_OK &&
-        core_disk_has_space(self->core))
+    if (wal_is_long_at_rest(self->wal) && core_state(self->core) == VARVE_STATE_OK)
         wal_flush_early(self->wal, segment_id);
 }
 
@@ -255,13 +249,7 @@ static bool full_disk_recheck(struct housekeeping *self)
     if (!reserve_restore(self->reserve))
         return true;
 
-    /* The reported free space ignores quotas, so also test that the WAL can really grow. */
-    uint64_t free_bytes = 0, total_bytes = 0;
-    const enum varve_status status = env_space(core->env, core->dir, &free_bytes, &total_bytes);
-    const uint64_t enough = min_u64(total_bytes / SPACE_BACK_FRACTION, SPACE_BACK_BYTES);
-    const bool has_space = status == VARVE_OK && free_bytes > 0 && free_bytes >= enough;
-    if (has_space && write_controller_log_grows(self->controller))
-        core_space_back(core, CORE_NO_SPACE_LOG);
+    write_controller_recheck_room(self->controller);
     return core_state(core) == VARVE_STATE_NO_SPACE;
 }
 
@@ -271,7 +259,6 @@ bool housekeeping_run(struct housekeeping *self)
     trickle_measure(self);
     idle_compactions_request(self);
     long_wal_flush(self);
-    garbage_check_after_pause(self->garbage);
 
     /* Notice a step of the wall clock even if the store is idle. Unless the step is saved, the open
      * after a crash counts it as downtime. */
@@ -285,7 +272,8 @@ bool housekeeping_run(struct housekeeping *self)
         background_schedule_log(self->background);
 
     /* Each of these returns true if it has work left for a later call. */
-    bool has_more = range_tombstones_reduce(self);
+    bool has_more = garbage_check_after_pause(self->garbage);
+    has_more |= range_tombstones_reduce(self);
     has_more |= compact_for_reads(self);
     has_more |= memtables_trim(self);
     has_more |= wal_trim_when_quiet(self);

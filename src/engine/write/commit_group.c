@@ -206,8 +206,6 @@ void commit_group_account(struct commit_env *env, const struct commit_group *gro
                           enum varve_status status)
 {
     struct core *core = env->core;
-    if (status == VARVE_OK && group->size.puts) /* a full disk would still take deletes */
-        core_space_back(core, CORE_NO_SPACE_LOG);
     if (status == VARVE_OK)
         histogram_record(&core->latencies[VARVE_LATENCY_GROUP],
                          env_mono_us(core->env) - group->began_us);

@@ -21,6 +21,14 @@
 #include "engine/write/stall.h"
 #include "engine/write/write_request.h"
 
+/* A full disk has room again once an ordinary write of this size fits. A put that succeeds doesn't
+ * prove that, because a small one may fit into the blocks that the WAL already has. */
+#define ORDINARY_BYTES ((uint64_t)1 << 20)
+/* A write that was recently rejected may have been larger, so more has to be free for a while. */
+#define LARGE_BYTES ((uint64_t)32 << 20)
+#define RECENT_US ((uint64_t)2000000)
+/* Neither size counts as more than this part of the disk. */
+#define ROOM_DISK_FRACTION 16u
 #define GROW_RETRY_US ((uint64_t)500000)
 /* A range deletion that waits for room looks at the snapshots again at this interval. */
 #define RANGES_CHECK_MS 100u
@@ -216,6 +224,33 @@ static void slow_down_only_writer_locked(struct write_controller *controller,
     mutex_lock(&controller->wal->lock);
 }
 
+/* Returns `bytes`, or less on a small disk. */
+static uint64_t room_bytes(const struct core_space *space, uint64_t bytes)
+{
+    return min_u64(bytes, space->total_bytes / ROOM_DISK_FRACTION);
+}
+
+/* Ends the state NO_SPACE for the WAL if it can take an ordinary write. Tests that by extending the
+ * WAL, because the reported free space ignores quotas. After a failed test, does nothing for a
+ * while. */
+static void room_recheck_locked(struct write_controller *controller) REQUIRES(controller->wal->lock)
+{
+    struct core *core = controller->core;
+    struct wal_writer *writer = &controller->wal->writer;
+    const uint64_t now_us = env_mono_us(core->env);
+    const struct core_space space = core_space(core);
+    if (now_us < controller->grow_at_us || space.free_bytes < room_bytes(&space, ORDINARY_BYTES))
+        return;
+
+    /* Ask for at least one byte more than is allocated already. */
+    const uint64_t bytes =
+        max_u64(room_bytes(&space, ORDINARY_BYTES), writer->written_until - writer->offset + 1);
+    if (controller->wal->must_rotate || wal_writer_extend(writer, bytes) == VARVE_OK)
+        core_space_back(core, CORE_NO_SPACE_LOG);
+    else
+        controller->grow_at_us = now_us + GROW_RETRY_US;
+}
+
 enum varve_status write_controller_find_locked(struct write_controller *controller,
                                                const struct write_size *size)
 {
@@ -231,8 +266,13 @@ enum varve_status write_controller_find_locked(struct write_controller *controll
         background_schedule_compaction(controller->background);
 
     const enum varve_status status = room_retry_locked(controller, size);
-    if (status == VARVE_NO_SPACE)
-        core_no_space(controller->core, CORE_NO_SPACE_LOG, "writing to the WAL");
+    struct core *core = controller->core;
+    if (status == VARVE_NO_SPACE) {
+        controller->rejected_until_us = env_mono_us(core->env) + RECENT_US;
+        core_no_space(core, CORE_NO_SPACE_LOG, "writing to the WAL");
+    } else if (status == VARVE_OK && size->puts && core_has_no_space(core, CORE_NO_SPACE_LOG)) {
+        room_recheck_locked(controller);
+    }
     return status;
 }
 
@@ -325,21 +365,34 @@ enum varve_status write_controller_rotate_locked(struct write_controller *contro
     return status;
 }
 
-bool write_controller_log_grows(struct write_controller *controller)
+void write_controller_check_room(struct write_controller *controller)
 {
-    uint64_t now_us = env_mono_us(controller->core->env);
-    mutex_lock(&controller->wal->lock);
-    struct wal_writer *writer = &controller->wal->writer;
-    enum varve_status status = VARVE_NO_SPACE; /* the last test's result, until a retry is due */
-    if (now_us >= controller->grow_at_us) {
-        /* Do what the next write would do: rotate if the memtable or its segment is full. */
-        status = rotate_locked(controller, /* force */ false);
+    const struct core_space space = core_space(controller->core);
+    if (space.free_bytes < room_bytes(&space, ORDINARY_BYTES))
+        core_no_space(controller->core, CORE_NO_SPACE_LOG, "making room for writes");
+}
 
-        /* Ask for one byte more than is allocated already. */
-        if (status == VARVE_OK && !controller->wal->must_rotate)
-            status = wal_writer_extend(writer, writer->written_until - writer->offset + 1);
-        controller->grow_at_us = status == VARVE_OK ? 0 : now_us + GROW_RETRY_US;
+void write_controller_recheck_room(struct write_controller *controller)
+{
+    if (!core_has_no_space(controller->core, CORE_NO_SPACE_LOG))
+        return;
+
+    /* Puts are also rejected while they would wait for a compaction that has no space. */
+    struct stall *stall = controller->stall;
+    const enum varve_stall_cause cause = stall_cause_now(stall, /* must_rotate */ false);
+    if (cause != VARVE_STALL_BY_NOTHING && stall_failure(stall, cause) == VARVE_NO_SPACE)
+        return;
+
+    const uint64_t now_us = env_mono_us(controller->core->env);
+    const struct core_space space = core_space(controller->core);
+    mutex_lock(&controller->wal->lock);
+    const uint64_t bytes = now_us < controller->rejected_until_us ? LARGE_BYTES : ORDINARY_BYTES;
+    if (now_us >= controller->grow_at_us && space.free_bytes >= room_bytes(&space, bytes)) {
+        /* Do what the next write would do: rotate if the memtable or its segment is full. */
+        if (rotate_locked(controller, /* force */ false) == VARVE_OK)
+            room_recheck_locked(controller);
+        else
+            controller->grow_at_us = now_us + GROW_RETRY_US;
     }
     mutex_unlock(&controller->wal->lock);
-    return status == VARVE_OK;
 }

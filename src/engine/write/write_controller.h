@@ -36,7 +36,9 @@ struct write_controller {
     struct memtable_pool *memtables;
     struct table_cache *tables;
     struct block_cache *blocks;
-    uint64_t grow_at_us GUARDED; /* earliest retry of write_controller_log_grows; under wal.lock */
+    /* Both are monotonic times, under wal.lock. */
+    uint64_t grow_at_us GUARDED;        /* the earliest retest of whether the WAL can grow */
+    uint64_t rejected_until_us GUARDED; /* until when the last rejection counts as recent */
 };
 
 /* The *_locked functions below release wal.lock while they wait for a flush or a
@@ -63,9 +65,11 @@ MUST_CHECK enum varve_status write_controller_await_ranges(struct write_controll
 MUST_CHECK enum varve_status write_controller_rotate_locked(struct write_controller *controller)
     REQUIRES(controller->wal->lock);
 
-/* Tests whether the WAL can grow by actually extending it, because the reported free space ignores
- * some limits and quotas. After a failure, returns false for a while without testing again. Do not
- * hold wal.lock. */
-bool write_controller_log_grows(struct write_controller *controller);
+/* Puts the store in state NO_SPACE if the disk has no room for an ordinary write. Call it at the
+ * open, so that a restart doesn't make a full disk look healthy. */
+void write_controller_check_room(struct write_controller *controller);
+/* Ends that state for the WAL if there is room again, even if nobody writes. Do not hold
+ * wal.lock. */
+void write_controller_recheck_room(struct write_controller *controller);
 
 #endif

@@ -370,8 +370,14 @@ static void expect_writes_work_again(struct fault_run *run)
     struct varve_stats stats = rig_stats(run->db);
     if (stats.state == VARVE_STATE_READ_ONLY)
         return;
+    const bool was_stalled =
+        stall_cause_now(&run->db->stall, /* must_rotate */ false) != VARVE_STALL_BY_NOTHING;
     clock_us += 10 * SECOND_US; /* so that failed jobs are due for a retry */
     rig_run_idle_work(run->db);
+
+    /* If a failed compaction had stalled writes, its retry has only now ended the rejections. */
+    if (was_stalled)
+        rig_run_idle_work(run->db);
     stats = rig_stats(run->db);
     RUN_ASSERT(run, stats.state == VARVE_STATE_OK, "the state of the idle store remains %d (%s)",
                (int)stats.state, stats.state_reason);

@@ -4,6 +4,7 @@
  */
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "budget.h"
@@ -662,6 +663,70 @@ TEST(puts_that_are_refused_for_lack_of_space_write_nothing)
 
     ck_assert_uint_lt(size, sizeof value); /* some were refused */
     ck_assert_uint_gt(size, free_bytes);   /* a put also gets the rest of the WAL segment */
+    fixture_deinit(&f);
+}
+
+/* Simulates another program's file. Unlike leave_free_bytes, it leaves the disk's size as it is. */
+static void write_filler(struct fixture *f, uint64_t bytes)
+{
+    void *zeros = must_calloc(1, bytes);
+    ck_ok(env_replace_file(f->env, "/", "/filler", varve_slice_of(zeros, bytes)));
+    free(zeros);
+}
+
+TEST(state_is_full_until_rejected_put_would_fit)
+{
+    static const uint8_t value[KIB(24)];
+    const struct varve_slice key = varve_slice_str("large"), large = {value, sizeof value};
+    struct fixture f;
+    fixture_open_on_small_disk(&f, VARVE_COMPACTION_TIERED);
+    leave_free_bytes(&f, 0);
+    ck_status(varve_put(f.db, key, large, VARVE_SYNC_ON, NULL), VARVE_NO_SPACE);
+
+    rig_put(f.db, "small", "fits into the WAL's first blocks", VARVE_SYNC_ON);
+    idle_for_four_seconds(&f);
+    expect_state(&f, VARVE_STATE_NO_SPACE);
+
+    /* Nobody repeats the large put. */
+    crash_env_set_capacity(f.crash, DISK_BYTES);
+    idle_for_four_seconds(&f);
+    expect_state(&f, VARVE_STATE_OK);
+    fixture_deinit(&f);
+}
+
+/* Two ordinary puts would fit, but not the rejected one. Either an ordinary put or the passing of
+ * time ends the state. */
+TEST(one_oversized_put_does_not_keep_the_state_full)
+{
+    static const uint8_t value[MIB(3)];
+    const struct varve_slice key = varve_slice_str("large"), large = {value, sizeof value};
+    struct fixture f;
+    fixture_open_on_small_disk(&f, VARVE_COMPACTION_TIERED);
+    crash_env_set_capacity(f.crash, MIB(64));
+    write_filler(&f, crash_env_free_bytes(f.crash) - MIB(2) - KIB(512));
+
+    ck_status(varve_put(f.db, key, large, VARVE_SYNC_ON, NULL), VARVE_NO_SPACE);
+    rig_run_idle_work(f.db);
+    expect_state(&f, VARVE_STATE_NO_SPACE);
+    idle_for_four_seconds(&f);
+    expect_state(&f, VARVE_STATE_OK);
+
+    ck_status(varve_put(f.db, key, large, VARVE_SYNC_ON, NULL), VARVE_NO_SPACE);
+    rig_put(f.db, "small", "value", VARVE_SYNC_ON);
+    expect_state(&f, VARVE_STATE_OK);
+    fixture_deinit(&f);
+}
+
+TEST(restart_does_not_make_full_disk_look_healthy)
+{
+    struct fixture f;
+    fixture_open_on_small_disk(&f, VARVE_COMPACTION_TIERED);
+    fixture_close(&f);
+    write_filler(&f, crash_env_free_bytes(f.crash) - KIB(40)); /* enough for the open itself */
+
+    fixture_open(&f);
+
+    expect_state(&f, VARVE_STATE_NO_SPACE);
     fixture_deinit(&f);
 }
 

@@ -44,6 +44,15 @@ TEST(the_write_quota_is_a_share_of_the_space_that_this_node_and_a_majority_have)
     ck_assert_uint_eq(headroom_own_write_quota(&headroom), MIB(6000) / divisor);
 }
 
+/* A quota of 0 makes the node report a full disk. */
+TEST(quota_too_small_for_ordinary_puts_counts_as_none)
+{
+    const uint64_t free_bytes = KIB(90) * DISK_BYTES_PER_BYTE * NODES;
+    report_free_bytes(free_bytes, free_bytes, free_bytes);
+
+    ck_assert_uint_eq(headroom_own_write_quota(&headroom), 0);
+}
+
 TEST(what_was_applied_after_a_measurement_is_subtracted_unless_that_node_is_down)
 {
     /* The second node sets the limit, because a majority has at least as much space. */
