@@ -1,10 +1,12 @@
-/* Bases are removed first, so that no base is ever left without its files or its changes. */
+/* Pruning removes bases first, so that no base is ever left without its files or its changes. */
 #include "offsite/prune.h"
 
 #include <assert.h>
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "offsite/base_backup.h"
+#include "offsite/timeline.h"
 #include "os/env.h"
 #include "os/utc.h"
 
@@ -122,17 +124,22 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     return false;
 }
 
+static enum varve_status object_remove(struct pruner *pruner, const struct object *object)
+{
+    RETURN_UNLESS_OK(bucket_remove(pruner->catalog->bucket, object->name, pruner->error));
+    pruner->removed.objects++;
+    pruner->removed.bases += object->kind == OBJECT_BASE;
+    return VARVE_OK;
+}
+
 /* Removes the obsolete objects of one kind that `catalog` has. */
 static enum varve_status kind_remove(struct pruner *pruner, const struct catalog *catalog,
                                      enum object_kind kind)
 {
     for (size_t i = 0; i < catalog->count; i++) {
         const struct object *object = &catalog->objects[i];
-        if (object->kind != kind || !is_obsolete(pruner, object))
-            continue;
-        RETURN_UNLESS_OK(bucket_remove(catalog->bucket, object->name, pruner->error));
-        pruner->removed.objects++;
-        pruner->removed.bases += kind == OBJECT_BASE;
+        if (object->kind == kind && is_obsolete(pruner, object))
+            RETURN_UNLESS_OK(object_remove(pruner, object));
     }
     return VARVE_OK;
 }
@@ -193,6 +200,90 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
         return error_no_memory(ret_error);
 
     const enum varve_status status = pruner_run(&pruner, retention);
+    free(pruner.is_named);
+    *ret_removed = pruner.removed;
+    return status;
+}
+
+/*
+ * Removing a whole history.
+ */
+
+static bool has_complete_base_after(const struct catalog *catalog, const struct history *history,
+                                    uint64_t after_ms)
+{
+    bool has_base = false;
+    for (size_t i = history->base_count; !has_base && i-- > 0;) {
+        struct base base = {0};
+        has_base = history->bases[i].time_ms > after_ms &&
+                   catalog_get_complete_base(catalog, &history->bases[i], &base, NULL) == VARVE_OK;
+        base_deinit(&base);
+    }
+    return has_base;
+}
+
+bool prune_has_successor(const struct catalog *catalog, const struct history *history,
+                         const struct server_position *server)
+{
+    uint64_t end_ms = history_end_ms(history);
+    for (size_t i = 0; i < history->base_count; i++)
+        end_ms = max_u64(end_ms, history->bases[i].time_ms);
+
+    for (size_t i = 0; i < catalog->history_count; i++) {
+        const struct history *other = &catalog->histories[i];
+        if (timeline_share_store(other->id, server->history) &&
+            other->highest <= server->revision && has_complete_base_after(catalog, other, end_ms))
+            return true;
+    }
+    return false;
+}
+
+/* Removes the files that the base lists, except for those that are marked as needed. */
+static enum varve_status base_files_remove(struct pruner *pruner, const struct object *object)
+{
+    const struct catalog *catalog = pruner->catalog;
+    struct base base = {0};
+    enum varve_status status = catalog_get_base(catalog, object, &base, pruner->error);
+    if (status == VARVE_CORRUPT) /* once no base lists its files, ordinary pruning removes them */
+        return VARVE_OK;
+
+    for (size_t i = 0; status == VARVE_OK && i < base.list.count; i++) {
+        char name[OBJECT_NAME_BYTES];
+        const struct object *file = catalog_find(catalog, base_file_name(&base, i, name));
+        if (file == NULL || pruner->is_named[file - catalog->objects])
+            continue;
+        pruner->is_named[file - catalog->objects] = true; /* so that it is removed only once */
+        status = object_remove(pruner, file);
+    }
+    base_deinit(&base);
+    return status;
+}
+
+/* Does the work of prune_history. */
+static enum varve_status history_remove(struct pruner *pruner)
+{
+    const struct catalog *catalog = pruner->catalog;
+    const struct history *history = pruner->history;
+    RETURN_UNLESS_OK(other_histories_keep(pruner));
+    for (size_t i = 0; i < history->base_count; i++)
+        RETURN_UNLESS_OK(base_files_remove(pruner, &history->bases[i]));
+
+    /* The catalog is sorted by name, so the bases go before the changes and the label. */
+    for (size_t i = 0; i < catalog->count; i++)
+        if (catalog->objects[i].history == history->id)
+            RETURN_UNLESS_OK(object_remove(pruner, &catalog->objects[i]));
+    return VARVE_OK;
+}
+
+enum varve_status prune_history(const struct catalog *catalog, const struct history *history,
+                                struct pruned *ret_removed, struct varve_error *ret_error)
+{
+    struct pruner pruner = {.catalog = catalog,
+                            .history = history,
+                            .is_named = calloc(catalog->count, sizeof(bool)),
+                            .error = ret_error};
+    const enum varve_status status =
+        pruner.is_named != NULL ? history_remove(&pruner) : error_no_memory(ret_error);
     free(pruner.is_named);
     *ret_removed = pruner.removed;
     return status;

@@ -7,6 +7,8 @@
 
 #include "offsite/catalog.h"
 
+struct server_position;
+
 /* A file that no base names stays this long: a base that is being sent may be about to name it. */
 #define PRUNE_GRACE_MS (UINT64_C(7) * 24 * 3600 * 1000)
 
@@ -31,5 +33,17 @@ struct pruned {
 MUST_CHECK enum varve_status prune(const struct catalog *catalog, const struct history *history,
                                    struct retention retention, struct pruned *ret_removed,
                                    struct varve_error *ret_error);
+
+/* Returns whether the bucket has a backup of the running `server` that makes `history` dispensable:
+ * another timeline of its store, with a complete base from after the end of `history`. Ask the
+ * server after reading the catalog. A base that cannot be read counts as missing. */
+bool prune_has_successor(const struct catalog *catalog, const struct history *history,
+                         const struct server_position *server);
+
+/* Removes all objects of `history`, and the files that only its bases list. The files go first, so
+ * after an interruption, another call finds everything that is left. If a base of another history
+ * cannot be read, removes nothing. Fails like catalog_get_base and bucket_remove. */
+enum varve_status prune_history(const struct catalog *catalog, const struct history *history,
+                                struct pruned *ret_removed, struct varve_error *ret_error);
 
 #endif

@@ -29,7 +29,13 @@ from cluster import (
 from exit_status import ToolExit, VarveExit
 from harness import Daemon, b64, until
 from nemesis import fault_switches
-from offsite_case import HUGE_REVISION, OffsiteCase, revision_of_next_write, wait_until_later_than
+from offsite_case import (
+    HUGE_REVISION,
+    OffsiteCase,
+    revision_of_next_write,
+    wait_for_more_bases,
+    wait_until_later_than,
+)
 from programs import run_varve
 
 pytestmark = pytest.mark.integration
@@ -325,6 +331,31 @@ class WholeStore(ShardedCase):
         self.wait_until_backed_up(sender, self.west)
         self.east.machine.kill()
         sender.stop()
+        self.assertEqual(self.restored_content(), export(self.west))
+
+    def test_timeline_of_group_can_be_removed_only_after_the_group(self):
+        def back_up_new_base_of_west():
+            sender = self.start_backup([self.west], "--every=1s", "--group=west")
+            wait_for_more_bases(sender, 1)
+            sender.stop()
+
+        def remove_timeline(code):
+            varve(
+                self.west, "backup", "rm", str(self.bucket), "--history", east, "--yes", code=code
+            )
+
+        self.shard_with_all_keys_in_east()
+        self.back_up().stop()
+        (east,) = {span["history"] for span in self.spans() if span["group"] == "east"}
+        back_up_new_base_of_west()
+        remove_timeline(VarveExit.REFUSED)
+
+        varve(self.west, "cluster", "rebalance", "--empty=east")
+        varve(self.west, "cluster", "remove", "east")
+        back_up_new_base_of_west()
+        remove_timeline(VarveExit.OK)
+
+        self.assertEqual({span["group"] for span in self.spans()}, {"west"})
         self.assertEqual(self.restored_content(), export(self.west))
 
     def test_a_restored_group_does_not_wait_for_one_that_was_removed_after_the_last_move(self):

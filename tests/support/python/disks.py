@@ -1,5 +1,6 @@
 """Small disks that a test can fill. They need user namespaces, but no root."""
 
+import contextlib
 import errno
 import os
 import pathlib
@@ -55,3 +56,13 @@ class SmallDisk:
             except OSError as error:
                 if error.errno != errno.ENOSPC:
                     raise
+
+
+def files_containing(directory, text):
+    """The names of the files below the directory that contain these bytes."""
+    found = []
+    for path in pathlib.Path(directory).rglob("*"):
+        with contextlib.suppress(FileNotFoundError, IsADirectoryError):  # a store removes files
+            if text in path.read_bytes():
+                found.append(path.name)
+    return found

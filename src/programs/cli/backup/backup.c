@@ -490,7 +490,9 @@ static const struct subcommand subcommands[] = {
             "list the server's backups, or the times in BUCKET that varve-tool restore can use",
             "s3://my-bucket/shop", 0, 1, WITH(key_file), .details = bucket_help},
     [GET] = {"get", "NAME DIR", "download a backup from the server", "monday /mnt/monday", 2, 2},
-    [RM] = {"rm", "NAME", "remove a backup from the server", "monday", 1, 1},
+    [RM] = {"rm", "NAME|BUCKET",
+            "remove a backup from the server, or with --history an earlier timeline from BUCKET",
+            "monday", 1, 1, WITH(history) | WITH(yes) | WITH(key_file)},
     [TO] = {"to", "BUCKET --keep TIME", "back up continuously: copy the store and each change",
             "s3://my-bucket/shop --keep 14d", 1, 1,
             WITH(keep) | WITH(interval) | WITH(every) | WITH(group) | WITH(key_file),
@@ -549,8 +551,13 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
         if (count > 0)
             return cli_backup_list_bucket(cli, operands[0]);
         break;
-    case GET:
     case RM:
+        if (GIVEN(cli, history))
+            return cli_backup_remove_timeline(cli, operands[0]);
+        if (GIVEN(cli, yes))
+            return cli_fail(CLI_USAGE, "--yes needs a bucket and --history");
+        break;
+    case GET:
         break;
     }
     return run_on_server(cli, count, operands);

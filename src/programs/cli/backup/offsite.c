@@ -1,7 +1,10 @@
-/* varve backup to and key, and varve backup ls for a bucket. The work is done in src/offsite. */
+/* varve backup to and key, and varve backup ls and rm for a bucket. The work is in src/offsite. */
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
+#include "offsite/base_backup.h"
+#include "offsite/prune.h"
 #include "offsite/recovery_window.h"
 #include "offsite/store_sender.h"
 #include "offsite/timeline.h"
@@ -146,7 +149,80 @@ static enum cli_exit report_windows(const struct cli *cli, const struct bucket *
     return result;
 }
 
-enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
+/* Checks that the running store, or each of its groups, has a later backup in the bucket. The
+ * bucket alone can't tell an earlier timeline from that of an idle store. */
+static enum cli_exit check_is_replaced(const struct cli *cli, const struct catalog *catalog,
+                                       const struct history *history)
+{
+    struct server_position servers[SLOT_GROUPS_MAX];
+    size_t count = 0;
+    const enum varve_status status =
+        server_ask_all(cli->store->client, (struct varve_slice){0}, servers, &count);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
+
+    for (size_t i = 0; i < count; i++)
+        if (!prune_has_successor(catalog, history, &servers[i]))
+            return cli_fail(
+                CLI_REFUSED,
+                "cannot remove timeline " HISTORY_FORMAT
+                ": %s%s has no later base backup in another timeline; "
+                "check that this is not its current timeline, or wait for the next base backup",
+                history->id, servers[i].group[0] != '\0' ? "group " : "the server",
+                servers[i].group);
+    return CLI_OK;
+}
+
+/* Asks whether to remove the timeline, unless --yes has answered that. */
+static enum cli_exit confirm_removal(const struct cli *cli, const struct history *history,
+                                     const struct recovery_windows *windows)
+{
+    char line[RECOVERY_WINDOW_TEXT_BYTES];
+    fputs("These times can no longer be restored afterward:\n" RECOVERY_WINDOW_HEADER "\n", stderr);
+    for (size_t i = 0; i < windows->count; i++)
+        if (windows->at[i].history == history->id)
+            fprintf(stderr, "%s\n", recovery_window_format(&windows->at[i], line));
+
+    if (GIVEN(cli, yes))
+        return CLI_OK;
+    if (isatty(STDIN_FILENO) != 1) /* nobody can be asked */
+        return cli_fail(CLI_USAGE, "nothing was removed: add --yes to remove the timeline");
+    return cli_confirm("Remove the timeline?") ? CLI_OK
+                                               : cli_fail(CLI_USAGE, "nothing was removed");
+}
+
+static enum cli_exit remove_timeline(const struct cli *cli, const struct bucket *bucket,
+                                     const struct catalog *catalog,
+                                     const struct recovery_windows *windows)
+{
+    const char *id = VALUE_OF(cli, history)->texts[0];
+    char *rest = NULL;
+    const struct history *history = catalog_find_history(catalog, strtoull(id, &rest, 16));
+    if (history == NULL || *rest != '\0')
+        return cli_fail(CLI_ABSENT, "timeline %s not found in %s; see varve backup ls", id,
+                        bucket->address);
+
+    enum cli_exit result = check_is_replaced(cli, catalog, history);
+    if (result == CLI_OK)
+        result = confirm_removal(cli, history, windows);
+    if (result != CLI_OK)
+        return result;
+
+    struct pruned removed;
+    struct varve_error error = {0};
+    if (prune_history(catalog, history, &removed, &error) != VARVE_OK)
+        return cli_fail_error(&error);
+    fprintf(stderr, "removed %zu objects, including %zu base backups\n", removed.objects,
+            removed.bases);
+    return CLI_OK;
+}
+
+/* Reads the bucket's objects and recovery windows, and passes them to `use`. */
+static enum cli_exit with_bucket(const struct cli *cli, const char *address,
+                                 enum cli_exit (*use)(const struct cli *cli,
+                                                      const struct bucket *bucket,
+                                                      const struct catalog *catalog,
+                                                      const struct recovery_windows *windows))
 {
     struct bucket bucket;
     struct catalog catalog = {0};
@@ -161,7 +237,7 @@ enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
 
     enum cli_exit result;
     if (status == VARVE_OK)
-        result = report_windows(cli, &bucket, &catalog, &windows);
+        result = use(cli, &bucket, &catalog, &windows);
     else
         result = cli_fail_error(&error);
 
@@ -169,4 +245,18 @@ enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
     catalog_deinit(&catalog);
     bucket_close(&bucket);
     return result;
+}
+
+enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
+{
+    return with_bucket(cli, address, report_windows);
+}
+
+enum cli_exit cli_backup_remove_timeline(struct cli *cli, const char *address)
+{
+    if (cli->store->client == NULL)
+        return cli_fail(CLI_USAGE, "varve backup rm needs a server, not a directory");
+    if (NUMBER_OF(cli, history) > 1)
+        return cli_fail(CLI_USAGE, "varve backup rm takes one --history at a time");
+    return with_bucket(cli, address, remove_timeline);
 }

@@ -15,6 +15,8 @@ enum cli_exit cli_backup_key(void);
 enum cli_exit cli_backup_to(struct cli *cli, const char *address);
 /* Prints the recovery windows of the bucket: the periods of which it can restore every moment. */
 enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address);
+/* Removes the timeline that --history specifies from the bucket, if a later one has replaced it. */
+enum cli_exit cli_backup_remove_timeline(struct cli *cli, const char *address);
 /* Writes the keys with `prefix` back into the server, as a bucket or a single backup has them.
  * With --all, `prefix` is NULL. */
 enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix);
