@@ -1486,8 +1486,8 @@ paths:
             is a 503.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/requestId'
-      responses: &jobResponses
-        '200':
+      responses:
+        '200': &jobDone
           description: The work is done.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -1495,7 +1495,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Job'}
               example: {status: done}
-        '202':
+        '202': &jobStarted
           description: The work has started and continues in the background.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -1521,6 +1521,11 @@ paths:
         Compacts the whole store, or the table files that overlap a range, into the last level.
         Damaged tables are reread and put back into use if they're now intact. If they aren't, a
         request with `wait=true` gets a 500 (`corruption`). A request body is ignored.
+
+        After a 200, no file in the store's directory, except in `lost/`, holds a key or value in
+        the range that was deleted, overwritten, or expired before the request, and neither does a
+        backup begun afterward. If the change feed is in use, the WAL that is kept for subscribers
+        holds them for `changes_keep` longer, or for as long as a connected subscriber needs it.
       parameters:
         - *waitParameter
         - name: start
@@ -1545,7 +1550,19 @@ paths:
           description: '`end` in base64url, for binary keys. Cannot be combined with `end`.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - $ref: '#/components/parameters/requestId'
-      responses: *jobResponses
+      responses:
+        '200': *jobDone
+        '202': *jobStarted
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/NotErased'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/WriteUnavailable'}
+        '507': {$ref: '#/components/responses/NoSpace'}
   /admin/discard-damaged:
     post:
       tags: [admin]
@@ -3630,6 +3647,7 @@ components:
             - lock_not_held
             - not_a_number
             - wrong_move
+            - not_erased
             - history_gone
             - history_changed
             - length_required
@@ -3915,6 +3933,26 @@ components:
                 detail: 'this response is only available as application/json, application/octet-stream'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_acceptable
+    NotErased:
+      description: |
+        The compaction finished, but deleted data may remain. An earlier read or a backup still uses
+        it after five more seconds, or this node isn't ready and may have missed deletes.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            not_erased:
+              value:
+                type: /errors/not-erased
+                title: Deleted data is still in use
+                status: 409
+                detail: >-
+                  the compaction finished, but deleted data may remain: a running backup still uses
+                  the old files; to erase it, compact again later
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: not_erased
     WrongMove:
       description: The group's slot map has no move with this ID.
       x-sharded: true

@@ -484,6 +484,16 @@ See _backup.md_.
 	checksum is verified. If a download is interrupted, run it again; files that are already
 	complete are kept.
 
+*backup rm* _BUCKET_ *--history* _ID_ [*--yes*]
+	Remove an earlier timeline from a bucket, with the files that only it needs. *--keep* prunes
+	only the current timeline, and a new one begins after a restore or a rollback. *backup ls*
+	_BUCKET_ shows the IDs.
+
+	The command asks first. It refuses unless the server, or each group of a sharded store, has a
+	later base backup in another timeline, so point *--url* at the store that the bucket is for.
+	Without the timeline of a removed group, the store can't be restored to a time when that group
+	had slots. If the command is interrupted, run it again.
+
 *backup to* _BUCKET_ *--keep* _TIME_ [*--interval* _TIME_] [*--every* _TIME_] [*--group* _NAME_]
 	Back up continuously until SIGINT or SIGTERM. The command sends a full backup (a base backup)
 	every 24 hours (*--every*), and the changes in between every 10 seconds (*--interval*).
@@ -565,7 +575,12 @@ See _backup.md_.
 
 *compact* [*--start* _KEY_] [*--end* _KEY_]
 	Compact the store or a key range and wait for the compaction to complete. This frees the space
-	used by deleted keys.
+	used by deleted, overwritten, and expired data, and erases that data from the store's files,
+	except for _lost/_ and the WAL that is kept for the change feed.
+
+	An export or a backup that began earlier may still use the data, and so may the copy for a new
+	node, until a minute after it was fetched. The command then waits about five seconds more, and
+	exits with status 8. It also exits with 8 on a node that isn't ready and may have missed deletes.
 
 *discard-damaged* [*--accept-data-loss*]
 	Print the unreadable key ranges in damaged tables. With *--accept-data-loss*, discard them so
@@ -639,7 +654,8 @@ tag. *cp* works between any slots, and reads one snapshot per group.
 *4*	the server rejected the token or the request, or is temporarily rejecting writes++
 *5*	a condition wasn't met and nothing was written; or *cp*, *mv*, or *import --rejects* skipped a key++
 *6*	a write may or may not have happened++
-*7*	any other failure
+*7*	any other failure++
+*8*	*compact* finished, but could not erase all deleted data
 
 # ENVIRONMENT
 

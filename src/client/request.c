@@ -82,6 +82,7 @@ static enum varve_status status_of_response(int http_status, const char *code, b
         {"corruption", VARVE_CORRUPT},
         {"not_found", VARVE_NOT_FOUND},
         {"conflict", VARVE_EXISTS},
+        {"not_erased", VARVE_NOT_ERASED},
         {"history_gone", VARVE_HISTORY_GONE},
         {"history_changed", VARVE_HISTORY_CHANGED},
     };

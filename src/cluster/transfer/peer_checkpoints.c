@@ -121,6 +121,18 @@ void checkpoints_remove(struct checkpoints *checkpoints, const char *id)
     (void)remove_oldest(checkpoints, CHECKPOINT_SLOTS, id, UINT64_MAX);
 }
 
+bool checkpoints_has_older(struct checkpoints *checkpoints, uint64_t by_ms)
+{
+    bool has_older = false;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; i < CHECKPOINT_SLOTS; i++) {
+        const struct peer_checkpoint *slot = &checkpoints->mu.all[i];
+        has_older |= slot->id[0] != '\0' && slot->begun_ms <= by_ms;
+    }
+    mutex_unlock(&checkpoints->mu.lock);
+    return has_older;
+}
+
 void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, const struct log *log)
 {
     *checkpoints = (struct checkpoints){.data_dir = data_dir, .log = log};
@@ -146,8 +158,10 @@ static struct peer_checkpoint *claim_slot(struct checkpoints *checkpoints, uint6
     for (size_t i = 0; checkpoint == NULL && i < CHECKPOINTS_MAX; i++)
         if (checkpoints->mu.all[i].id[0] == '\0')
             checkpoint = &checkpoints->mu.all[i];
-    if (checkpoint != NULL)
+    if (checkpoint != NULL) {
         snprintf(checkpoint->id, sizeof checkpoint->id, "%016" PRIx64, id);
+        checkpoint->begun_ms = monotonic_ms();
+    }
     mutex_unlock(&checkpoints->mu.lock);
     return checkpoint;
 }
@@ -166,8 +180,10 @@ enum varve_status checkpoints_reserve_base(struct checkpoints *checkpoints, cons
             *ret_slot = slot;
         }
     }
-    if (status == VARVE_OK)
+    if (status == VARVE_OK) {
         snprintf((*ret_slot)->id, sizeof(*ret_slot)->id, "%s", name);
+        (*ret_slot)->begun_ms = monotonic_ms();
+    }
     mutex_unlock(&checkpoints->mu.lock);
     return status;
 }

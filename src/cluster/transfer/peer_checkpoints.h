@@ -31,7 +31,7 @@ struct checkpoints {
         struct peer_checkpoint {
             char id[CHECKPOINT_NAME_BYTES]; /* "": this one is free */
             bool is_ready;                  /* otherwise it is being made or removed */
-            uint64_t used_ms;               /* monotonic */
+            uint64_t begun_ms, used_ms;     /* monotonic */
             struct backup_list list;
         } all[CHECKPOINT_SLOTS];
     } mu GUARDED;
@@ -75,6 +75,9 @@ void checkpoints_mark_used(struct checkpoints *checkpoints, struct varve_slice i
 /* Removes the checkpoints that have not been used in the CHECKPOINT_UNUSED_MS before the monotonic
  * time `now_ms`. */
 void checkpoints_expire(struct checkpoints *checkpoints, uint64_t now_ms);
+
+/* Returns whether a copy that was begun by the monotonic time `by_ms` still has files. */
+bool checkpoints_has_older(struct checkpoints *checkpoints, uint64_t by_ms);
 
 /* Writes the path of the entry `id` of the folder; with "", that of the folder. VARVE_TOO_LARGE. */
 MUST_CHECK enum varve_status checkpoints_path(char ret_path[FILENAME_BYTES_MAX],

@@ -165,7 +165,7 @@ static enum cli_exit compact(struct cli *cli, int count, char **operands)
 const struct cli_command command_compact = {
     .name = "compact",
     .operands = "",
-    .summary = "compact the store or a range, and wait until that is done",
+    .summary = "compact the store or a range, and erase its deleted data",
     .options = WITH(start) | WITH(end),
     .needs = NEEDS_STORE,
     .run = compact,

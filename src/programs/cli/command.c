@@ -242,6 +242,8 @@ static enum cli_exit exit_status_of(enum varve_status status, int http_status)
         return CLI_CONDITION;
     case VARVE_OUTCOME_UNKNOWN:
         return CLI_UNKNOWN;
+    case VARVE_NOT_ERASED:
+        return CLI_NOT_ERASED;
     case VARVE_BUSY:
     case VARVE_INVALID:
     case VARVE_TOO_LARGE:

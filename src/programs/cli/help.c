@@ -33,7 +33,8 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
            "Run varve help COMMAND for the options of a command. Without a URL, varve finds the\n"
            "server on this machine from its settings, or else uses http://127.0.0.1:7070.\n"
            "Exit status: 0 success, 1 no such key, 2 usage error, 3 unreachable, 4 rejected,\n"
-           "5 a condition failed, 6 a write may or may not have happened, 7 other error.\n");
+           "5 a condition failed, 6 a write may or may not have happened, 7 other error,\n"
+           "8 compacted, but deleted data is still in use.\n");
     return CLI_OK;
 }
 

@@ -25,6 +25,7 @@ enum cli_exit {
     CLI_CONDITION = 5, /* a condition failed */
     CLI_UNKNOWN = 6,   /* it is not known whether a write has happened */
     CLI_OTHER = 7,
+    CLI_NOT_ERASED = 8, /* a compaction has finished, but deleted data is still in use */
     CLI_INTERRUPTED = 130,
     CLI_PIPE_CLOSED = 141, /* the exit status that shells report after SIGPIPE */
 };

@@ -12,6 +12,7 @@
 #include <varve/stats.h>
 
 #include "base/buf.h"
+#include "cluster/transfer/peer_checkpoints.h"
 #include "programs/common/key_successor.h"
 #include "service/metrics/metrics_export.h"
 #include "service/transaction/batch_operations.h"
@@ -20,6 +21,7 @@
 /* The open store, which all its handles share. */
 struct shared {
     struct varve_db *db;
+    char path[FILENAME_BYTES_MAX];
     atomic_uint users;
 };
 
@@ -352,9 +354,10 @@ enum varve_status embedded_store_flush(struct embedded_store *store)
 enum varve_status embedded_store_compact(struct embedded_store *store, struct varve_slice start,
                                          struct varve_slice end)
 {
-    if (start.size == 0 && end.size == 0)
-        return fail_unless_ok(store, varve_compact(store->db, /* wait */ true));
-    return fail_unless_ok(store, varve_compact_range(store->db, start, end, /* wait */ true));
+    RETURN_UNLESS_OK(fail_unless_ok(store, varve_erase(store->db, start, end)));
+
+    /* A server that has crashed may have left staged copies, with hard links to the old files. */
+    return fail_unless_ok(store, checkpoints_clear(store->shared->path));
 }
 
 enum varve_status embedded_store_discard_damaged(struct embedded_store *store,
@@ -442,7 +445,8 @@ enum varve_status embedded_store_open(const char *path, const struct varve_optio
         return status;
     }
 
-    assert(store != NULL && shared != NULL); /* error_no_memory is a failure */
+    assert(store != NULL && shared != NULL);                 /* error_no_memory is a failure */
+    snprintf(shared->path, sizeof shared->path, "%s", path); /* varve_open has checked its length */
     store->shared = shared;
     store->db = store->transaction.db = shared->db;
     atomic_init(&shared->users, 1);

@@ -12,6 +12,7 @@
 #include <varve/stats.h>
 
 #include "base/slice.h"
+#include "service/backup/erasure.h"
 #include "service/http/exchange.h"
 #include "service/message/header_values.h"
 #include "json/jansson_tree.h"
@@ -23,6 +24,7 @@ struct admin_params {
     bool wait; /* for the end of a flush or compaction, not only for its start */
     struct varve_slice start, end; /* range of a compaction; empty: no bound */
     bool accept_data_loss;
+    const char *not_erased_because; /* set with VARVE_NOT_ERASED */
 };
 
 static enum varve_status prepare_job(struct exchange *exchange)
@@ -58,8 +60,11 @@ static enum varve_status run_flush(struct exchange *exchange)
 
 static enum varve_status run_compact(struct exchange *exchange)
 {
-    const struct admin_params *params = exchange->state;
-    return varve_compact_range(exchange->db, params->start, params->end, params->wait);
+    struct admin_params *params = exchange->state;
+    if (params->wait)
+        return service_erase(exchange->loop->service, exchange->db, params->start, params->end,
+                             &params->not_erased_because);
+    return varve_compact_range(exchange->db, params->start, params->end, /* wait */ false);
 }
 
 static enum exchange_outcome finish_job(struct exchange *exchange, enum varve_status status)
@@ -68,6 +73,13 @@ static enum exchange_outcome finish_job(struct exchange *exchange, enum varve_st
     if (status == VARVE_CANCELLED) {
         (void)problem_set(&exchange->problem, PROBLEM_DRAINING,
                           "the server is shutting down and stopped waiting for this operation");
+        return exchange_refuse(exchange);
+    }
+    if (status == VARVE_NOT_ERASED) {
+        (void)problem_set(&exchange->problem, PROBLEM_NOT_ERASED,
+                          "the compaction finished, but deleted data may remain: %s; to erase it, "
+                          "compact again later",
+                          params->not_erased_because);
         return exchange_refuse(exchange);
     }
     if (status != VARVE_OK)

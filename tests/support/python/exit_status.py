@@ -14,6 +14,7 @@ class VarveExit(enum.IntEnum):
     CONDITION_FAILED = 5  # of `cluster status`: the cluster serves, but is degraded
     OUTCOME_UNKNOWN = 6  # a write may or may not have happened
     OTHER_FAILURE = 7
+    NOT_ERASED = 8  # a compaction has finished, but deleted data is still in use
     INTERRUPTED = 130  # 128 + SIGINT
     PIPE_CLOSED = 141  # 128 + SIGPIPE
 

@@ -115,6 +115,7 @@ PHASES = {
     ],
     states.etcd_hangs: [(503, "no_quorum", *GET)],
     states.with_backup: [(409, "conflict", *BACKUP)],
+    states.with_staged_base: [(409, "not_erased", "POST", "/admin/compact?wait=true", None, {})],
     states.with_largest_values: [
         (413, "result_too_large", "POST", "/kv/batch", "over-result", JSON),
         (413, "reads_too_large", "POST", "/kv/batch", "over-reads", JSON),

@@ -150,6 +150,11 @@ def with_backup(server):
     server.ask("POST", "/admin/backup", b'{"name":"monday"}')
 
 
+def with_staged_base(server):
+    server.start()
+    server.ask("POST", "/admin/backup", b'{"name":"offsite-0123456789abcdef"}')
+
+
 def backup_folder_missing(server):
     server.start("--backup-dir=missing")
 
