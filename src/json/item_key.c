@@ -25,12 +25,11 @@ enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key,
         return VARVE_OK;
     *ret_head = is_prefix ? ITEM_HEAD_PREFIX : ITEM_HEAD_KEY;
 
-    if (scanner_find_error(string, /* depth */ 0) != NULL)
-        return status_raise(VARVE_CORRUPT);
-
     struct buf unescaped = {0};
     struct varve_slice key = {0};
-    enum varve_status status = scanner_unquote(string, &unescaped, &key);
+    enum varve_status status = scanner_check(string, /* depth */ 0, NULL);
+    if (status == VARVE_OK)
+        status = scanner_unquote(string, &unescaped, &key);
     buf_clear(ret_key);
     if (status == VARVE_OK)
         status = is_base64 ? base64url_decode(key, ret_key) : buf_append_slice(ret_key, key);

@@ -56,8 +56,12 @@ static bool input_truncate(struct parser_input *input)
 /* Refuses a text that has too many values for a tree, and no error among the first of them. */
 static enum varve_status refuse_large(struct varve_slice text, struct syntax_error *ret_error)
 {
-    const uint8_t *at = scanner_find_error(text, 0);
-    if (at != NULL)
+    const uint8_t *at = NULL;
+    const enum varve_status status = scanner_check(text, /* depth */ 0, &at);
+    if (status == VARVE_NO_MEMORY)
+        return status;
+
+    if (status == VARVE_INVALID)
         *ret_error = (struct syntax_error){at, json_error_invalid_syntax,
                                            "invalid JSON, or an object with a duplicate key"};
     else

@@ -242,6 +242,17 @@ static bool skip_short_number(struct scanner *scanner)
     return skip_digits(scanner, EXPONENT_DIGITS_MAX);
 }
 
+/* Lets jansson parse the string or number that the scanner has just passed, which begins at `from`.
+ * Returns NULL on failure. The caller frees the result with json_decref. */
+static json_t *load_token(struct scanner *scanner, const uint8_t *from)
+{
+    json_error_t error;
+    json_t *token = tree_load(varve_slice_of(from, (size_t)(scanner->at - from)),
+                              JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, &error);
+    scanner->ran_out_of_memory = token == NULL && tree_ran_out_of_memory(&error);
+    return token;
+}
+
 /* Skips a number, and returns whether it is valid. jansson decides on one that is long or
  * malformed. */
 static bool skip_number(struct scanner *scanner)
@@ -254,8 +265,7 @@ static bool skip_number(struct scanner *scanner)
     if (scanner->at == from)
         return false;
     scanner->at = scalar_end(from, scanner->end);
-    json_t *number = tree_load(varve_slice_of(from, (size_t)(scanner->at - from)),
-                               JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, NULL);
+    json_t *number = load_token(scanner, from);
     const bool is_number = number != NULL;
     json_decref(number);
     return is_number;
@@ -335,7 +345,7 @@ static bool skip_name(struct scanner *scanner, struct buf *hashes)
     struct varve_slice name = scanner_string_content(quoted);
     json_t *unescaped = NULL;
     if (memchr(name.data, '\\', name.size) != NULL) {
-        unescaped = tree_load(quoted, JSON_DECODE_ANY, NULL);
+        unescaped = load_token(scanner, from);
         if (unescaped == NULL)
             return false;
         name = varve_slice_of(json_string_value(unescaped), json_string_length(unescaped));
@@ -343,7 +353,8 @@ static bool skip_name(struct scanner *scanner, struct buf *hashes)
 
     const uint64_t hash = hash_slice(name);
     json_decref(unescaped);
-    return buf_append(hashes, &hash, sizeof hash) == VARVE_OK;
+    scanner->ran_out_of_memory = buf_append(hashes, &hash, sizeof hash) != VARVE_OK;
+    return !scanner->ran_out_of_memory;
 }
 
 static int hash_compare(const void *a, const void *b)
@@ -419,15 +430,20 @@ static bool skip_value(struct scanner *scanner, size_t depth, struct buf *hashes
     return skip_number(scanner);
 }
 
-const uint8_t *scanner_find_error(struct varve_slice text, size_t depth)
+enum varve_status scanner_check(struct varve_slice text, size_t depth, const uint8_t **ret_at)
 {
     struct scanner scanner = scanner_of(text);
     struct buf hashes = {0};
     const bool is_value = skip_value(&scanner, depth, &hashes) && scanner_is_at_end(&scanner);
     buf_deinit(&hashes);
-    if (!is_value)
-        return scanner.at;
-    return utf8_is_valid(text) ? NULL : text.data;
+    if (scanner.ran_out_of_memory)
+        return status_raise(VARVE_NO_MEMORY);
+    if (is_value && utf8_is_valid(text))
+        return VARVE_OK;
+
+    if (ret_at != NULL)
+        *ret_at = is_value ? text.data : scanner.at;
+    return VARVE_INVALID;
 }
 
 enum varve_status scanner_mask_surrogates(struct varve_slice text, struct buf *out)
@@ -445,19 +461,18 @@ enum varve_status scanner_mask_surrogates(struct varve_slice text, struct buf *o
     return VARVE_OK;
 }
 
-const uint8_t *scanner_find_grammar_error(struct varve_slice text)
+enum varve_status scanner_check_grammar(struct varve_slice text, const uint8_t **ret_at)
 {
-    const uint8_t *at = scanner_find_error(text, /* depth */ 0);
-    if (at == NULL || at == text.data + text.size || *at != '\\')
-        return at;
+    enum varve_status status = scanner_check(text, /* depth */ 0, ret_at);
+    if (status != VARVE_INVALID || *ret_at == text.data + text.size || **ret_at != '\\')
+        return status;
 
-    struct buf masked = {0};
-    if (scanner_mask_surrogates(text, &masked) == VARVE_OK) {
-        at = scanner_find_error(buf_slice(&masked), /* depth */ 0);
-        at = at != NULL ? text.data + (at - masked.data) : NULL;
-    }
-    buf_deinit(&masked);
-    return at;
+    [[gnu::cleanup(buf_deinit)]] struct buf masked = {0};
+    RETURN_UNLESS_OK(scanner_mask_surrogates(text, &masked));
+    status = scanner_check(buf_slice(&masked), /* depth */ 0, ret_at);
+    if (status == VARVE_INVALID)
+        *ret_at = text.data + (*ret_at - masked.data);
+    return status;
 }
 
 /* Reading */

@@ -1,6 +1,6 @@
 /*
  * json/scanner.h: finds where values begin and end in JSON text, counts them and checks their
- * syntax, without building a tree. Only scanner_find_error and scanner_take_object check syntax.
+ * syntax, without building a tree. Only scanner_check and scanner_take_object check syntax.
  * Thread safe.
  */
 #ifndef JSON_SCANNER_H
@@ -22,6 +22,7 @@
 /* The unread part of a borrowed text. */
 struct scanner {
     const uint8_t *at, *end;
+    bool ran_out_of_memory; /* true if a syntax check has failed on text that may be valid */
 };
 
 static inline struct scanner scanner_of(struct varve_slice text)
@@ -144,19 +145,23 @@ bool scanner_count_fields(struct varve_slice text, size_t depth, size_t *count);
 struct varve_slice scanner_cut_after_values(struct varve_slice text, size_t *budget);
 
 /*
- * Checks the syntax of `text`, which must not be empty. Returns NULL if jansson would accept it as
- * one value without duplicate names, and if it stays within LIMIT_JSON_DEPTH inside of `depth`
- * levels. Otherwise returns where the check has stopped: for a duplicate name at the end of its
- * object, for a bad escape at its backslash, and for invalid UTF-8 at the beginning of the text.
+ * Checks the syntax of `text`, which must not be empty. Succeeds if jansson would accept it as one
+ * value without duplicate names, and if it stays within LIMIT_JSON_DEPTH inside of `depth` levels.
+ * Otherwise returns VARVE_INVALID and sets `*ret_at`, unless that is NULL, to where the check
+ * stopped: for a duplicate name at the end of its object, for a bad escape at its backslash, and
+ * for invalid UTF-8 at the beginning of the text. Two names with the same 64-bit hash count as
+ * duplicates.
  *
- * It takes 8 bytes of memory for each name of the objects that are open. It also stops if that is
- * not available, and at two names with the same hash of 64 bits.
+ * Takes 8 bytes of memory for each name of the objects that are open. Returns VARVE_NO_MEMORY if an
+ * allocation fails.
  */
-const uint8_t *scanner_find_error(struct varve_slice text, size_t depth);
+MUST_CHECK enum varve_status scanner_check(struct varve_slice text, size_t depth,
+                                           const uint8_t **ret_at);
 
-/* Like scanner_find_error at the top level, but accepts the escape of a lone surrogate. The grammar
- * of JSON allows that, and JavaScript writes it for a string that was cut inside an emoji. */
-const uint8_t *scanner_find_grammar_error(struct varve_slice text);
+/* Like scanner_check at the top level, but accepts the escape of a lone surrogate, and requires
+ * `ret_at`. The grammar of JSON allows such an escape, and JavaScript writes it for a string that
+ * was cut inside an emoji. */
+MUST_CHECK enum varve_status scanner_check_grammar(struct varve_slice text, const uint8_t **ret_at);
 
 /* Replaces `out` with a copy of `text` in which each escaped surrogate is a private-use character,
  * which jansson accepts. The copy has the same size. */

@@ -39,8 +39,10 @@ static inline bool value_encoding_find(struct varve_slice name, enum value_encod
     return false;
 }
 
-/* Returns the encoding that is used for this value if `wanted` was requested. */
-enum value_encoding value_encoding_choose(struct varve_slice value, enum value_encoding wanted);
+/* Returns the encoding that is used for this value if `wanted` was requested. If memory runs out,
+ * the writer fails. */
+enum value_encoding writer_choose_encoding(struct item_writer *writer, struct varve_slice value,
+                                           enum value_encoding wanted);
 
 /* Writes the members "value" and "encoding", in the encoding `wanted` or in its fallback. */
 void writer_member_value(struct item_writer *writer, struct varve_slice value,

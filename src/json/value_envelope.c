@@ -71,10 +71,6 @@ enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice t
     envelope->tree = parse_without_last_field(text, value);
     if (envelope->tree == NULL)
         RETURN_UNLESS_OK(tree_parse(text, value, &envelope->tree, ret_error));
-
-    /* The scanner misses a member only if there is no memory to unescape its name. */
-    if (value.size == 0 && json_object_get(envelope->tree, "value") != NULL)
-        return status_raise(VARVE_NO_MEMORY);
     if (value.size == 0)
         return VARVE_OK;
 
@@ -85,8 +81,11 @@ enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice t
         envelope->string = scanner_string_content(value);
         return VARVE_OK;
     }
-    if (!is_string && scanner_find_error(value, LEVELS_AROUND) == NULL)
-        return VARVE_OK;
+    if (!is_string) {
+        const enum varve_status checked = scanner_check(value, LEVELS_AROUND, NULL);
+        if (checked != VARVE_INVALID)
+            return checked;
+    }
 
     /* jansson unescapes the string, or says what is wrong with the value. */
     const enum varve_status status =
@@ -101,12 +100,12 @@ static bool is_within_limits(struct varve_slice text)
     return scanner_count_fields(text, LEVELS_AROUND, &count) && count <= LIMIT_JSON_FIELDS;
 }
 
-bool text_is_document(struct varve_slice text)
+enum varve_status document_check(struct varve_slice text)
 {
     /* A text cannot have more fields than bytes, so only a long one has to be counted. That comes
      * first, because the check of the syntax takes memory for each name. */
     const bool is_long = text.size + FIELDS_AROUND > LIMIT_JSON_FIELDS;
     if (text.size == 0 || (is_long && !is_within_limits(text)))
-        return false;
-    return scanner_find_error(text, LEVELS_AROUND) == NULL;
+        return VARVE_INVALID;
+    return scanner_check(text, LEVELS_AROUND, NULL);
 }

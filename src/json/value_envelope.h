@@ -23,8 +23,8 @@ void envelope_deinit(struct envelope *envelope);
 MUST_CHECK enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice text,
                                             struct syntax_error *ret_error);
 
-/* Returns whether the text is exactly one JSON value that, embedded in an item, stays within the
- * limits on nesting depth and number of values. */
-bool text_is_document(struct varve_slice text);
+/* Checks that the text is exactly one JSON value that, embedded in an item, stays within the limits
+ * on nesting depth and number of values. Returns VARVE_INVALID if it isn't, or VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status document_check(struct varve_slice text);
 
 #endif

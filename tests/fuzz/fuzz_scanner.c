@@ -58,7 +58,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (size == 0 || size > LIMIT_JSON_FIELDS / 2) /* jansson does not share our limit of fields */
         return 0;
     if (!scanner_count_fields(text, /* depth */ 1, &count)) { /* it is nested too deeply */
-        must(!text_is_document(text));
+        must(document_check(text) == VARVE_INVALID);
         return 0;
     }
 
@@ -66,7 +66,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct scanner scanner = scanner_of(text);
     struct varve_slice value;
     must((scanner_take_value(&scanner, &value) && scanner_is_at_end(&scanner)) || tree == NULL);
-    must(text_is_document(text) == (tree != NULL));
+    must(document_check(text) == (tree != NULL ? VARVE_OK : VARVE_INVALID));
     if (count < LIMIT_TREE_VALUES) /* an envelope with more is refused, unlike in jansson */
         envelope_check(text, tree);
     json_decref(tree);

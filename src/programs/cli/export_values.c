@@ -143,9 +143,13 @@ static enum varve_status append_row(struct value_lines *lines, struct varve_slic
 enum varve_status value_lines_append(struct value_lines *lines, struct varve_slice value,
                                      struct buf *out)
 {
-    if (value.size == 0 || scanner_find_grammar_error(value) != NULL)
+    const uint8_t *at;
+    const enum varve_status status =
+        value.size > 0 ? scanner_check_grammar(value, &at) : VARVE_INVALID;
+    if (status == VARVE_INVALID)
         return FAIL(lines,
                     "the value is not JSON, or has a duplicate field; export it without --format");
+    RETURN_UNLESS_OK(status);
     if (lines->is_csv)
         return append_row(lines, value, out);
 

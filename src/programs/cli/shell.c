@@ -168,8 +168,12 @@ static enum varve_status measure_large_json_word(struct varve_slice text, size_t
     if (!scanner_take_value(&scanner, &value))
         return status_raise(VARVE_INVALID);
 
+    const enum varve_status status = scanner_check(value, /* depth */ 0, NULL);
+    if (status == VARVE_NO_MEMORY)
+        return status;
+
     /* Brackets that span words must be JSON, or each of those words would be scanned again. */
-    const bool is_json = scanner_find_error(value, /* depth */ 0) == NULL;
+    const bool is_json = status == VARVE_OK;
     if (!is_json && strcspn((const char *)value.data, " \t") < value.size)
         return status_raise(VARVE_INVALID);
     *ret_size = is_json && strchr(" \t\n", text.data[value.size]) != NULL ? value.size : 0;

@@ -213,8 +213,11 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
 enum varve_status request_body_parse_lock(struct varve_slice text, struct buf *ret_id)
 {
     ret_id->size = 0;
-    if (text.size == 0 || scanner_find_error(text, 0) != NULL)
+    const enum varve_status checked =
+        text.size > 0 ? scanner_check(text, /* depth */ 0, NULL) : VARVE_INVALID;
+    if (checked == VARVE_INVALID) /* only JSON has an ID */
         return VARVE_OK;
+    RETURN_UNLESS_OK(checked);
     const struct varve_slice id = scanner_find_member(text, "ID");
     if (scanner_string_content(id).size == 0)
         return VARVE_OK;

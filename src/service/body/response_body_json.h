@@ -86,7 +86,7 @@ size_t response_body_bytes_to_reserve(size_t value_bytes, enum value_encoding en
 /* The state of an item that is written in parts, as its value is too large to encode at once. */
 struct item_parts {
     struct varve_slice key, value; /* borrowed until `complete` */
-    enum value_encoding encoding;
+    enum value_encoding encoding;  /* as requested; once `begun`, as chosen */
     struct item_stamp stamp;
     size_t done;          /* bytes of the value that were written */
     bool is_change, more; /* it has the members "op" and "more" of the feed */

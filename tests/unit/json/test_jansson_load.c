@@ -2,6 +2,8 @@
  * this file, and AddressSanitizer checks that an abandoned parse frees each block exactly once. */
 #include "json/jansson_load.h"
 
+#include "service/body/request_body_json.h"
+#include "service/body/response_body_json.h"
 #include "support.h"
 #include "json/scanner.h"
 
@@ -82,4 +84,54 @@ TEST(escaped_name_is_found_without_allocating)
 
     allocations_before_failure = NEVER;
     ck_text(found, "2");
+}
+
+/* The scanner allocates for the hashes of its names, for the escaped name, and for the exponent. */
+#define DOCUMENT "{\"ID\":\"a\",\"caf\\u00e9\":1e300}"
+#define DOCUMENT_ITEM "{\"key\":\"k\",\"value\":" DOCUMENT ",\"encoding\":\"json\",\"revision\":1}"
+
+static enum varve_status write_item(struct buf *out)
+{
+    return response_body_item(out, L("k"), L(DOCUMENT), VALUE_JSON, (struct item_stamp){1});
+}
+
+static enum varve_status write_item_in_parts(struct buf *out)
+{
+    struct item_parts parts;
+    item_parts_init(&parts, L("k"), L(DOCUMENT), VALUE_JSON, (struct item_stamp){1});
+    return item_parts_write(&parts, out, ITEM_PART_BYTES_MIN);
+}
+
+static enum varve_status read_lock_id(struct buf *out)
+{
+    return request_body_parse_lock(L(DOCUMENT), out);
+}
+
+static const struct {
+    const char *name;
+    enum varve_status (*run)(struct buf *out);
+    const char *expected;
+} scans[] = {
+    {"item", write_item, DOCUMENT_ITEM},
+    {"item in parts", write_item_in_parts, DOCUMENT_ITEM},
+    {"ID of a Terraform lock", read_lock_id, "a"},
+};
+
+TEST_EACH(failed_allocation_is_not_taken_for_invalid_json, row, scans)
+{
+    tree_guard_allocations();
+
+    for (int failing = 0;; failing++) {
+        [[gnu::cleanup(buf_deinit)]] struct buf out = {0};
+        allocations_before_failure = failing;
+        const enum varve_status status = row->run(&out);
+        const bool has_failed = allocations_before_failure == NEVER;
+        allocations_before_failure = NEVER;
+
+        ck_status(status, has_failed ? VARVE_NO_MEMORY : VARVE_OK);
+        if (!has_failed) {
+            ck_text(buf_slice(&out), row->expected);
+            return;
+        }
+    }
 }

@@ -52,8 +52,7 @@ static bool expect_same_result_as_jansson(struct varve_slice text)
                               JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY, NULL);
 
     const bool is_valid = tree != NULL && !text_has_nul(copy);
-    ck_assert_msg(status == (is_valid ? VARVE_OK : VARVE_INVALID) &&
-                      text_is_document(copy) == is_valid,
+    ck_assert_msg(status == (is_valid ? VARVE_OK : VARVE_INVALID) && document_check(copy) == status,
                   "%.*s", (int)text.size, (const char *)text.data);
     if (is_valid && json_object_get(tree, "value") != NULL) {
         ck_bytes(envelope.string, tree_slice(json_object_get(tree, "value")));

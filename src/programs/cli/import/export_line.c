@@ -38,7 +38,7 @@ static bool may_have_nul(struct varve_slice line)
 static bool has_valid_encoding(const struct item_reader *reader)
 {
     if (item_field_is(reader, ITEM_FIELD_ENCODING, "json"))
-        return text_is_document(reader->fields[ITEM_FIELD_VALUE]);
+        return document_check(reader->fields[ITEM_FIELD_VALUE]) == VARVE_OK;
     return !item_has(reader, ITEM_FIELD_ENCODING) ||
            scanner_string_content(reader->fields[ITEM_FIELD_ENCODING]).size > 0;
 }

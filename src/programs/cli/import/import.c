@@ -155,7 +155,10 @@ static enum varve_status import_other_line(struct import_pass *pass, struct varv
     if (export_line_read_end(&pass->reader, line, &end))
         return check_last_line(pass, &end);
 
-    const bool is_json = scanner_find_error(line, /* depth */ 0) == NULL;
+    const enum varve_status status = scanner_check(line, /* depth */ 0, NULL);
+    if (status == VARVE_NO_MEMORY)
+        return status;
+    const bool is_json = status == VARVE_OK;
     if (!is_json && line.data[line.size - 1] != '\n')
         return fail_cut_off(pass);
 
@@ -206,9 +209,11 @@ static enum varve_status import_line(struct import_pass *pass, struct varve_slic
         return add_item(pass, put);
 
     struct batch_ops parsed = {0};
-    struct body_refusal refusal = {0};
+    [[gnu::cleanup(body_refusal_deinit)]] struct body_refusal refusal = {0};
     enum varve_status status =
         batch_parse(line, BATCH_LINES, VARVE_VALUE_BYTES_MAX, &parsed, &refusal);
+    if (status == VARVE_NO_MEMORY) /* the line may be valid */
+        return status;
     if (status != VARVE_OK || parsed.count == 0) {
         status = import_other_line(pass, line, &refusal);
     } else if (parsed.ops[0].kind == VARVE_CLIENT_PUT) {
@@ -216,7 +221,6 @@ static enum varve_status import_line(struct import_pass *pass, struct varve_slic
     } else {
         status = fail_item(pass, "import accepts only puts; for other operations, use varve batch");
     }
-    body_refusal_deinit(&refusal);
     batch_ops_deinit(&parsed);
     return status;
 }

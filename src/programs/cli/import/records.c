@@ -182,8 +182,11 @@ static enum varve_status fail_syntax(struct records *records, struct varve_slice
 static enum varve_status check_complete_lines(struct records *records, struct varve_slice text)
 {
     const uint8_t *feed = memrchr(text.data, '\n', text.size);
-    const uint8_t *at = feed != NULL ? scanner_find_grammar_error(text) : NULL;
-    return at != NULL && at <= feed ? fail_syntax(records, text, at) : VARVE_OK;
+    const uint8_t *at = NULL;
+    const enum varve_status status = feed != NULL ? scanner_check_grammar(text, &at) : VARVE_OK;
+    if (status != VARVE_INVALID)
+        return status;
+    return at <= feed ? fail_syntax(records, text, at) : VARVE_OK;
 }
 
 /* Finds the value that begins the unread input, without checking or consuming it. */
@@ -223,8 +226,9 @@ static enum varve_status find_value(struct records *records, struct varve_slice 
 
 static enum varve_status check_value(struct records *records, struct varve_slice value)
 {
-    const uint8_t *at = scanner_find_grammar_error(value);
-    return at != NULL ? fail_syntax(records, value, at) : VARVE_OK;
+    const uint8_t *at = NULL;
+    const enum varve_status status = scanner_check_grammar(value, &at);
+    return status == VARVE_INVALID ? fail_syntax(records, value, at) : status;
 }
 
 /* Reads and checks the value that begins the unread input. It is borrowed until the next read. */
@@ -447,8 +451,9 @@ static bool take_wrapper(struct scanner *scanner)
 {
     struct varve_slice name, array;
     if (!scanner_take(scanner, '{') || !scanner_is_next(scanner, '"') ||
-        !scanner_take_value(scanner, &name) || scanner_find_error(name, /* depth */ 0) != NULL ||
-        !scanner_take(scanner, ':') || !scanner_is_next(scanner, '['))
+        !scanner_take_value(scanner, &name) ||
+        scanner_check(name, /* depth */ 0, NULL) != VARVE_OK || !scanner_take(scanner, ':') ||
+        !scanner_is_next(scanner, '['))
         return false;
 
     struct scanner ahead = *scanner;
