@@ -1,6 +1,6 @@
 /*
- * A batch may be large, so the scanner cuts it into its operations, and jansson parses one at a
- * time. Their keys and values are copied into one buffer. Decoded text is never longer than its
+ * A batch may be large, so the scanner reads its operations, and jansson only explains their
+ * errors. Their keys and values are copied into one buffer. Decoded text is never longer than its
  * JSON, so a buffer of the body's size is never reallocated and slices into it stay valid.
  */
 #include "json/batch.h"
@@ -24,27 +24,6 @@ static void write_op_pointer(size_t index, char ret_pointer[OP_POINTER_BYTES])
     memcpy(ret_pointer, parent, sizeof parent - 1);
     size_t size = digits_write(index, ret_pointer + sizeof parent - 1);
     ret_pointer[sizeof parent - 1 + size] = '\0';
-}
-
-/* Parses `text` into the batch's next operation, at the JSON pointer `parent`. Fails if it cannot
- * be parsed as JSON. Valid JSON that is not a valid operation returns VARVE_OK, with the errors
- * recorded in `validator`. */
-static enum varve_status read_op(struct validator *validator, struct varve_slice text,
-                                 const char *parent, bool is_line, struct batch_ops *batch)
-{
-    struct envelope envelope = {0};
-    validator->pointer = parent;
-    const enum varve_status status =
-        validator_parse_envelope(validator, parent, text, operation_is_member, &envelope);
-    validator->pointer = NULL;
-
-    if (status == VARVE_OK && !json_is_object(envelope.tree))
-        validator_report(validator, parent, NULL, "the operation is not an object");
-    else if (status == VARVE_OK)
-        operation_read(validator, parent, is_line, &envelope, &batch->decoded,
-                       &batch->ops[batch->count], &batch->encodings[batch->count]);
-    envelope_deinit(&envelope);
-    return status;
 }
 
 void batch_ops_deinit(struct batch_ops *batch)
@@ -241,18 +220,23 @@ static enum varve_status find_lines(struct validator *validator, struct op_list 
     return check_stream_end(validator, text, pointer, list->count);
 }
 
-/* Takes the text of the next operation, which is known to be there. A line is checked against the
- * limits on nesting and fields now; for an array, the whole body has been. */
-static enum varve_status take_op_text(struct validator *validator, struct op_list *list,
-                                      struct varve_slice *ret_text)
+/* Parses the next operation of `list`, which is known to be there, into the batch. A line is
+ * checked against the limits on nesting and fields now; for an array, the whole body has been. */
+static enum varve_status read_op(struct operation_reader *reader, struct op_list *list,
+                                 struct batch_ops *batch)
 {
-    if (list->in_lines) {
-        (void)take_line(&list->cursor, ret_text);
-        return validator_check_shape(validator, *ret_text);
+    struct varve_client_op *op = &batch->ops[batch->count];
+    enum value_encoding *encoding = &batch->encodings[batch->count];
+    if (!list->in_lines) {
+        (void)scanner_take(&list->cursor, ',');
+        return operation_read(reader, &list->cursor, op, encoding);
     }
-    (void)scanner_take_value(&list->cursor, ret_text);
-    (void)scanner_take(&list->cursor, ',');
-    return VARVE_OK;
+
+    struct varve_slice text = {0};
+    (void)take_line(&list->cursor, &text);
+    RETURN_UNLESS_OK(validator_check_shape(reader->validator, text));
+    struct scanner line = scanner_of(text);
+    return operation_read(reader, &line, op, encoding);
 }
 
 static enum varve_status allocate_ops(struct validator *validator, const struct op_list *list,
@@ -274,15 +258,18 @@ static enum varve_status allocate_ops(struct validator *validator, const struct 
 static enum varve_status read_ops(struct validator *validator, struct op_list *list,
                                   struct batch_ops *batch)
 {
+    char parent[OP_POINTER_BYTES];
+    [[gnu::cleanup(operation_reader_deinit)]] struct operation_reader reader = {
+        .validator = validator,
+        .decoded = &batch->decoded,
+        .parent = parent,
+        .is_line = list->in_lines};
     size_t ranges = 0;
     RETURN_UNLESS_OK(allocate_ops(validator, list, batch));
 
     for (; batch->count < list->count && !validator->full; batch->count++) {
-        char parent[OP_POINTER_BYTES];
-        struct varve_slice text = {0};
         write_op_pointer(batch->count, parent);
-        RETURN_UNLESS_OK(take_op_text(validator, list, &text));
-        RETURN_UNLESS_OK(read_op(validator, text, parent, list->in_lines, batch));
+        RETURN_UNLESS_OK(read_op(&reader, list, batch));
         if (operation_has_range(operation_type_of(batch->ops[batch->count].kind)))
             ranges++;
     }

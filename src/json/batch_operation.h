@@ -60,18 +60,27 @@ struct batch_traits {
 /* All kinds must exist. */
 struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t count);
 
-/* True if some operation has a member of this name. */
-bool operation_is_member(struct varve_slice name);
+/* What is kept from one operation of a batch to the next. To initialize, zero it and set the first
+ * four fields. */
+struct operation_reader {
+    struct validator *validator;
+    struct buf *decoded; /* borrowed: receives the keys and values, and must have room for them */
+    const char *parent;  /* borrowed: the JSON pointer of the current operation */
+    bool is_line; /* true for NDJSON, where an object without "op" is an exported item, and a put */
+    struct buf hashes, unescaped; /* scratch memory */
+};
+void operation_reader_deinit(struct operation_reader *reader);
 
 /*
- * Fills the zeroed `ret_op` from the members of the object at the JSON pointer `parent`. Errors are
- * recorded in `validator`. Keys and values are appended to `decoded`, which must have room for
- * them. If `is_line`, an object without "op" is an item of an export, and becomes a put.
- * `ret_encoding` is changed only if the operation asks for an encoding of its result.
+ * Takes the next operation from `scanner`, and fills the zeroed `ret_op` from it. The scanner must
+ * cover exactly one line, or be at an element that scanner_take_value accepts. `ret_encoding` is
+ * changed only if the operation asks for an encoding of its result.
+ *
+ * All errors are recorded in the validator. Fails only if the text isn't JSON, or memory runs out.
  */
-void operation_read(struct validator *validator, const char *parent, bool is_line,
-                    const struct envelope *envelope, struct buf *decoded,
-                    struct varve_client_op *ret_op, enum value_encoding *ret_encoding);
+MUST_CHECK enum varve_status operation_read(struct operation_reader *reader,
+                                            struct scanner *scanner, struct varve_client_op *ret_op,
+                                            enum value_encoding *ret_encoding);
 
 /* The keys that a range deletion names, in a query or in a batch. */
 struct deletion {

@@ -237,35 +237,34 @@ enum varve_status validator_parse_envelope(struct validator *validator, const ch
     return validator_check_syntax(validator, status, &error);
 }
 
-bool validator_read_encoding(struct validator *validator, const char *parent, const json_t *object,
-                             enum value_encoding *ret_encoding)
+bool validator_read_encoding(struct validator *validator, const char *parent,
+                             const struct body_field *encoding, enum value_encoding *ret_encoding)
 {
-    const json_t *encoding = json_object_get(object, "encoding");
-    if (encoding == NULL || value_encoding_find(tree_slice(encoding), ret_encoding))
+    if (encoding->type == IS_ABSENT || value_encoding_find(encoding->string, ret_encoding))
         return true;
     validator_report(validator, parent, "encoding", "\"encoding\" must be " VALUE_ENCODINGS);
     return false;
 }
 
-/* Decodes the envelope's "value" according to `encoding`, and appends it to `bytes`. Returns false
+/* Decodes the field "value" according to `encoding`, and appends it to `bytes`. Returns false
  * after it has recorded an error in `validator`. */
 static bool decode_value(struct validator *validator, const char *parent,
-                         const struct envelope *envelope, enum value_encoding encoding,
+                         const struct body_field *value, enum value_encoding encoding,
                          struct buf *bytes)
 {
-    if (encoding != VALUE_JSON && envelope->string.data == NULL) {
+    if (encoding != VALUE_JSON && value->type != IS_STRING) {
         validator_report(validator, parent, "value",
                          "\"value\" is not a string; for a JSON document add "
                          "\"encoding\":\"json\"");
         return false;
     }
-    if (encoding == VALUE_UTF8 && text_has_nul(envelope->string)) {
+    if (encoding == VALUE_UTF8 && text_has_nul(value->string)) {
         validator_report(validator, parent, "value",
                          "text must not contain NUL; send it as base64");
         return false;
     }
 
-    const struct varve_slice text = encoding == VALUE_JSON ? envelope->value : envelope->string;
+    const struct varve_slice text = encoding == VALUE_JSON ? value->text : value->string;
     enum varve_status status;
     if (encoding == VALUE_BASE64)
         status = base64_decode(text, bytes);
@@ -282,65 +281,65 @@ static bool decode_value(struct validator *validator, const char *parent,
 }
 
 void validator_read_value(struct validator *validator, const char *parent,
-                          const struct envelope *envelope, struct buf *bytes,
-                          struct varve_slice *ret_value)
+                          const struct body_field *value, const struct body_field *encoding,
+                          struct buf *bytes, struct varve_slice *ret_value)
 {
-    enum value_encoding encoding = VALUE_BASE64;
-    bool is_encoding_valid = validator_read_encoding(validator, parent, envelope->tree, &encoding);
+    enum value_encoding chosen = VALUE_BASE64;
+    bool is_encoding_valid = validator_read_encoding(validator, parent, encoding, &chosen);
     size_t from = bytes->size;
-    if (envelope->value.size == 0) {
+    if (value->type == IS_ABSENT) {
         validator_report(validator, parent, NULL, "the field \"value\" is missing");
         return;
     }
-    if (!is_encoding_valid || !decode_value(validator, parent, envelope, encoding, bytes))
+    if (!is_encoding_valid || !decode_value(validator, parent, value, chosen, bytes))
         return;
-    struct varve_slice value = varve_slice_of(bytes->data + from, bytes->size - from);
-    if (value.size > validator->value_bytes_max)
-        report_too_large(validator, parent, value.size);
+    struct varve_slice decoded = varve_slice_of(bytes->data + from, bytes->size - from);
+    if (decoded.size > validator->value_bytes_max)
+        report_too_large(validator, parent, decoded.size);
     else
-        *ret_value = value;
+        *ret_value = decoded;
 }
 
 uint64_t validator_read_time(struct validator *validator, const char *parent, const char *name,
-                             const json_t *object, uint64_t max, const char *unit)
+                             const struct body_field *field, uint64_t max, const char *unit)
 {
-    const json_t *member = json_object_get(object, name);
-    if (member == NULL || validator->full)
+    if (field->type == IS_ABSENT || validator->full)
         return 0;
 
-    const json_int_t number = json_integer_value(member); /* 0 if it is not an integer */
-    if (number >= 1 && (uint64_t)number <= max)
-        return (uint64_t)number;
+    if (field->integer >= 1 && (uint64_t)field->integer <= max)
+        return (uint64_t)field->integer;
     validator_report(validator, parent, name,
                      "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s%s", name, max, unit,
-                     json_is_string(member) ? ", not a string" : "");
+                     field->type == IS_STRING ? ", not a string" : "");
     return 0;
 }
 
-void validator_read_lifetime(struct validator *validator, const char *parent, const json_t *object,
-                             struct lifetime *ret_lifetime)
+struct lifetime validator_read_lifetime(struct validator *validator, const char *parent,
+                                        const struct lifetime_fields *fields)
 {
     const uint64_t ttl_s =
-        validator_read_time(validator, parent, "ttl", object, LIMIT_TTL_S, "seconds");
-    const uint64_t ttl_ms =
-        validator_read_time(validator, parent, "ttl_ms", object, LIMIT_TTL_MS, "milliseconds");
-    const uint64_t at_s = validator_read_time(validator, parent, "expires_at", object,
+        validator_read_time(validator, parent, "ttl", &fields->ttl, LIMIT_TTL_S, "seconds");
+    const uint64_t ttl_ms = validator_read_time(validator, parent, "ttl_ms", &fields->ttl_ms,
+                                                LIMIT_TTL_MS, "milliseconds");
+    const uint64_t at_s = validator_read_time(validator, parent, "expires_at", &fields->expires_at,
                                               LIMIT_EXPIRES_AT_S, "unix seconds");
-    const uint64_t at_ms = validator_read_time(validator, parent, "expires_at_ms", object,
-                                               LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
+    const uint64_t at_ms =
+        validator_read_time(validator, parent, "expires_at_ms", &fields->expires_at_ms,
+                            LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
 
     /* An exported item may have both "expires_at", which is rounded, and the exact "expires_at_ms".
      * The exact one counts. */
-    *ret_lifetime = (struct lifetime){.ttl_ms = ttl_ms > 0 ? ttl_ms : ttl_s * 1000,
+    const struct lifetime lifetime = {.ttl_ms = ttl_ms > 0 ? ttl_ms : ttl_s * 1000,
                                       .expires_at_ms = at_ms > 0 ? at_ms : at_s * 1000};
 
     /* A time to live cannot be combined with an expiry time, nor with its other unit. */
     const char *first = ttl_s > 0 ? "ttl" : "ttl_ms", *second = NULL;
-    if (ret_lifetime->ttl_ms > 0 && ret_lifetime->expires_at_ms > 0)
+    if (lifetime.ttl_ms > 0 && lifetime.expires_at_ms > 0)
         second = at_ms > 0 ? "expires_at_ms" : "expires_at";
     else if (ttl_s > 0 && ttl_ms > 0)
         second = "ttl_ms";
     if (second != NULL && !validator->full)
         validator_report(validator, parent, second, "\"%s\" and \"%s\" cannot be combined", first,
                          second);
+    return lifetime;
 }

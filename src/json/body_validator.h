@@ -1,7 +1,7 @@
 /*
  * json/body_validator.h: the common part of the parsers for JSON bodies. It checks text against the
- * limits of requests, lets jansson parse it, checks the members and collects all errors. A
- * validator is for one thread.
+ * limits of requests, lets jansson parse it or explain its errors, checks the members and collects
+ * all errors. A validator is for one thread.
  */
 #ifndef JSON_BODY_VALIDATOR_H
 #define JSON_BODY_VALIDATOR_H
@@ -111,27 +111,39 @@ enum varve_status validator_parse_envelope(struct validator *validator, const ch
 void validator_report_unknown(struct validator *validator, const char *parent, const char *member,
                               const char *hint);
 
-/* Reads the member "encoding", if there is one. Returns false after an error. */
-bool validator_read_encoding(struct validator *validator, const char *parent, const json_t *object,
-                             enum value_encoding *ret_encoding);
-/* Decodes the member "value" according to the member "encoding" and appends the result to `bytes`.
+/* The value of an object's field, from jansson's tree or from the scanner. A zeroed struct stands
+ * for an absent field. */
+struct body_field {
+    enum { IS_ABSENT, IS_NULL, IS_STRING, IS_INTEGER, IS_OTHER } type;
+    int64_t integer;           /* 0 unless it is an integer of 64 bits */
+    struct varve_slice string; /* borrowed, and unescaped; no data unless it is a string */
+    struct varve_slice text;   /* borrowed: its JSON text; only "value" needs this */
+};
+
+/* Reads the field "encoding", unless it is absent. Returns false after an error. */
+bool validator_read_encoding(struct validator *validator, const char *parent,
+                             const struct body_field *encoding, enum value_encoding *ret_encoding);
+/* Decodes the field "value" according to the field "encoding" and appends the result to `bytes`.
  * `ret_value` points to the appended bytes. Errors are recorded in `validator`. */
 void validator_read_value(struct validator *validator, const char *parent,
-                          const struct envelope *envelope, struct buf *bytes,
-                          struct varve_slice *ret_value);
+                          const struct body_field *value, const struct body_field *encoding,
+                          struct buf *bytes, struct varve_slice *ret_value);
 
-/* Returns the member's number, from 1 to `max`. Returns 0 if it is absent, or after an error. */
+/* Returns the field's number, from 1 to `max`. Returns 0 if it is absent, or after an error. */
 uint64_t validator_read_time(struct validator *validator, const char *parent, const char *name,
-                             const json_t *object, uint64_t max, const char *unit);
+                             const struct body_field *field, uint64_t max, const char *unit);
 
 /* How long a client wants a value to live. At most one member is set; none means for ever. */
 struct lifetime {
     uint64_t ttl_ms;
     uint64_t expires_at_ms; /* Unix time */
 };
-/* Reads "ttl", "ttl_ms", "expires_at" and "expires_at_ms" from the object at the JSON pointer
- * `parent`. Errors, such as members that cannot be combined, are recorded in `validator`. */
-void validator_read_lifetime(struct validator *validator, const char *parent, const json_t *object,
-                             struct lifetime *ret_lifetime);
+struct lifetime_fields {
+    struct body_field ttl, ttl_ms, expires_at, expires_at_ms;
+};
+/* Reads the lifetime from the fields of the object at the JSON pointer `parent`. Errors, such as
+ * fields that cannot be combined, are recorded in `validator`. */
+struct lifetime validator_read_lifetime(struct validator *validator, const char *parent,
+                                        const struct lifetime_fields *fields);
 
 #endif

@@ -482,7 +482,8 @@ static size_t find_name(struct scanner_names wanted, struct varve_slice quoted)
 {
     const struct varve_slice name = scanner_string_content(quoted);
     for (size_t i = 0; i < wanted.count; i++) {
-        if (name.size == wanted.names[i].size && slice_begins(name, wanted.names[i]))
+        if (name.size == wanted.names[i].size && name.data[0] == wanted.names[i].data[0] &&
+            slice_begins(name, wanted.names[i]))
             return i;
     }
 
@@ -494,7 +495,7 @@ static size_t find_name(struct scanner_names wanted, struct varve_slice quoted)
 }
 
 /* Skips a field of the outermost object, and stores the text of its value if its name is wanted. */
-static bool take_field(struct scanner *scanner, struct scanner_names wanted,
+static bool take_field(struct scanner *scanner, struct scanner_names wanted, struct buf *hashes,
                        struct varve_slice *values)
 {
     scanner_skip_blanks(scanner);
@@ -507,7 +508,7 @@ static bool take_field(struct scanner *scanner, struct scanner_names wanted,
 
     scanner_skip_blanks(scanner);
     const uint8_t *value = scanner->at;
-    if (!skip_value(scanner, /* depth */ 1, /* hashes */ NULL))
+    if (!skip_value(scanner, /* depth */ 1, hashes))
         return false;
     if (index == wanted.count)
         return true;
@@ -517,7 +518,7 @@ static bool take_field(struct scanner *scanner, struct scanner_names wanted,
     return true;
 }
 
-bool scanner_take_object(struct scanner *scanner, struct scanner_names wanted,
+bool scanner_take_object(struct scanner *scanner, struct scanner_names wanted, struct buf *hashes,
                          struct varve_slice *ret_values, size_t *ret_count)
 {
     const uint8_t *from = scanner->at;
@@ -528,7 +529,7 @@ bool scanner_take_object(struct scanner *scanner, struct scanner_names wanted,
     for (*ret_count = 0; !scanner_take(scanner, '}'); ++*ret_count) {
         if (*ret_count > 0 && !skip_byte(scanner, ','))
             return false;
-        if (!take_field(scanner, wanted, ret_values))
+        if (!take_field(scanner, wanted, hashes, ret_values))
             return false;
     }
     return utf8_is_valid(varve_slice_of(from, (size_t)(scanner->at - from)));
@@ -537,15 +538,22 @@ bool scanner_take_object(struct scanner *scanner, struct scanner_names wanted,
 enum varve_status scanner_unquote(struct varve_slice value, struct buf *memory,
                                   struct varve_slice *ret_text)
 {
+    buf_clear(memory);
+    return scanner_unquote_more(value, memory, ret_text);
+}
+
+enum varve_status scanner_unquote_more(struct varve_slice value, struct buf *memory,
+                                       struct varve_slice *ret_text)
+{
     const struct varve_slice content = scanner_string_content(value);
     const uint8_t *escape = memchr(content.data, '\\', content.size);
     *ret_text = content;
     if (escape == NULL)
         return VARVE_OK;
 
-    buf_clear(memory);
     RETURN_UNLESS_OK(buf_reserve(memory, content.size)); /* an escape is longer than its result */
-    uint8_t *to = memory->data;
+    uint8_t *const from = memory->data + memory->size;
+    uint8_t *to = from;
     struct scanner rest = scanner_of(content);
     while (escape != NULL) {
         int code = 0;
@@ -558,6 +566,6 @@ enum varve_status scanner_unquote(struct varve_slice value, struct buf *memory,
     }
     to = slice_copy(to, varve_slice_of(rest.at, (size_t)(rest.end - rest.at)));
     memory->size = (size_t)(to - memory->data);
-    *ret_text = buf_slice(memory);
+    *ret_text = varve_slice_of(from, (size_t)(to - from));
     return VARVE_OK;
 }

@@ -92,7 +92,7 @@ static inline bool scanner_find_element(struct scanner *scanner)
            !scanner_is_next(scanner, ']');
 }
 
-/* The names that scanner_take_object looks for. They must not need escapes. */
+/* The names that scanner_take_object looks for. They must not be empty or need escapes. */
 struct scanner_names {
     const struct varve_slice *names;
     size_t count;
@@ -104,9 +104,10 @@ struct scanner_names {
  * the number of fields, including those with other names.
  *
  * Returns false if no valid object comes next, if it is nested deeper than LIMIT_JSON_DEPTH, or if
- * it has one of the names twice. Other duplicate names are allowed.
+ * it has one of the names twice. Its other names may have duplicates. So may the objects inside it
+ * if `hashes` is NULL; otherwise, that buffer is scratch memory for finding them.
  */
-bool scanner_take_object(struct scanner *scanner, struct scanner_names wanted,
+bool scanner_take_object(struct scanner *scanner, struct scanner_names wanted, struct buf *hashes,
                          struct varve_slice *ret_values, size_t *ret_count);
 
 /* Returns the text of the member `name` of an object, or an empty slice. */
@@ -131,10 +132,14 @@ static inline struct varve_slice scanner_string_content(struct varve_slice value
 }
 
 /* Sets `*ret_text` to the text that a valid string stands for. Any other value is empty. The result
- * borrows from `value` if that has no escapes, and otherwise replaces the content of `memory`.
+ * borrows from `value` if that has no escapes, and otherwise from `memory`, which is cleared first.
  * Returns VARVE_INVALID for a malformed escape, or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status scanner_unquote(struct varve_slice value, struct buf *memory,
                                              struct varve_slice *ret_text);
+
+/* Like scanner_unquote, but appends to `memory`, which needs room for at most `value.size` bytes. */
+MUST_CHECK enum varve_status scanner_unquote_more(struct varve_slice value, struct buf *memory,
+                                                  struct varve_slice *ret_text);
 
 /* Adds the number of fields in all objects of the text to `count`. `depth` is the number of levels
  * that enclose the text. Returns false if the total depth exceeds LIMIT_JSON_DEPTH. */

@@ -26,6 +26,10 @@ static const char *const seeds[] = {
     "{\"ops\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"QQ==\",\"ttl\":1},"
     "{\"op\":\"get\",\"key64\":\"AP8\",\"encoding\":\"utf8\"},"
     "{\"op\":\"check\",\"key\":\"b\",\"revision\":12},{\"op\":\"delete\",\"key\":\"c\"}]}",
+    ("{\"ops\":[{\"op\":\"p\\u0075t\",\"k\\u0065y\":\"\\n\",\"value\":\"\\\"\",\"encoding\":"
+     "\"utf8\"},"
+     "{\"op\":\"put\",\"key\":\"d\",\"value\":{\"a\":1,\"b\":[2]},\"encoding\":\"json\",\"ttl\":"
+     "null}]}"),
     ("{\"op\":\"put\",\"key\":\"a\",\"value\":\"x\",\"encoding\":\"utf8\"}\n"
      "{\"op\":\"check\",\"key\":\"a\",\"revision\":0}\n"),
 };
@@ -42,11 +46,15 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
+static json_t *parse_by_jansson(struct varve_slice body)
+{
+    return json_loadb((const char *)body.data, body.size,
+                      JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, NULL);
+}
+
 static bool is_json(struct varve_slice body)
 {
-    json_t *tree =
-        json_loadb((const char *)body.data, body.size,
-                   JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, NULL);
+    json_t *tree = parse_by_jansson(body);
     const bool is_parsed = tree != NULL;
     json_decref(tree);
     return is_parsed && !text_has_nul(body);
@@ -89,6 +97,26 @@ static void check_op_bounds(const struct varve_client_op *op)
     buf_deinit(&copy);
 }
 
+/* Checks that the scanner has read the same operations from an accepted body as jansson does. */
+static void check_ops_against_jansson(struct varve_slice body, const struct batch_ops *batch)
+{
+    json_t *tree = parse_by_jansson(body);
+    const json_t *objects = json_object_get(tree, "ops");
+    must(json_array_size(objects) == batch->count);
+
+    for (size_t i = 0; i < batch->count; i++) {
+        const struct varve_client_op *op = &batch->ops[i];
+        const json_t *object = json_array_get(objects, i);
+        const json_t *key = json_object_get(object, "key"), *ttl = json_object_get(object, "ttl");
+        must(tree_is_text(json_object_get(object, "op"), operation_type_of(op->kind)->name));
+        must(!json_is_string(key) || varve_slice_compare(op->key, tree_slice(key)) == 0);
+        must(!json_is_number(ttl) || (double)op->ttl_ms == 1000 * json_number_value(ttl));
+        if (tree_is_text(json_object_get(object, "encoding"), "utf8"))
+            must(varve_slice_compare(op->value, tree_slice(json_object_get(object, "value"))) == 0);
+    }
+    json_decref(tree);
+}
+
 static void try_batch(struct varve_slice body, enum batch_form form)
 {
     struct problem problem = {0};
@@ -99,6 +127,8 @@ static void try_batch(struct varve_slice body, enum batch_form form)
     for (size_t i = 0; i < batch.count; i++)
         check_op_bounds(&batch.ops[i]);
     must(status != VARVE_OK || form == BATCH_LINES || is_json(body));
+    if (status == VARVE_OK && form == BATCH_OBJECT)
+        check_ops_against_jansson(body, &batch);
     batch_ops_deinit(&batch);
     expect_valid_problem(status, &problem);
 }

@@ -54,7 +54,7 @@ void item_reader_deinit(struct item_reader *reader)
 bool item_reader_take(struct item_reader *reader, struct scanner *scanner)
 {
     return scanner_take_object(scanner, (struct scanner_names){names, ITEM_FIELDS_MAX},
-                               reader->fields, &reader->field_count);
+                               /* hashes */ NULL, reader->fields, &reader->field_count);
 }
 
 bool item_reader_load(struct item_reader *reader, struct varve_slice text)

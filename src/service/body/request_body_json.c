@@ -82,6 +82,26 @@ static void filter_put_members(struct validator *validator, json_t *object)
     }
 }
 
+/* Returns a field of an object from which filter_put_members has removed the nulls. */
+static struct body_field field_of(const json_t *object, const char *name)
+{
+    const json_t *value = json_object_get(object, name);
+    if (value == NULL)
+        return (struct body_field){IS_ABSENT};
+    if (json_is_integer(value))
+        return (struct body_field){IS_INTEGER, .integer = json_integer_value(value)};
+    return (struct body_field){json_is_string(value) ? IS_STRING : IS_OTHER,
+                               .string = tree_slice(value)};
+}
+
+static struct body_field value_field_of(const struct envelope *envelope)
+{
+    if (envelope->value.size == 0)
+        return (struct body_field){IS_ABSENT};
+    return (struct body_field){envelope->string.data != NULL ? IS_STRING : IS_OTHER,
+                               .string = envelope->string, .text = envelope->value};
+}
+
 enum varve_status request_body_parse_put(struct varve_slice body, size_t value_bytes_max,
                                          struct buf *ret_value, struct lifetime *ret_lifetime,
                                          struct problem *ret_problem)
@@ -108,10 +128,14 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
 
     /* Checking continues after an error, to report them all, until the list of errors is full. */
     filter_put_members(&validator, envelope.tree);
+    const struct body_field stored = value_field_of(&envelope);
+    const struct body_field encoding = field_of(envelope.tree, "encoding");
+    const struct lifetime_fields times = {.ttl = field_of(envelope.tree, "ttl"),
+                                          .ttl_ms = field_of(envelope.tree, "ttl_ms")};
     if (!validator.full)
-        validator_read_value(&validator, "", &envelope, &bytes, &value);
+        validator_read_value(&validator, "", &stored, &encoding, &bytes, &value);
     if (!validator.full)
-        validator_read_lifetime(&validator, "", envelope.tree, &lifetime);
+        lifetime = validator_read_lifetime(&validator, "", &times);
 
     /* Only a valid body changes the outputs. The swap leaves the caller's old buffer to be freed.
      */

@@ -2,6 +2,10 @@
  * this file, and AddressSanitizer checks that an abandoned parse frees each block exactly once. */
 #include "json/jansson_load.h"
 
+#include <limits.h>
+
+#include <varve/options.h>
+
 #include "service/body/request_body_json.h"
 #include "service/body/response_body_json.h"
 #include "support.h"
@@ -107,6 +111,19 @@ static enum varve_status read_lock_id(struct buf *out)
     return request_body_parse_lock(L(DOCUMENT), out);
 }
 
+/* Returns the key and the value of a put whose key has to be unescaped. */
+static enum varve_status read_put(struct buf *out)
+{
+    [[gnu::cleanup(batch_ops_deinit)]] struct batch_ops batch = {0};
+    [[gnu::cleanup(body_refusal_deinit)]] struct body_refusal refusal = {0};
+    RETURN_UNLESS_OK(batch_parse(
+        L("{\"ops\":[{\"op\":\"put\",\"key\":\"a\\tb\",\"encoding\":\"json\",\"value\":" DOCUMENT
+          "}]}"),
+        BATCH_OBJECT, VARVE_VALUE_BYTES_MAX, &batch, &refusal));
+    RETURN_UNLESS_OK(buf_append_slice(out, batch.ops[0].key));
+    return buf_append_slice(out, batch.ops[0].value);
+}
+
 static const struct {
     const char *name;
     enum varve_status (*run)(struct buf *out);
@@ -115,6 +132,7 @@ static const struct {
     {"item", write_item, DOCUMENT_ITEM},
     {"item in parts", write_item_in_parts, DOCUMENT_ITEM},
     {"ID of a Terraform lock", read_lock_id, "a"},
+    {"put in a batch", read_put, "a\tb" DOCUMENT},
 };
 
 TEST_EACH(failed_allocation_is_not_taken_for_invalid_json, row, scans)
@@ -134,4 +152,39 @@ TEST_EACH(failed_allocation_is_not_taken_for_invalid_json, row, scans)
             return;
         }
     }
+}
+
+/* Returns the number of allocations that it takes to parse `count` copies of a line. */
+static int count_allocations(const char *line, size_t count)
+{
+    [[gnu::cleanup(buf_deinit)]] struct buf body = {0};
+    [[gnu::cleanup(batch_ops_deinit)]] struct batch_ops batch = {0};
+    struct body_refusal refusal = {0};
+    repeat(&body, line, count);
+
+    allocations_before_failure = INT_MAX;
+    const enum varve_status status =
+        batch_parse(buf_slice(&body), BATCH_LINES, VARVE_VALUE_BYTES_MAX, &batch, &refusal);
+    const int allocations = INT_MAX - allocations_before_failure;
+    allocations_before_failure = NEVER;
+    ck_ok(status);
+    return allocations;
+}
+
+static const struct {
+    const char *name, *line;
+} operations[] = {
+    {"get", "{\"op\":\"get\",\"key\":\"a\"}\n"},
+    {"put with escapes",
+     "{\"op\":\"put\",\"key\":\"\\n\",\"value\":\"\\t\",\"encoding\":\"utf8\"}\n"},
+    {"exported document",
+     "{\"key\":\"a\",\"value\":{\"b\":[1]},\"encoding\":\"json\",\"revision\":7}\n"},
+};
+
+/* jansson would allocate for each field. */
+TEST_EACH(batch_does_not_allocate_for_each_operation, row, operations)
+{
+    tree_guard_allocations();
+
+    ck_assert_int_eq(count_allocations(row->line, 100), count_allocations(row->line, 1));
 }
