@@ -413,9 +413,8 @@ static enum varve_status write_moving_change(struct feed_subscriber *subscriber,
     return status;
 }
 
-/* Writes the key that the scan is on as a put, for a client that asked for the initial keys.
- * VARVE_PAUSED: the chunk ends here, and scan_visit is to offer the same key again. */
-static enum varve_status write_initial_key(struct scan *scan, void *context)
+/* Writes the key that the scan is on as a put, for a client that asked for the initial keys. */
+static enum varve_status write_initial_key(struct scan *scan, void *context, enum scan_stop *stop)
 {
     struct feed_subscriber *subscriber = context;
     struct varve_iterator *iterator = scan->iterator;
@@ -427,12 +426,14 @@ static enum varve_status write_initial_key(struct scan *scan, void *context)
         .attributes = varve_iterator_attributes(iterator),
     };
     if (subscriber->out->size >= subscriber->out_limit)
-        return VARVE_PAUSED;
+        return scan_stop_with(stop, SCAN_BUFFER_FULL);
 
     if (!subscriber->query.range.keys_only)
         RETURN_UNLESS_OK(scan_read_value(scan, &change.value));
     RETURN_UNLESS_OK(write_change(subscriber, &change, varve_iterator_value_bytes(iterator)));
-    return subscriber->is_mid_line ? VARVE_PAUSED : VARVE_OK; /* a large value has more parts */
+    if (subscriber->is_mid_line) /* a large value has more parts */
+        return scan_stop_with(stop, SCAN_BUFFER_FULL);
+    return VARVE_OK;
 }
 
 /* Writes the next of the initial keys, and after the last one the line "synced". VARVE_BUSY: the
