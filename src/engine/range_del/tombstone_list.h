@@ -80,6 +80,15 @@ struct tombstone_view {
     uint64_t sequence;
 };
 
+/* Returns the number of tombstones in the view's lists, including those that it doesn't see. */
+static inline size_t tombstone_view_size(struct tombstone_view view)
+{
+    size_t size = 0;
+    for (size_t l = 0; l < view.count; l++)
+        size += view.lists[l]->count;
+    return size;
+}
+
 /* The view of one list, which may be empty. It borrows the pointer at `list`. */
 static inline struct tombstone_view tombstone_view_of(struct tombstone_list *const *list,
                                                       uint64_t sequence)

@@ -14,6 +14,7 @@
 
 #include "budget.h"
 #include "engine/core/core.h"
+#include "engine/core/server_hooks.h"
 #include "engine/write/batch.h"
 
 #define START_S 1700000000u
@@ -799,6 +800,11 @@ TEST(only_the_first_blocking_read_of_an_expired_key_saves_the_time)
     rig_expect_value(f.db, "session", "valid");
     crash_env_pass_ms(f.crash, 1000);
     ck_status(varve_get_with(f.db, key, NULL, VARVE_GET_CACHED, &value), VARVE_WOULD_BLOCK);
+    struct varve_iterator *iterator = NULL;
+    ck_ok(varve_iterator_new_cached(f.db, &(struct varve_iterator_options){0}, &iterator));
+    ck_status(varve_iterator_seek_first(iterator), VARVE_WOULD_BLOCK);
+    ck_status(varve_iterator_seek_last(iterator), VARVE_WOULD_BLOCK);
+    varve_iterator_free(iterator);
     ck_assert_uint_eq(crash_env_operations(f.crash), writes_before);
 
     rig_expect_absent(f.db, "session");

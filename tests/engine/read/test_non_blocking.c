@@ -9,6 +9,7 @@
 
 #include "base/hash.h"
 #include "crash_env.h"
+#include "engine/core/server_hooks.h"
 #include "fault_env.h"
 #include "format/sstable_reader.h"
 #include "store_rig.h"
@@ -66,6 +67,38 @@ static void empty_the_page_cache(void)
                                            .is_permanent = true,
                                            .status = VARVE_WOULD_BLOCK};
     fault_env_set_rule(fault, &rule);
+}
+
+static enum varve_status non_blocking_seek(struct varve_iterator_options options)
+{
+    struct varve_iterator *iterator = NULL;
+    enum varve_status status = varve_iterator_new_cached(db, &options, &iterator);
+    if (status == VARVE_OK)
+        status = varve_iterator_seek_first(iterator);
+    varve_iterator_free(iterator);
+    return status;
+}
+
+/* Unlike a get, it doesn't even use the page cache, because it may need many blocks. */
+TEST(non_blocking_iterator_needs_an_open_table_and_a_cached_block)
+{
+    put_k_and_m_into_a_table();
+    ck_ok(varve_close(db));
+    db = rig_open(fault_env_env(fault), NULL);
+    rig_run_jobs(db);
+    struct varve_stats stats;
+
+    ck_status(non_blocking_seek((struct varve_iterator_options){0}), VARVE_WOULD_BLOCK);
+    varve_stats_read(db, &stats);
+    ck_assert_uint_eq(stats.tables_open, 0);
+
+    open_table_without_reading_a_block();
+    ck_status(non_blocking_seek((struct varve_iterator_options){0}), VARVE_WOULD_BLOCK);
+
+    rig_expect_value(db, "k", "v");
+    ck_ok(non_blocking_seek((struct varve_iterator_options){0}));
+    ck_status(non_blocking_seek((struct varve_iterator_options){.skip_damaged = true}),
+              VARVE_WOULD_BLOCK);
 }
 
 #define LARGE_BYTES (4 * SSTABLE_INLINE_BLOCK_BYTES)

@@ -2,7 +2,7 @@
 # nothing defines its __real_ name then.
 forced_calls = [
   'varve_get_with', 'varve_write_async_list', 'varve_changes_open_with',
-  'varve_changes_next_cached',
+  'varve_changes_next_cached', 'varve_iterator_new_cached',
   'upcoming_keys_get', 'transaction_put', 'transaction_finish_move', 'transaction_next_change',
   'varve_iterator_new', 'quota_take', 'quota_wait', 'scheduler_admit_write', 'caches_admit_put',
   'caches_hold', 'varve_batch_check_since', 'hot_keys_have', 'varve_charge_write',

@@ -16,7 +16,7 @@ static const char *name_of(enum retry_reason reason)
         CASE(RETRY_DISK, READ_WOULD_BLOCK);
         CASE(RETRY_SYNC, SUBSCRIPTION_WOULD_BLOCK);
         CASE(RETRY_LONG_WORK, "by the tiny LIMIT_INLINE_JSON_BYTES");
-        CASE(RETRY_SCAN, "it is the usual path of KEYS and SCAN");
+        CASE(RETRY_SCAN, "it is the usual path of KEYS, SCAN, and large pages");
         CASE(RETRY_CACHE_FULL, CACHE_IS_FULL);
         CASE(RETRY_BARRIER, KEY_IS_DUE);
         CASE(RETRY_QUOTA, QUOTA_IS_DENIED);

@@ -23,6 +23,16 @@ enum varve_status __wrap_varve_get_with(struct varve_db *db, struct varve_slice 
     return __real_varve_get_with(db, key, snapshot, flags, ret_value);
 }
 
+WRAP(varve_iterator_new_cached);
+enum varve_status __wrap_varve_iterator_new_cached(struct varve_db *db,
+                                                   const struct varve_iterator_options *options,
+                                                   struct varve_iterator **ret_iterator)
+{
+    if (is_forced(READ_WOULD_BLOCK))
+        return VARVE_WOULD_BLOCK;
+    return __real_varve_iterator_new_cached(db, options, ret_iterator);
+}
+
 WRAP(varve_write_async_list);
 void __wrap_varve_write_async_list(struct varve_db *db, struct varve_write_request *list)
 {

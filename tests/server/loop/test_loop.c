@@ -297,6 +297,79 @@ TEST(page_from_disk_runs_on_a_scanner_while_the_loop_serves_others)
     ck_assert(other_client_was_served_during_read);
 }
 
+/* The test runs no job for the second request, so only the loop itself can have responded. */
+TEST(page_is_served_on_the_loop_once_its_blocks_are_cached)
+{
+    send_request("GET", "/kv/range", "", NULL);
+    run_scanner_job(); /* even though the page cache has the table */
+    expect_response(200, "\"count\":3");
+
+    send_request("GET", "/kv/range", "", NULL);
+
+    expect_response(200, "\"count\":3");
+    ck_assert(!try_run_any_job());
+}
+
+static void write_large_value(void)
+{
+    put_zeros("i", LIMIT_INLINE_JSON_BYTES);
+}
+
+static void write_many_tombstones(void)
+{
+    for (unsigned i = 0; i <= LIMIT_INLINE_PAGE_HIDDEN; i++) {
+        char key[16];
+        snprintf(key, sizeof key, "i%06u", i);
+        store_delete(key);
+    }
+    store_put("j", "");
+}
+
+/* Each takes a seek, but none counts as a hidden key. */
+static void write_many_range_tombstones(void)
+{
+    struct varve_batch *batch = NULL;
+    must_ok(varve_batch_new(&batch));
+    for (unsigned i = 0; i < LIMIT_INLINE_PAGE_HIDDEN; i++) {
+        char start[16], end[16];
+        snprintf(start, sizeof start, "i%06u", i);
+        snprintf(end, sizeof end, "i%06u", i + 1);
+        varve_batch_clear(batch);
+        must_ok(varve_batch_delete_range(batch, varve_slice_str(start), varve_slice_str(end)));
+        must_ok(varve_write(service_db(&service), batch, VARVE_SYNC_OFF, NULL));
+    }
+    varve_batch_free(batch);
+    store_put("j", "");
+}
+
+static void write_small_value(void)
+{
+    store_put("j", "");
+}
+
+/* Pages from the memtable, with "hot" and one more item. */
+static const struct costly_page {
+    const char *name;
+    void (*write)(void);
+    const char *target;
+} costly_pages[] = {
+    {"large second item", write_large_value, "/kv/range?start=h"},
+    {"many tombstones", write_many_tombstones, "/kv/range?start=h"},
+    {"many tombstones, in reverse", write_many_tombstones, "/kv/range?start=h&reverse=true"},
+    {"many range tombstones", write_many_range_tombstones, "/kv/range?start=h"},
+    {"high limit", write_small_value, "/kv/range?start=h&limit=101"},
+};
+
+TEST_EACH(costly_page_in_memory_starts_over_on_a_scanner, page, costly_pages)
+{
+    page->write();
+
+    send_request("GET", page->target, "", NULL);
+    run_scanner_job();
+
+    expect_response(200, "\"count\":2");
+}
+
 /* Each step is a job of its own, so that a long run of tombstones does not occupy a scanner. */
 TEST(page_skips_many_tombstones_in_steps_while_the_loop_serves_others)
 {
