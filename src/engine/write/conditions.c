@@ -122,7 +122,8 @@ bool key_index_get(const struct key_index *index, struct varve_slice key,
 #define KIND_INCREMENT_AT 4u /* the same for the operation at this position; needs format 4 */
 
 enum varve_status varve_batch_check_since(struct varve_batch *batch,
-                                          const struct varve_check *check, uint64_t read_since)
+                                          const struct varve_check *check,
+                                          struct varve_earlier_read read)
 {
     if (check->key.size == 0 || check->revision_count == 0)
         return status_raise(VARVE_INVALID);
@@ -133,7 +134,9 @@ enum varve_status varve_batch_check_since(struct varve_batch *batch,
         .revision_count = (uint32_t)check->revision_count,
         .key_bytes = (uint32_t)check->key.size,
         .negated = check->kind == VARVE_CHECK_IS_NOT,
-        .read_since = read_since,
+        .read_since = read.since,
+        /* `same_expiry` is in store time, so the clock's offset doesn't matter. */
+        .read_expires_ms = expiry_to_store(read.same_expiry, /* clock_offset_ms */ 0),
     };
     struct buf *bytes = &batch->conditions.bytes;
     enum varve_status status =
@@ -157,7 +160,7 @@ void varve_batch_watch_last_check(struct varve_batch *batch)
 
 enum varve_status varve_batch_check(struct varve_batch *batch, const struct varve_check *check)
 {
-    return varve_batch_check_since(batch, check, /* read_since */ 0);
+    return varve_batch_check_since(batch, check, (struct varve_earlier_read){0});
 }
 
 static enum varve_status increment_encode(const struct increment *increment, struct buf *out)
@@ -395,7 +398,8 @@ bool conditions_adopt_reads(struct varve_batch *batch)
     for (size_t i = 0; i < batch->conditions.count; i++) {
         struct condition *condition = condition_at(batch, i);
         condition->observed = (struct key_state){
-            .revision = fixed64_decode(batch->conditions.bytes.data + condition->offset)};
+            .revision = fixed64_decode(batch->conditions.bytes.data + condition->offset),
+            .expires_ms = condition->read_expires_ms};
         oldest_read = min_u64(oldest_read, condition->read_since);
     }
 

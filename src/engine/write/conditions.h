@@ -53,6 +53,7 @@ struct condition {
     bool held;
     bool is_watched;           /* see varve_batch_watch_last_check */
     uint64_t read_since;       /* see varve_batch_check_since */
+    uint64_t read_expires_ms;  /* the expiry that this read found, in store time; or 0 */
     struct key_state observed; /* the key's state as of conditions.sequence */
     uint64_t current;          /* the key's revision at validation */
 };
@@ -85,8 +86,8 @@ MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,
 
 /* Saves the lookups of conditions_observe if the batch's author has just read all condition keys
  * itself. It says so by setting each condition's `read_since`, which asserts that the key had the
- * condition's first revision, and no expiry, at that store revision or later. This function records
- * those revisions as the keys' observed states.
+ * condition's first revision, and the expiry `read_expires_ms`, at that store revision or later.
+ * This function records those as the keys' observed states.
  *
  * Returns false if a condition has no `read_since`. What was recorded is meaningless then, and the
  * caller must replace it by calling conditions_observe. */

@@ -23,6 +23,7 @@
 #define INCREMENTS 400 /* of each thread */
 #define ABSENT 0u      /* the revision of a key that does not exist */
 #define START_MS 1000000u
+#define TTL_MS 60000u
 
 static struct crash_env *crash;
 static struct varve_db *db;
@@ -70,15 +71,15 @@ static void ignore_delivery(struct varve_write_receiver *receiver, struct varve_
 }
 
 /* A put of "k" on the condition that it has `revision`. The caller says that it has read this
- * revision itself, when the store was at `read_since` or later. */
-static enum varve_status put_k_after_own_read(uint64_t revision, uint64_t read_since)
+ * revision itself, in `read`. */
+static enum varve_status put_k_after_own_read(uint64_t revision, struct varve_earlier_read read)
 {
     struct varve_write_request request = {
         .batch = batch, .receiver = &(struct varve_write_receiver){ignore_delivery}};
     const struct varve_slice key = varve_slice_str("k");
     varve_batch_clear(batch);
     const struct varve_check check = {.key = key, .revisions = &revision, .revision_count = 1};
-    must_ok(varve_batch_check_since(batch, &check, read_since));
+    must_ok(varve_batch_check_since(batch, &check, read));
     must_ok(varve_batch_put(batch, key, key));
     varve_write_async_list(db, &request);
     return request.status;
@@ -98,7 +99,7 @@ static const struct meanwhile {
     {"put, range deletion, flush", .overwrites = true, .deletes_range = true, .flushes = true},
 };
 
-/* With `read_since`, the store trusts the caller's read instead of repeating it. It must still
+/* With `read.since`, the store trusts the caller's read instead of repeating it. It must still
  * notice whatever has happened to the key since, even if a flush has moved that to a table. */
 TEST_EACH(condition_that_the_caller_has_read_fails_if_the_key_changed_since, meanwhile, meanwhiles)
 {
@@ -116,9 +117,35 @@ TEST_EACH(condition_that_the_caller_has_read_fails_if_the_key_changed_since, mea
         rig_flush(db);
 
     const bool has_changed = meanwhile->overwrites || meanwhile->deletes_range;
-    ck_status(put_k_after_own_read(revision, read_at), has_changed ? VARVE_CONFLICT : VARVE_OK);
+    ck_status(put_k_after_own_read(revision, (struct varve_earlier_read){read_at}),
+              has_changed ? VARVE_CONFLICT : VARVE_OK);
     /* By now the key has changed in every case, if only by the put above. */
-    ck_status(put_k_after_own_read(revision, before_k), VARVE_CONFLICT);
+    ck_status(put_k_after_own_read(revision, (struct varve_earlier_read){before_k}),
+              VARVE_CONFLICT);
+}
+
+static const struct wait {
+    const char *name;
+    uint64_t ms;
+    enum varve_status expected;
+} waits[] = {
+    {"before the expiry", TTL_MS - 1, VARVE_OK},
+    {"at the expiry", TTL_MS, VARVE_CONFLICT},
+};
+
+/* No write announces an expiry, so the store can learn of it only from the caller's read. */
+TEST_EACH(condition_that_the_caller_has_read_fails_once_the_key_expires, wait, waits)
+{
+    struct varve_value value = {0};
+    rig_put_expiring_at(db, "k", "v", varve_expiry_after_ms(db, TTL_MS));
+    must_ok(varve_get(db, varve_slice_str("k"), NULL, &value));
+    const uint64_t revision = value.revision;
+    const struct varve_earlier_read read = {.since = revision, .same_expiry = value.same_expiry};
+    varve_value_release(&value);
+
+    crash_env_pass_ms(crash, wait->ms);
+
+    ck_status(put_k_after_own_read(revision, read), wait->expected);
 }
 
 static const struct absence {
@@ -143,7 +170,7 @@ TEST_EACH(only_watched_condition_notices_transient_key, absence, absences)
     uint64_t read_at = 0;
     must_ok(varve_put(db, varve_slice_str("first"), key, VARVE_SYNC_OFF, &read_at));
     varve_batch_clear(batch);
-    must_ok(varve_batch_check_since(batch, &check, read_at));
+    must_ok(varve_batch_check_since(batch, &check, (struct varve_earlier_read){read_at}));
     if (absence->is_watched)
         varve_batch_watch_last_check(batch);
     must_ok(varve_batch_put(batch, key, key));

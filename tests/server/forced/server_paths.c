@@ -204,20 +204,20 @@ void __wrap_caches_hold(struct caches *caches, struct cache_waiter *waiter)
  * Conflicts.
  */
 
-/* Only the condition of a read has `read_since`. It gets a revision that its key does not have, as
+/* Only the condition of a read has `read.since`. It gets a revision that its key does not have, as
  * if another client had written the key since. Later conditions are left alone, or a large batch
  * would never win on a node. */
 WRAP(varve_batch_check_since);
 enum varve_status __wrap_varve_batch_check_since(struct varve_batch *batch,
                                                  const struct varve_check *check,
-                                                 uint64_t read_since)
+                                                 struct varve_earlier_read read)
 {
     const size_t early_conditions = 3;
     const uint64_t other_revision = UINT64_MAX - 1;
-    if (read_since != 0 && batch->conditions.count < early_conditions && is_forced(COMMIT_LOSES))
+    if (read.since != 0 && batch->conditions.count < early_conditions && is_forced(COMMIT_LOSES))
         return varve_batch_check(
             batch, &(struct varve_check){check->key, VARVE_CHECK_IS, &other_revision, 1});
-    return __real_varve_batch_check_since(batch, check, read_since);
+    return __real_varve_batch_check_since(batch, check, read);
 }
 
 WRAP(hot_keys_have);

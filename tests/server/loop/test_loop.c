@@ -179,6 +179,26 @@ TEST(key_in_the_memtable_is_read_and_checked_without_a_worker)
     expect_no_request_deferred_for_disk();
 }
 
+/* A second read, for the commit's condition, would find the table's block cached. So this counts
+ * the store's lookups in that cache. */
+TEST(touch_reads_an_expiring_key_once)
+{
+    static const char touch[] = "{\"ops\":[{\"op\":\"touch\",\"key\":\"hot\",\"ttl\":3600}]}";
+    struct varve_db *db = service_db(&service);
+    struct varve_stats before, after;
+    send_request("POST", "/kv/batch", JSON_FIELD, touch);
+    expect_committed_at(FIRST_UNUSED_REVISION);
+    ck_ok(varve_flush(db, /* wait */ true));
+    ck_assert(is_stored("hot", "steam")); /* this caches its block */
+    varve_stats_read(db, &before);
+
+    send_request("POST", "/kv/batch", JSON_FIELD, touch);
+    expect_committed_at(FIRST_UNUSED_REVISION + 1);
+
+    varve_stats_read(db, &after);
+    ck_assert_uint_eq(after.cache_lookups - before.cache_lookups, 1);
+}
+
 /* Lines of a token file. The hashes are the SHA-256 of "one" and "two". */
 #define TOKEN_ONE                                                                                  \
     "a read,write sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed"

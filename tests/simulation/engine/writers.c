@@ -41,9 +41,13 @@ static enum varve_status add_condition(struct write *write)
     struct varve_check check = {key_bytes(key), VARVE_CHECK_IS, &write->condition.revision, 1};
     if (write->condition.is_negated)
         check.kind = VARVE_CHECK_IS_NOT;
-    else if ((value == NULL || value->expires_ms == 0) && one_in(2))
-        return varve_batch_check_since(write->batch, &check, write->began.oldest_revision);
-    return varve_batch_check(write->batch, &check);
+    if (write->condition.is_negated || one_in(2))
+        return varve_batch_check(write->batch, &check);
+
+    struct varve_earlier_read read = {.since = write->began.oldest_revision};
+    if (value != NULL && value->expires_ms != 0)
+        read.same_expiry = expiry_mark(value->expires_ms);
+    return varve_batch_check_since(write->batch, &check, read);
 }
 
 static enum varve_status add_put(struct write *write, int key)
