@@ -16,10 +16,10 @@
 #include "json/batch_operation.h"
 
 /* Below this size, the server takes longer to parse the field "encoding" than to decode base64. */
-#define TEXT_VALUE_BYTES_MIN 128u
+#define TEXT_VALUE_BYTES_MIN 32u
 
-/* Returns whether a value is cheaper to send as text than as base64. With escapes it isn't, because
- * the server then passes the whole string through jansson. */
+/* Returns whether a value is cheaper to send as text than as base64. With escapes it usually
+ * isn't, and one byte can take six. */
 static bool is_cheaper_as_text(struct varve_slice value)
 {
     if (value.size < TEXT_VALUE_BYTES_MIN)
@@ -78,7 +78,6 @@ static enum varve_status write_op(struct varve_client *client, const struct varv
     else if ((type->members & MEMBER_TTL) && op->ttl_ms != 0)
         writer_member_uint(&writer, "ttl_ms", op->ttl_ms);
 
-    /* The value comes last, where the server parses the least text around it. */
     if (type->members & MEMBER_VALUE)
         write_value(&writer, op->value, client->keeps_base64);
     writer_object_end(&writer);

@@ -3,13 +3,13 @@ import {
   checkOptions,
   checkRevision,
   encodeBounds,
-  encodeKey,
   encodeTtl,
-  encodeValue,
+  keyField,
+  valueFields,
 } from "./encoding.js";
 import { stringifyJson } from "./json.js";
 
-/** @import { Bounds, Data } from "./encoding.js" */
+/** @import { Bounds, Data, KeyField } from "./encoding.js" */
 /** @import { Reply, Request, Transport } from "./transport.js" */
 
 /** @typedef {Record<string, any>} Op A line of a batch. */
@@ -51,7 +51,7 @@ export class Batch {
    */
   put(key, value, options = {}) {
     const { ttlMs } = checkOptions(options, "ttlMs");
-    return this.#append("put", key, { value: encodeValue(value), ...encodeTtl(ttlMs) });
+    return this.#append("put", key, { ...valueFields(value), ...encodeTtl(ttlMs) });
   }
 
   /**
@@ -118,7 +118,7 @@ export class Batch {
   check(key, expected) {
     checkOptions(expected, "value" in expected ? "value" : "revision");
     return "value" in expected
-      ? this.#append("check", key, { value: encodeValue(expected.value) })
+      ? this.#append("check", key, valueFields(expected.value))
       : this.#append("check", key, { revision: checkRevision(expected.revision) });
   }
 
@@ -149,7 +149,7 @@ export class Batch {
    * @param {object} members
    */
   #append(op, key, members) {
-    return this.#appendOp({ op, key64: encodeKey(key), ...members });
+    return this.#appendOp({ op, ...keyField(key), ...members });
   }
 
   /** @param {Op} op */
@@ -202,14 +202,15 @@ function requestOfLines(lines, sync) {
 /**
  * Reads the keys in one batch. Resolves to the document of each, or null if it is absent.
  * @param {Transport} transport
- * @param {string[]} keys In base64url.
+ * @param {KeyField[]} keys
  * @param {Pick<Request, "deadline" | "signal" | "isTriedOnce" | "wantedBytesMax">} limits
  */
 export async function readSnapshot(transport, keys, limits) {
-  // This is faster than `JSON.stringify`, and base64url needs no escapes.
-  const request = requestOfLines(keys.map((key64) => `{"op":"get","key64":"${key64}"}`));
-  const { results } = (await transport.send({ ...request, isReadOnly: true, ...limits })).document;
-  return keys.map((key64, at) =>
-    results[at].found ? Object.assign(results[at], { key64 }) : null,
+  // This is faster than `JSON.stringify`.
+  const lines = keys.map((field) =>
+    "key" in field ? `{"op":"get","key":"${field.key}"}` : `{"op":"get","key64":"${field.key64}"}`,
   );
+  const request = requestOfLines(lines);
+  const { results } = (await transport.send({ ...request, isReadOnly: true, ...limits })).document;
+  return keys.map((field, at) => (results[at].found ? Object.assign(results[at], field) : null));
 }

@@ -9,6 +9,8 @@ import {
   encodeKey,
   encodeTtl,
   encodeValue,
+  key64Of,
+  keyField,
   separatePrefix,
   toBytes,
   toExactText,
@@ -27,7 +29,7 @@ import { Turns } from "./turns.js";
 import { watch } from "./watch.js";
 
 /** @import { SendOps, Sum } from "./batch.js" */
-/** @import { Bounds, Data } from "./encoding.js" */
+/** @import { Bounds, Data, KeyField } from "./encoding.js" */
 /** @import { Lock, LockOptions } from "./lock.js" */
 /** @import { MirrorOptions } from "./mirror.js" */
 /** @import { Attempt, Transaction } from "./transaction.js" */
@@ -149,7 +151,7 @@ export class Client {
    */
   async get(key, options = {}) {
     const { signal } = checkOptions(options, "signal");
-    const document = await this.#gets.read(encodeKey(key), signal);
+    const document = await this.#gets.read(keyField(key), signal);
     return itemOf(key, document);
   }
 
@@ -164,14 +166,14 @@ export class Client {
     const { signal } = checkOptions(options, "signal");
     if (!Array.isArray(keys)) throw new TypeError("Expected an array of keys");
     const given = [...keys]; // the caller may change its array
-    const keys64 = given.map(encodeKey);
+    const fields = given.map(keyField);
 
     // Only the server knows how many keys fit into a batch. The size that has worked carries over
     // to the next part, and grows slowly in case a few large values made it small.
     const documents = [];
     let size = BATCH_OPS_MAX;
-    while (documents.length < keys64.length) {
-      const part = keys64.slice(documents.length, documents.length + size);
+    while (documents.length < fields.length) {
+      const part = fields.slice(documents.length, documents.length + size);
       try {
         documents.push(...(await this.#getPart(part, signal)));
         size = Math.min(size + Math.ceil(size / 8), BATCH_OPS_MAX);
@@ -474,11 +476,12 @@ export class Client {
 
   /**
    * Reads the keys in one batch, or one by one if they are in several groups.
-   * @param {string[]} keys In base64url.
+   * @param {KeyField[]} keys
    * @param {AbortSignal} [signal]
    */
   #getPart(keys, signal) {
-    const readEach = () => Promise.all(keys.map((key) => this.#transport.readKey(key, { signal })));
+    const readEach = () =>
+      Promise.all(keys.map((key) => this.#transport.readKey(key64Of(key), { signal })));
     const readTogether = () =>
       readSnapshot(this.#transport, keys, { signal }).catch((error) => {
         if (error instanceof RefusedError && error.code === "cross_slot") return readEach();

@@ -36,11 +36,21 @@ const RECEIPT_TTL_MS = 600_000;
  * @returns {Promise<Committed>}
  */
 export function sendBatch(transport, ops, options, limits = {}) {
+  if (IS_BROWSER) ops = ops.map(withKey64);
   if (!IS_BROWSER || isRepeatable(ops)) {
     return transport.send({ ...batchRequest(ops, options.sync), ...limits });
   }
   const deadline = limits.deadline ?? performance.now() + transport.timeoutMs;
   return new Committer(transport, { ...limits, deadline }, options).commitBatch(ops);
+}
+
+/**
+ * Returns the operation with its key in base64url, by which this file tells keys apart.
+ * @param {Op} op
+ * @returns {Op}
+ */
+function withKey64({ key, ...op }) {
+  return key === undefined ? op : { ...op, key64: encodeKey(key) };
 }
 
 /**
@@ -237,7 +247,7 @@ export class Committer {
     if (adds.length === 0) return [];
 
     const lastWrites = new Map(ops.filter((op) => !isRead(op)).map((op) => [op.key64, op]));
-    const keys = adds.map(({ key64 }) => key64);
+    const keys = adds.map(({ key64 }) => ({ key64 }));
     const counters = await readSnapshot(this.#transport, keys, this.#limits).catch(() => []);
     return adds.map((add, at) => {
       if (counters[at]?.revision === revision && lastWrites.get(add.key64) === add) {

@@ -168,6 +168,42 @@ export function encodeKey(key) {
   return toBytes(key).toBase64({ alphabet: "base64url", omitPadding: true });
 }
 
+/** @typedef {{ key: string } | { key64: string }} KeyField */
+
+/**
+ * Returns whether the server reads the data faster as text than in base64, which is true of ASCII
+ * that needs no escapes.
+ * @param {Data} data
+ * @returns {data is string}
+ */
+function isPlainText(data) {
+  return typeof data === "string" && !/[^ !#-[\]-~]/.test(data);
+}
+
+/**
+ * Returns the field that names a key in a batch. Its content needs no escapes.
+ * @param {Data} key
+ * @returns {KeyField}
+ */
+export function keyField(key) {
+  return isPlainText(key) ? { key } : { key64: encodeKey(key) };
+}
+
+/** @param {KeyField} field */
+export function key64Of(field) {
+  return "key" in field ? encodeKey(field.key) : field.key64;
+}
+
+/**
+ * Returns the fields that carry a value in a batch.
+ * @param {Data} value
+ */
+export function valueFields(value) {
+  // For a shorter value, the field "encoding" costs the server more than base64.
+  if (isPlainText(value) && value.length >= 32) return { value, encoding: "utf8" };
+  return { value: encodeValue(value) };
+}
+
 /**
  * Returns the parameters for the keys that satisfy all of these bounds.
  * @param {Bounds & { after?: Data }} bounds

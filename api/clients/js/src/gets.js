@@ -6,14 +6,16 @@
 
 import { onAbort } from "./abort.js";
 import { readSnapshot } from "./batch.js";
+import { key64Of } from "./encoding.js";
 import { IS_BROWSER } from "./environment.js";
 import { RefusedError } from "./errors.js";
 
+/** @import { KeyField } from "./encoding.js" */
 /** @import { Request, Transport } from "./transport.js" */
 
 /**
  * @typedef {object} Get
- * @property {string} key64
+ * @property {KeyField} key
  * @property {AbortSignal | undefined} signal
  * @property {(document: any) => void} resolve
  * @property {(error: unknown) => void} reject
@@ -48,11 +50,11 @@ export class Gets {
 
   /**
    * Resolves to the document of an item, or to null if there is no such key.
-   * @param {string} key64
+   * @param {KeyField} key
    * @param {AbortSignal} [signal]
    * @returns {Promise<any>}
    */
-  read(key64, signal) {
+  read(key, signal) {
     signal?.throwIfAborted();
     if (this.#waiting.length === 0) void Promise.resolve().then(() => this.#flush());
 
@@ -60,7 +62,7 @@ export class Gets {
     let stopListening;
     const result = new Promise((resolve, reject) => {
       stopListening = signal && onAbort(signal, () => reject(signal.reason));
-      this.#waiting.push({ key64, signal, resolve, reject });
+      this.#waiting.push({ key, signal, resolve, reject });
     });
     return stopListening ? result.finally(stopListening) : result;
   }
@@ -85,7 +87,7 @@ export class Gets {
   /** @param {Get[]} gets */
   async #readTogether(gets) {
     const beganAt = performance.now();
-    const documents = await this.#readBatch(gets.map(({ key64 }) => key64));
+    const documents = await this.#readBatch(gets.map(({ key }) => key));
     for (const [at, get] of gets.entries()) {
       if (documents) this.#deliver(get, documents[at]);
       else void this.#readAlone(get, beganAt);
@@ -94,7 +96,7 @@ export class Gets {
 
   /**
    * Resolves to undefined if the keys have to be read one by one.
-   * @param {string[]} keys
+   * @param {KeyField[]} keys
    */
   async #readBatch(keys) {
     try {
@@ -134,7 +136,8 @@ export class Gets {
    */
   async #readAlone(get, beganAt) {
     try {
-      this.#deliver(get, await this.#transport.readKey(get.key64, { signal: get.signal, beganAt }));
+      const limits = { signal: get.signal, beganAt };
+      this.#deliver(get, await this.#transport.readKey(key64Of(get.key), limits));
     } catch (error) {
       get.reject(error);
     }

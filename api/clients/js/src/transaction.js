@@ -121,7 +121,8 @@ export class Attempt {
    */
   async prefetch(keys) {
     try {
-      const documents = await readSnapshot(this.#context.transport, keys, this.#context.limits);
+      const fields = keys.map((key64) => ({ key64 }));
+      const documents = await readSnapshot(this.#context.transport, fields, this.#context.limits);
       this.#prefetched = new Map(keys.map((key, at) => [key, documents[at]]));
     } catch (error) {
       // They may be too large for one batch. Then `get` fetches each by itself.

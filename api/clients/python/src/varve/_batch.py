@@ -22,6 +22,8 @@ from ._transport import Request, Response, Transport
 
 B = TypeVar("B", bound="BatchBase")
 
+_TEXT_VALUE_BYTES_MIN = 32  # for a shorter one, the field "encoding" costs more than base64
+
 
 @dataclass(frozen=True, slots=True)
 class BatchResult:
@@ -53,7 +55,7 @@ class BatchBase:
 
     def put(self: B, key: Key, value: Value, *, ttl: Duration | None = None) -> B:
         """Write a key. Without `ttl` it never expires."""
-        op: dict[str, Any] = {"op": "put", "key64": to_base64url(key), "value": encode_value(value)}
+        op: dict[str, Any] = {"op": "put", **_key_field(key), **_value_fields(value)}
         return self._append(op if ttl is None else op | encode_ttl(ttl))
 
     def put_json(self: B, key: Key, value: object, *, ttl: Duration | None = None) -> B:
@@ -62,7 +64,7 @@ class BatchBase:
 
     def delete(self: B, key: Key) -> B:
         """Delete a key, if it is there."""
-        return self._append({"op": "delete", "key64": to_base64url(key)})
+        return self._append({"op": "delete", **_key_field(key)})
 
     def delete_range(
         self: B, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
@@ -74,21 +76,19 @@ class BatchBase:
         """Add to a decimal value. An absent key counts as 0, and only then does `ttl` apply."""
         if type(by) is not int:
             raise TypeError(f"{by!r} is not an integer")
-        return self._append({"op": "add", "key64": to_base64url(key), "by": by, **encode_ttl(ttl)})
+        return self._append({"op": "add", **_key_field(key), "by": by, **encode_ttl(ttl)})
 
     def touch(self: B, key: Key, *, ttl: Duration | None) -> B:
         """Give a key a new time to live, or none. An absent key fails like a check."""
-        return self._append({"op": "touch", "key64": to_base64url(key), **encode_ttl(ttl)})
+        return self._append({"op": "touch", **_key_field(key), **encode_ttl(ttl)})
 
     def check(self: B, key: Key, *, revision: int | None = None, value: Value | None = None) -> B:
         """Require that the key has this `revision` (0: is absent) or `value` before the batch."""
         if (revision is None) == (value is None):
             raise TypeError("check() takes either revision or value")
         if value is None:
-            return self._append({"op": "check", "key64": to_base64url(key), "revision": revision})
-        return self._append(
-            {"op": "check", "key64": to_base64url(key), "value": encode_value(value)}
-        )
+            return self._append({"op": "check", **_key_field(key), "revision": revision})
+        return self._append({"op": "check", **_key_field(key), **_value_fields(value)})
 
     async def _commit(self) -> BatchResult:
         self._require_open()
@@ -116,10 +116,32 @@ class BatchBase:
             raise RuntimeError("the batch has already been committed")
 
 
+def _to_plain_text(data: Key | Value) -> str | None:
+    """Returns the data as text if the server reads that faster than base64, which is true of ASCII
+    that needs no escapes. Text with an opening brace doesn't count, because of `batch_request`."""
+    if type(data) is bytes and data.isascii():
+        data = data.decode()
+    if type(data) is not str or not data.isascii() or '"' in data or "\\" in data or "{" in data:
+        return None
+    return data if data.isprintable() else None
+
+
+def _key_field(key: Key) -> dict[str, str]:
+    text = _to_plain_text(key)
+    return {"key64": to_base64url(key)} if text is None else {"key": text}
+
+
+def _value_fields(value: Value) -> dict[str, str]:
+    text = _to_plain_text(value)
+    if text is None or len(text) < _TEXT_VALUE_BYTES_MIN:
+        return {"value": encode_value(value)}
+    return {"value": text, "encoding": "utf8"}
+
+
 def batch_request(
     ops: Sequence[Mapping[str, Any]], sync: bool | None = None, is_read_only: bool = False
 ) -> Request:
-    # One call for all operations is several times faster. Keys and values have no braces in base64.
+    # One call for all operations is several times faster. No key or value is sent with a "{".
     lines = json.dumps(ops, separators=(",", ":"))[1:-1].replace("},{", "}\n{")
     body = (lines + "\n").encode()
     headers = {"Content-Type": "application/x-ndjson"}
@@ -129,7 +151,7 @@ def batch_request(
 async def read_snapshot(transport: Transport, keys: Sequence[Key], **limits: Any) -> list[Any]:
     """Reads the keys in one batch. Returns the document of each, or None if it is absent. `limits`
     are fields of the Request."""
-    ops = [{"op": "get", "key64": to_base64url(key)} for key in keys]
+    ops = [{"op": "get", **_key_field(key)} for key in keys]
     request = replace(batch_request(ops, is_read_only=True), **limits)
     results = (await transport.send(request)).document["results"]
     for key, result in zip(keys, results, strict=True):
