@@ -295,6 +295,8 @@ static enum varve_status execute_batch(struct exchange *exchange)
         batch->is_parsed = true;
         RETURN_UNLESS_OK(parse_batch(exchange, batch));
     }
+    if (exchange->work.place == WORK_ON_LOOP && batch->ops.count > LIMIT_INLINE_BATCH_OPS)
+        return work_pause(&exchange->work, RETRY_LONG_WORK);
 
     enum varve_status status = execute_ops(exchange, batch);
 
@@ -442,8 +444,8 @@ static enum exchange_outcome handle_batch(struct exchange *exchange)
             return exchange_refuse(exchange);
     }
 
-    /* jansson parses most bytes of a batch, but few of a single value, so batches leave the event
-     * loop at a smaller size than other bodies. */
+    /* A batch may have an operation for every 30 bytes, so it leaves the event loop at a smaller
+     * size than other bodies. */
     if (exchange->body_seen > LIMIT_INLINE_BATCH_BYTES)
         return exchange_work(exchange, THREAD_JOB_HIGH, execute_batch, commit_batch);
     return exchange_execute(exchange, execute_batch, commit_batch);

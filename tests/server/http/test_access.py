@@ -124,7 +124,7 @@ class Scopes(DaemonPerClass, AccessCase):
         self.assertEqual(self.request("root", "GET", "/kv/n").status, 200)
 
     def test_batch_that_a_worker_parses_needs_the_scope_too(self):
-        """A batch of over 8 KiB is parsed on a worker thread, and so takes another path."""
+        """A batch of over 20 KiB is parsed on a worker thread, and so takes another path."""
         ops = [{"op": "put", "key": "big/%d" % n, "value": "QUFB" * 50} for n in range(1000)]
 
         answer = self.request("reader", "POST", "/kv/batch", {"ops": ops})

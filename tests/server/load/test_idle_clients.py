@@ -90,8 +90,8 @@ class HeaderFields(ProcessCase):
     @pytest.mark.quick
     def test_a_header_field_that_is_copied_for_a_worker_does_not_run_into_the_next(self):
         """The origin is sent back as a C string, so its copy needs its terminating NUL."""
-        # A batch above 8 KiB runs on a worker.
-        ops = [{"op": "put", "key": "a", "value": b64(bytes(9000))}]
+        # A batch above 20 KiB runs on a worker.
+        ops = [{"op": "put", "key": "a", "value": b64(bytes(20_000))}]
 
         answer = self.daemon.request(
             "POST", "/kv/batch", {"ops": ops}, [("Origin", self.ORIGIN), ("X-Next", "1")]

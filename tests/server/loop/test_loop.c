@@ -557,6 +557,34 @@ TEST_EACH(large_json_of_a_response_is_encoded_in_one_job_of_a_worker, request, l
     expect_no_request_deferred_for_disk(); /* it has moved because of its size */
 }
 
+/* The test runs no job, so only the loop itself can have sent the response. */
+TEST(batch_of_a_hundred_small_puts_is_parsed_without_a_worker)
+{
+    struct text body = {0};
+    for (unsigned i = 0; i < 100; i++) /* each value has 102 bytes, and 136 in base64 */
+        text_format(&body, "{\"op\":\"put\",\"key\":\"item/%03u\",\"value\":\"%0136u\"}\n", i, 0);
+    text_format(&body, "%c", '\0');
+
+    send_request("POST", "/kv/batch", "Content-Type: application/x-ndjson\r\n", body.data);
+
+    expect_committed_at(FIRST_UNUSED_REVISION);
+    text_deinit(&body);
+}
+
+TEST(short_batch_of_many_operations_moves_to_a_worker)
+{
+    struct text body = {0};
+    for (unsigned i = 0; i <= LIMIT_INLINE_BATCH_OPS; i++)
+        text_format(&body, "{\"op\":\"add\",\"key\":\"n\"}\n");
+    text_format(&body, "%c", '\0');
+
+    send_request("POST", "/kv/batch", "Content-Type: application/x-ndjson\r\n", body.data);
+    run_worker_job();
+
+    expect_committed_at(FIRST_UNUSED_REVISION);
+    text_deinit(&body);
+}
+
 /* A byte of a batch costs more to parse, so its limit is far below LIMIT_INLINE_JSON_BYTES. */
 TEST(batch_moves_to_a_worker_at_a_smaller_size_than_a_put)
 {

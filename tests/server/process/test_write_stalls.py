@@ -302,7 +302,7 @@ class OtherWaits(StallCase):
         self.send_many(workers, method, target)
         self.wait_for_long_stall()
 
-        # A batch of over 8 KiB is parsed on a worker.
+        # A batch of over 20 KiB is parsed on a worker.
         gets = json.dumps({"ops": [{"op": "get", "key": "setting"}] * 1000})
         answer = self.daemon.request("POST", "/kv/batch", gets, JSON)
         self.assertEqual(answer.status, 200)
