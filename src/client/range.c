@@ -94,32 +94,68 @@ static enum varve_status read_stream(struct range_reader *scan,
     return VARVE_OK;
 }
 
+/* Moves from the beginning of a page to the value of its field "items". Returns false if there is
+ * none. This doesn't check the syntax of what it passes. */
+static bool find_items(struct scanner *page)
+{
+    for (struct varve_slice name, value; scanner_take_name(page, &name);) {
+        if (scanner_string_is(name, varve_slice_str("items")))
+            return true;
+        if (!scanner_take_value(page, &value))
+            return false;
+    }
+    return false;
+}
+
+/* Takes an array of items from `page`, and passes each to the scan's callback. */
+static enum varve_status deliver_items(struct range_reader *scan, struct scanner *page)
+{
+    if (!scanner_take(page, '['))
+        return request_unexpected_response(scan->client);
+
+    for (bool is_first = true; !scanner_take(page, ']'); is_first = false) {
+        if ((!is_first && !scanner_take(page, ',')) || !item_reader_take(&scan->reader, page))
+            return request_unexpected_response(scan->client);
+        const enum varve_status status = deliver_item(scan);
+        if (status != VARVE_OK)
+            return request_fail(scan->client, status, "%s", varve_status_text(status));
+    }
+    return VARVE_OK;
+}
+
 /* Parses the response as one page and passes its items to the scan's callback. Replaces the content
- * of `cursor` with the page's cursor. */
+ * of `cursor` with the page's cursor. As in a stream, the summary is checked after the items, so
+ * that they are scanned only once. */
 static enum varve_status deliver_page(struct range_reader *scan, struct buf *cursor)
 {
     struct varve_client *client = scan->client;
-    struct item_reader *reader = &scan->reader;
-    struct scanner items;
-    struct varve_slice next_cursor = {0};
-    if (!item_reader_load(reader, request_response_body(client)) ||
-        !item_read_array(reader, ITEM_FIELD_ITEMS, &items) || !item_read_end(reader, &scan->end))
+    const struct varve_slice body = request_response_body(client);
+    const uint64_t count_before = scan->count;
+    if (body.size == 0) /* it may have no memory */
         return request_unexpected_response(client);
+    struct scanner page = scanner_of(body);
+    if (!find_items(&page))
+        return request_unexpected_response(client);
+    const size_t items_at = (size_t)(page.at - body.data);
+    RETURN_UNLESS_OK(deliver_items(scan, &page));
+
+    /* The summary is the page with an empty array. */
+    [[gnu::cleanup(buf_deinit)]] struct buf summary = {0};
+    if (buf_append(&summary, body.data, items_at) != VARVE_OK ||
+        buf_append_slice(&summary, varve_slice_str("[]")) != VARVE_OK ||
+        buf_append(&summary, page.at, (size_t)(page.end - page.at)) != VARVE_OK)
+        return request_no_memory(client);
+    struct item_reader *reader = &scan->reader;
+    if (!item_reader_load(reader, buf_slice(&summary)) || !item_read_end(reader, &scan->end) ||
+        scan->end.count != scan->count - count_before)
+        return request_unexpected_response(client);
+
+    struct varve_slice next_cursor = {0};
     if (item_read_text(reader, ITEM_FIELD_NEXT_CURSOR, &next_cursor) != VARVE_OK ||
         buf_assign(cursor, next_cursor) != VARVE_OK)
         return request_no_memory(client);
-    if (scan->end.truncated && cursor->size == 0)
-        return request_unexpected_response(client);
-
-    uint64_t count = 0;
-    for (; scanner_find_element(&items); count++) {
-        if (count == scan->end.count || !item_reader_take(reader, &items))
-            return request_unexpected_response(client);
-        const enum varve_status status = deliver_item(scan);
-        if (status != VARVE_OK)
-            return request_fail(client, status, "%s", varve_status_text(status));
-    }
-    return count == scan->end.count ? VARVE_OK : request_unexpected_response(client);
+    return scan->end.truncated && cursor->size == 0 ? request_unexpected_response(client)
+                                                    : VARVE_OK;
 }
 
 /* Reads the next page of the range. `cursor` is that of the previous page, or empty for the first

@@ -74,14 +74,19 @@ static inline bool text_has_nul(struct varve_slice text)
  * syntax. Returns false if there is none or if it is incomplete. */
 bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text);
 
-/* Takes the next member of an object, with the brace or comma before it. The name has its quotes.
- * Returns false if there is none or if it is incomplete. */
+/* Takes the name of an object's next member, with the brace or comma before it and the colon after
+ * it. The name has its quotes. Returns false if there is none or if it is incomplete. */
+static inline bool scanner_take_name(struct scanner *scanner, struct varve_slice *ret_name)
+{
+    return (scanner_take(scanner, '{') || scanner_take(scanner, ',')) &&
+           scanner_take_value(scanner, ret_name) && scanner_take(scanner, ':');
+}
+
+/* Like scanner_take_name, but also takes the member's value. */
 static inline bool scanner_take_member(struct scanner *scanner, struct varve_slice *ret_name,
                                        struct varve_slice *ret_value)
 {
-    return (scanner_take(scanner, '{') || scanner_take(scanner, ',')) &&
-           scanner_take_value(scanner, ret_name) && scanner_take(scanner, ':') &&
-           scanner_take_value(scanner, ret_value);
+    return scanner_take_name(scanner, ret_name) && scanner_take_value(scanner, ret_value);
 }
 
 /* Moves to the next element of a valid array, past the bracket or comma before it. Returns false if

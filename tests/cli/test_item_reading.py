@@ -85,6 +85,23 @@ class Responses(unittest.TestCase):
 
                 self.assertIn(b"unexpected response", done.stderr)
 
+    def test_page_with_wrong_syntax_around_its_items_is_rejected(self) -> None:
+        pages = {
+            "empty": b"",
+            "no items": b'{"count":0}',
+            "items not an array": b'{"items":{"key":"a"},"count":1}',
+            "missing comma": b'{"items":[{"key":"a"}{"key":"b"}],"count":2}',
+            "trailing comma": b'{"items":[{"key":"a"},],"count":1}',
+            "items twice": b'{"items":[],"items":[{"key":"a"}],"count":0}',
+            "error before the items": b'{"other":[,],"items":[],"count":0}',
+            "cut off": b'{"items":[{"key":"a"}],"count":1',
+        }
+        for name, body in pages.items():
+            with self.subTest(name):
+                done, _ = run_on_scripted_server([http_response(200, body)], "ls")
+
+                self.assertIn(b"unexpected response", done.stderr)
+
     def test_get_needs_no_time_headers(self) -> None:
         """A 0.7.0 node sends none. A plain get returns no times, so it needn't ask again."""
         done, requests = run_on_scripted_server([http_response(200, b"\xff\0")], "get", "k")
