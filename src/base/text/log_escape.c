@@ -61,8 +61,9 @@ size_t escape_plain_size(struct varve_slice text)
 }
 
 /* Escapes the first `size` bytes of `text`, which are one character or one invalid byte. Returns
- * the length of the result in `ret_text`. */
-static size_t escape_one(char ret_text[ESCAPED_BYTES_MAX + 1], struct varve_slice text, size_t size,
+ * the length of the result in `ret_text`, which needs room for it and a NUL. In JSON, that is
+ * ESCAPED_BYTES_MAX + 1. */
+static size_t escape_one(char *ret_text, struct varve_slice text, size_t size,
                          enum escape_form form)
 {
     size_t written = 0;
@@ -85,12 +86,29 @@ static size_t escape_one(char ret_text[ESCAPED_BYTES_MAX + 1], struct varve_slic
                             0xd800 + (code >> 10), 0xdc00 + (code & 0x3ff));
 }
 
+/* Returns whether the first byte is an ASCII control, or is beyond ASCII and isn't followed by a
+ * continuation byte. Every form escapes such a byte by itself. */
+static bool begins_with_stray_byte(struct varve_slice text)
+{
+    if (text.data[0] < 0x80)
+        return text.data[0] < ' ';
+    return text.size == 1 || (text.data[1] & 0xc0) != 0x80;
+}
+
 size_t escape_write(char *out, size_t size, struct varve_slice text, enum escape_form form)
 {
     const struct plain_bytes ascii = {
         form == ESCAPE_FIELD ? '!' : ' ', '~', {'\\', form == ESCAPE_JSON ? '"' : '\\'}};
     size_t written = 0;
     while (text.size > 0) {
+        /* Fast path for binary data. escape_one also writes a NUL. */
+        if (form != ESCAPE_JSON && begins_with_stray_byte(text) &&
+            size - written > strlen("\\xNN")) {
+            written += escape_one(out + written, text, 1, form);
+            text = varve_slice_of(text.data + 1, text.size - 1);
+            continue;
+        }
+
         /* Fast path for a run of ASCII characters that this form doesn't escape. */
         const uint8_t *end = text.data + min_u64(text.size, size - written);
         const size_t run_bytes = (size_t)(skip_plain_bytes(text.data, end, ascii) - text.data);
