@@ -14,6 +14,7 @@ cache misses, which are most of what idle subscribers cost.
 import argparse
 import contextlib
 import dataclasses
+import json
 import os
 import pathlib
 import random
@@ -64,6 +65,14 @@ def batch(ops):
 
 def puts(names, size):
     return batch([{"op": "put", "key": name, **random_value(size)} for name in names])
+
+
+def document_lines(names: list[str]) -> bytes:
+    """A batch in NDJSON, whose keys need escapes."""
+    value = {"rows": DOCUMENT["rows"][:3]}
+    ops = ({"op": "put", "key": name + '"', "value": value, "encoding": "json"} for name in names)
+    headers = [("Content-Type", "application/x-ndjson")]
+    return make_request("POST", "/kv/batch", "\n".join(map(json.dumps, ops)), headers)
 
 
 def get_and_put(name, size):
@@ -120,6 +129,7 @@ KINDS = {
     "batch of one add": Kind(128, lambda n: batch([{"op": "add", "key": scattered("counter", n)}])),
     "batch of a get and a put": Kind(128, lambda n: get_and_put(scattered("small", n), 100)),
     "batch of 100 puts": Kind(16, lambda n: puts(written(100 * n, 100), 100)),
+    "batch of 100 documents, in NDJSON": Kind(16, lambda n: document_lines(written(100 * n, 100))),
     "batch of 1,000 puts": Kind(4, lambda n: puts(written(0, 1000), 100)),
 }
 # The ending of a row's name, and the kinds that are measured on such a server.
