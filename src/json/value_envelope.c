@@ -9,7 +9,6 @@
  * stay within the request limits, so that it can be imported again. */
 #define LEVELS_AROUND 1u
 #define FIELDS_AROUND 7u
-#define SHORT_OBJECT_BYTES 256u /* without its value */
 
 void envelope_deinit(struct envelope *envelope)
 {
@@ -31,46 +30,12 @@ static bool is_literal_string(struct varve_slice content)
     return !has_special && (is_ascii || utf8_is_valid(content));
 }
 
-/* Parses an object that ends with `,"value":` and `value` as if it ended before that field, then
- * adds the field as null. jansson's time is proportional to its text, and in a typical put this
- * field is a third of that. Returns NULL if the object has another form, or if anything fails. */
-static json_t *parse_without_last_field(struct varve_slice text, struct varve_slice value)
-{
-    static const char name[] = ",\"value\":";
-    const size_t name_size = sizeof name - 1;
-    char rest[SHORT_OBJECT_BYTES];
-    if (value.size == 0)
-        return NULL;
-    const size_t value_at = (size_t)(value.data - text.data);
-    if (value_at <= name_size || value_at > sizeof rest ||
-        !slice_is(varve_slice_of(value.data - name_size, name_size), name) ||
-        !slice_is(slice_skip(text, value_at + value.size), "}"))
-        return NULL;
-
-    const size_t kept = value_at - name_size;
-    memcpy(rest, text.data, kept);
-    rest[kept] = '}';
-    json_t *tree = NULL;
-    struct syntax_error error;
-    if (tree_parse(varve_slice_of(rest, kept + 1), (struct varve_slice){0}, &tree, &error) !=
-        VARVE_OK)
-        return NULL;
-
-    /* The comma is valid only after another field. */
-    if (json_object_size(tree) > 0 && json_object_set_new_nocheck(tree, "value", json_null()) == 0)
-        return tree;
-    json_decref(tree);
-    return NULL;
-}
-
 enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice text,
                                  struct syntax_error *ret_error)
 {
     envelope_deinit(envelope);
     const struct varve_slice value = scanner_find_member(text, "value");
-    envelope->tree = parse_without_last_field(text, value);
-    if (envelope->tree == NULL)
-        RETURN_UNLESS_OK(tree_parse(text, value, &envelope->tree, ret_error));
+    RETURN_UNLESS_OK(tree_parse(text, value, &envelope->tree, ret_error));
     if (value.size == 0)
         return VARVE_OK;
 

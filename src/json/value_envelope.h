@@ -1,7 +1,7 @@
 /*
- * json/value_envelope.h: parses an object that may carry a stored value: the body of a PUT, an
- * operation, an item or a change. The member "value" stays text, because it must keep its exact
- * bytes and may be large. jansson parses the rest. An envelope is for one thread at a time.
+ * json/value_envelope.h: parses an object that may carry a stored value: the body of a PUT, or
+ * an operation with a mistake. The member "value" stays text, because it must keep its exact bytes
+ * and may be large. jansson parses the rest. An envelope is for one thread at a time.
  */
 #ifndef JSON_VALUE_ENVELOPE_H
 #define JSON_VALUE_ENVELOPE_H
