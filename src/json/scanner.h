@@ -142,7 +142,7 @@ static inline struct varve_slice scanner_string_content(struct varve_slice value
 MUST_CHECK enum varve_status scanner_unquote(struct varve_slice value, struct buf *memory,
                                              struct varve_slice *ret_text);
 
-/* Like scanner_unquote, but appends to `memory`, which needs room for at most `value.size` bytes. */
+/* Like scanner_unquote, but appends to `memory`, reserving at most `value.size` bytes. */
 MUST_CHECK enum varve_status scanner_unquote_more(struct varve_slice value, struct buf *memory,
                                                   struct varve_slice *ret_text);
 

@@ -7,6 +7,6 @@ endforeach
 
 test('unit-json-jansson_load',
   executable('test_json_jansson_load', 'test_jansson_load.c', link_with: service_support,
-    link_args: ['-Wl,--wrap=malloc,--wrap=realloc'], include_directories: '../service',
-    dependencies: [service_dep, testlib_dep]),
+    include_directories: '../service',
+    dependencies: [service_dep, testlib_dep, failing_allocator_dep]),
   suite: 'unit', env: test_env)

@@ -1,6 +1,9 @@
 service_support = static_library('varve-service-test-support', 'support.c',
   include_directories: lib_inc, dependencies: [service_dep, testlib_dep])
 
+failing_allocator_dep = declare_dependency(sources: files('failing_allocator.c'),
+  link_args: '-Wl,--wrap=malloc,--wrap=realloc')
+
 service_tests = {
   '.': ['shutdown_deadline'],
   'config': ['host_port', 'config', 'config_field', 'config_value', 'file_budget',
@@ -11,7 +14,7 @@ service_tests = {
   'net': ['connection_state', 'event_loop', 'listener', 'transport'],
   'message': ['browser', 'entity_tag', 'header_fields', 'header_values', 'problem', 'query',
     'request_target'],
-  'body': ['batch_body', 'request_body_json', 'response_body_json'],
+  'body': ['allocations', 'batch_body', 'request_body_json', 'response_body_json'],
   'scan': ['cursor', 'range_query', 'scan'],
   'http': ['exchange_pool', 'exchange_lifecycle', 'smuggling_check'],
 }
@@ -25,7 +28,8 @@ foreach folder, names : service_tests
       executable('test_service_' + name, folder / 'test_' + name + '.c', link_with: service_support,
         c_args: '-DVARVED_CONF="@0@"'.format(meson.project_source_root() / 'config/varved.conf'),
         link_args: name in wrapped ? '-Wl,--wrap=' + wrapped[name] : [],
-        dependencies: [service_dep, testlib_dep]),
+        dependencies: [service_dep, testlib_dep,
+          name == 'allocations' ? failing_allocator_dep : []]),
       suite: 'unit', env: test_env)
   endforeach
 endforeach
