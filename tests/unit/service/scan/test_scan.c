@@ -411,6 +411,26 @@ static void expect_steps_and_page(struct fixture *f, const char *query, size_t e
     buf_deinit(&page);
 }
 
+/* The values alone would fit into LIMIT_INLINE_JSON_BYTES, but their base64 doesn't. */
+TEST(loop_gives_up_a_large_page_at_its_first_item)
+{
+    static const uint8_t value[LIMIT_INLINE_JSON_BYTES / 5];
+    struct fixture f;
+    struct buf out = {0};
+    fixture_init(&f);
+    for (const char *key = "abcd"; *key != '\0'; key++)
+        ck_ok(varve_put(f.db, varve_slice_of(key, 1), varve_slice_of(value, sizeof value),
+                        VARVE_SYNC_OFF, NULL));
+    begin_scan(&f, "limit=4", RANGE_PAGE);
+
+    ck_status(scan_page_on_loop(f.scan, &out), VARVE_PAUSED);
+
+    ck_assert_int_eq(f.work.pause_reason, RETRY_SCAN);
+    ck_assert_uint_lt(f.work.spent, sizeof value); /* it has passed no item */
+    buf_deinit(&out);
+    fixture_deinit(&f);
+}
+
 /* Between the keys 000000 and 012289 lie as many tombstones as TOMBSTONE_STEPS steps may skip,
  * so that one scan cannot hold a thread for long. The key behind them takes one more step. */
 TEST(page_pauses_among_tombstones_and_still_finds_the_keys_around_them)
