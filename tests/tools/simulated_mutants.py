@@ -44,7 +44,7 @@ MUTANTS = [
     ("erasure-ignores-older-snapshot", "engine/compaction/erase.c",
      "if (had_older_snapshot)", "if (had_older_snapshot && false)", ENGINE),
     ("flush-writes-key-that-is-being-erased", "engine/compaction/flush.c",
-     "gauges.erasures) > 0)", "gauges.erasures) > 99)", ENGINE),
+     "gauges.erasures) > 0)", "gauges.erasures) > 99)", "engine/test_compaction_erase"),
     ("nearly-full-disk-is-not-flushed", "engine/jobs/garbage_policy.c",
      "bytes[FATE_UNFLUSHED] >= bytes_min;",
      "bytes[FATE_UNFLUSHED] >= bytes_min && space->free_bytes >= space->usable_bytes / 8;", ENGINE),

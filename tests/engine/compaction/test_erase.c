@@ -115,3 +115,26 @@ TEST_EACH(bound_of_range_deletion_that_reaches_further_is_erased, style, compact
     rig_expect_value(f.db, "z", "kept");
     fixture_close_and_deinit(&f);
 }
+
+/* A range deletion that arrives during an erasure is newer than that, so its point tombstones would
+ * stay. The test plays the erasure itself, because a store without threads runs one in a single
+ * call. */
+TEST(flush_during_erasure_writes_no_tombstone_for_expired_key)
+{
+    const uint64_t lifetime_ms = 1000;
+    struct fixture f;
+    open_uncompressed(&f, VARVE_COMPACTION_TIERED);
+    rig_put_expiring_at(f.db, SECRET, "value", varve_expiry_after_ms(f.db, lifetime_ms));
+    ck_ok(varve_flush(f.db, /* wait */ true));
+    crash_env_pass_ms(f.crash, lifetime_ms);
+    const struct varve_snapshot *snapshot = NULL;
+    ck_ok(varve_snapshot_acquire(f.db, &snapshot));
+    atomic_store(&f.db->core.gauges.erasures, 1);
+
+    ck_ok(rig_delete_range(f.db, "s", "t", VARVE_SYNC_ON, NULL));
+    ck_ok(varve_flush(f.db, /* wait */ true));
+
+    ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 1); /* it wasn't converted */
+    varve_snapshot_release(f.db, snapshot);
+    fixture_close_and_deinit(&f);
+}
