@@ -31,7 +31,8 @@ def test_own_build_warns_about_ignored_status():
     require(database.exists(), "the build directory of varved")
     entries = json.loads(database.read_text())
     entry = next(one for one in entries if one["file"].endswith("src/base/status.c"))
-    command = shlex.split(entry["command"])
+    # The sanitizer builds leave warnings to the others, and silence them with -w.
+    command = [word for word in shlex.split(entry["command"]) if word != "-w"]
     compiler_and_flags = command[: command.index("-MD")]  # the rest names the files
 
     done = subprocess.run(
