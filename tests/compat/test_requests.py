@@ -389,7 +389,17 @@ class Documented(RequestCase):
     def not_acceptable(self, operation):
         return self.send(operation, self.plain(operation, headers=[("Accept", "image/png")]))
 
+    def not_erased(self, operation):
+        """A base backup that is staged in the store's directory keeps the old files."""
+        base = "offsite-0123456789abcdef"
+        self.assertEqual(self.request("POST", "/admin/backup", {"name": base}).status, 200)
+        response = self.done(operation)
+        self.assertLess(self.request("DELETE", "/admin/backups/" + base).status, 300)
+        return response
+
     def conflict(self, operation):
+        if operation.id == "compact":
+            return self.not_erased(operation)
         if operation.path.startswith("/admin/backups"):  # this server has no folder for them
             return self.send(
                 operation,
