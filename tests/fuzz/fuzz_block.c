@@ -60,6 +60,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             read_entry_bytes(&it);
             block_iterator_prev(&it);
         }
+
+        struct block_marks marks;
+        const bool has_marks = block_marks_make(varve_slice_of(data, size), &marks);
+        block_iterator_seek_before(&it, has_marks ? &marks : NULL,
+                                   varve_slice_of(target, sizeof target));
+        for (steps = 0; it.base.valid; block_iterator_prev(&it), steps++)
+            read_entry_bytes(&it);
+        must(steps <= size);
     }
     block_iterator_deinit(&it);
     return 0;

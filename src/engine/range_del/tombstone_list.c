@@ -403,11 +403,10 @@ static const struct range_tombstone *skip_range_at(const struct skip_iterator *i
 static void child_seek_past(struct entry_iterator *child, struct varve_slice bound, bool backward)
 {
     uint8_t target[ENTRY_KEY_BYTES_MAX];
-    child->ops->seek(child, entry_seek_key(target, bound));
-    if (backward && !child->valid && child->status == VARVE_OK)
-        child->ops->seek_last(child);
-    while (backward && child->valid && user_key_compare(entry_user_key(child->key), bound) >= 0)
-        child->ops->prev(child); /* more than once if a memtable has grown */
+    if (backward)
+        entry_iterator_seek_before(child, entry_seek_key(target, bound));
+    else
+        child->ops->seek(child, entry_seek_key(target, bound));
 }
 
 /* Moves the child out of deleted ranges, and makes its entry the current one. It first skips
@@ -463,6 +462,16 @@ static void skip_seek(struct entry_iterator *base, struct varve_slice internal_k
     skip_ranges(it, range, /* backward */ false);
 }
 
+static void skip_seek_before(struct entry_iterator *base, struct varve_slice internal_key)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    const struct range_tombstone *range = skip_range_at(it, internal_key);
+    it->passed.size = 0;
+    if (range == NULL)
+        entry_iterator_seek_before(it->child, internal_key);
+    skip_ranges(it, range, /* backward */ true);
+}
+
 static void skip_seek_first(struct entry_iterator *base)
 {
     struct skip_iterator *it = container_of(base, struct skip_iterator, base);
@@ -509,6 +518,7 @@ static const struct entry_iterator_ops skip_ops = {
     .seek_first = skip_seek_first,
     .seek_last = skip_seek_last,
     .seek = skip_seek,
+    .seek_before = skip_seek_before,
     .next = skip_next,
     .prev = skip_prev,
     .free = skip_free,

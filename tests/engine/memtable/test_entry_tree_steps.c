@@ -208,7 +208,16 @@ static void expect_searches_are_right(struct fixture *f, uint64_t sought)
     schedule.runs = true;
     const struct tree_entry *found =
         entry_tree_seek(&f->tree, varve_slice_of(target, f->key_bytes + ENTRY_TAG_BYTES));
-    const struct tree_entry *prev = found != NULL ? entry_tree_prev(&f->tree, found) : NULL;
+    /* The step starts from the slot at which a seek just past `found` has ended. */
+    const struct tree_entry *prev = NULL;
+    if (found != NULL) {
+        struct tree_place place;
+        key_of(f, number_of(found), target);
+        fixed64_encode(target + f->key_bytes, 0);
+        (void)entry_tree_seek_before(
+            &f->tree, varve_slice_of(target, f->key_bytes + ENTRY_TAG_BYTES), &place);
+        prev = entry_tree_prev(&f->tree, found, &place);
+    }
     const struct tree_entry *last = entry_tree_last(&f->tree);
     schedule.runs = false;
 

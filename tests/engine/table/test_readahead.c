@@ -1,5 +1,5 @@
 /* Tests how much scans ask the kernel to prefetch: little if they are short, and large ranges if
- * they are long. */
+ * they are long. Also tests which of their blocks enter the cache. */
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
@@ -171,5 +171,59 @@ TEST_EACH(long_scan_keeps_large_requests_while_it_skips_overwritten_values, row,
      * half of the table. */
     ck_assert_uint_le(prefetched.requests, 40);
     ck_assert_uint_ge(prefetched.bytes, 7000000);
+    store_close(&f);
+}
+
+/* Reads the whole store forward, and returns how many blocks that has read from files. */
+static uint64_t scan_all(struct fixture *f, bool fill_cache)
+{
+    const uint64_t reads_before = rig_stats(f->db).block_reads;
+    struct varve_iterator *it = NULL;
+    must_ok(
+        varve_iterator_new(f->db, &(struct varve_iterator_options){.fill_cache = fill_cache}, &it));
+    enum varve_status status = varve_iterator_seek_first(it);
+    while (status == VARVE_OK)
+        status = varve_iterator_next(it);
+    ck_assert_int_eq(status, VARVE_END);
+    varve_iterator_free(it);
+    return rig_stats(f->db).block_reads - reads_before;
+}
+
+/* The keys take a third of the cache, which has 1 MiB. */
+TEST(long_scan_fills_the_cache_only_on_request)
+{
+    struct fixture f;
+    store_open(&f, /* table_bytes */ MIB(16));
+    flush_keys(&f, /* count */ 3000, /* step */ 1, /* value_bytes */ 100);
+
+    const uint64_t blocks = scan_all(&f, /* fill_cache */ false);
+
+    ck_assert_uint_eq(scan_all(&f, /* fill_cache */ true), blocks);
+    ck_assert_uint_eq(scan_all(&f, /* fill_cache */ true), 0);
+    store_close(&f);
+}
+
+static void get_working_set(struct fixture *f)
+{
+    for (unsigned key = 0; key < 100; key++) {
+        struct varve_value value;
+        must_ok(varve_get(f->db, rig_key_slice(key), NULL, &value));
+        varve_value_release(&value);
+    }
+}
+
+/* The keys take four times the cache. */
+TEST(long_scan_keeps_the_working_set_in_a_full_cache)
+{
+    struct fixture f;
+    store_open(&f, /* table_bytes */ MIB(16));
+    flush_keys(&f, /* count */ 4000, /* step */ 1, /* value_bytes */ 1000);
+    get_working_set(&f);
+
+    scan_all(&f, /* fill_cache */ true);
+
+    const uint64_t reads_before = rig_stats(f.db).block_reads;
+    get_working_set(&f);
+    ck_assert_uint_eq(rig_stats(f.db).block_reads, reads_before);
     store_close(&f);
 }

@@ -95,6 +95,8 @@ static void expect_seeks_find_all(const struct entries *t, struct block_iterator
     for (size_t i = 0; i < t->count; i++) {
         block_iterator_seek_marked(it, marks, buf_slice(&t->keys[i]));
         expect_at_entry(it, t, i);
+        block_iterator_seek_before(it, marks, buf_slice(&t->keys[i]));
+        expect_at_entry(it, t, i - 1); /* none before the first */
         /* Seeking to a slightly older version of the same key finds the next entry. */
         ck_ok(buf_assign(&target, buf_slice(&t->keys[i])));
         uint64_t tag = entry_key_tag(buf_slice(&target));
@@ -107,8 +109,8 @@ static void expect_seeks_find_all(const struct entries *t, struct block_iterator
         }
     }
 
-    /* The marks hold only the bytes after the keys' common prefix. The longer target has bytes
-     * there, which must not be compared with them, as it lacks that prefix. */
+    /* The marks hold only the bytes in which the keys differ. The longer target has bytes there,
+     * which must not be compared with them, as it lacks the keys' common prefix. */
     static const char *const before_all[] = {"a", "aaaaaaaaaaa"};
     for (size_t i = 0; i < COUNT_OF(before_all); i++) {
         set_internal_key(&target, before_all[i], 1, ENTRY_PUT);
@@ -118,6 +120,8 @@ static void expect_seeks_find_all(const struct entries *t, struct block_iterator
     set_internal_key(&target, "z", 1, ENTRY_PUT);
     block_iterator_seek_marked(it, marks, buf_slice(&target));
     expect_at_entry(it, t, t->count);
+    block_iterator_seek_before(it, marks, buf_slice(&target));
+    expect_at_entry(it, t, t->count - 1);
     buf_deinit(&target);
 }
 
@@ -196,6 +200,31 @@ TEST(scans_and_seeks_match_a_sorted_array_for_any_size_and_restart_interval)
     block_iterator_deinit(&it);
 }
 
+static const struct path_prefix {
+    const char *name;
+    int bytes;
+} path_prefixes[] = {{"short", 8}, {"longer than 255 bytes", 300}};
+
+/* The keys differ in the user's number and in the order's, with constant text between the two. */
+TEST_EACH(path_keys_get_all_marks, prefix, path_prefixes)
+{
+    static const uint8_t value[100];
+    struct entries t = {.count = 40};
+    for (unsigned i = 0; i < t.count; i++) {
+        ck_ok(buf_append_format(&t.keys[i], "k%0*u/users/%08u/orders/%04u", prefix->bytes, 0u,
+                                i / 20, i % 20));
+        ck_ok(buf_append_fixed64(&t.keys[i], entry_tag(1, ENTRY_PUT)));
+        ck_ok(buf_assign(&t.values[i], varve_slice_of(value, sizeof value)));
+    }
+    struct block_iterator it = {0};
+
+    const size_t marks = expect_block_matches_entries(&t, /* restart_interval */ 16, &it);
+
+    ck_assert_uint_eq(marks, BLOCK_MARKS);
+    block_iterator_deinit(&it);
+    entries_free(&t);
+}
+
 TEST(cleared_builder_builds_the_same_block_as_a_new_one)
 {
     struct entries t;
@@ -233,7 +262,7 @@ TEST(longest_key_fits_into_the_key_buffer_of_the_caller)
 
     uint8_t key_buffer[BLOCK_KEY_ROOM_BYTES];
     struct block_iterator it = {0};
-    block_iterator_use_key_buffer(&it, key_buffer);
+    block_iterator_use_key_buffer(&it, key_buffer, sizeof key_buffer);
     ck_ok(block_iterator_init(&it, block));
     block_iterator_seek(&it, buf_slice(&key));
 
@@ -258,6 +287,14 @@ static void expect_scans_and_seek_end(struct varve_slice bytes, struct varve_sli
             ck_assert_uint_lt(steps++, bytes.size);
         block_iterator_seek(&it, target);
         ck_assert(it.base.valid || it.base.status == VARVE_OK || it.base.status == VARVE_CORRUPT);
+
+        struct block_marks marks;
+        const bool has_marks = block_marks_make(varve_slice_of(copy, bytes.size), &marks);
+        block_iterator_seek_marked(&it, has_marks ? &marks : NULL, target);
+        steps = 0;
+        for (block_iterator_seek_before(&it, has_marks ? &marks : NULL, target); it.base.valid;
+             block_iterator_prev(&it))
+            ck_assert_uint_lt(steps++, bytes.size);
     }
     block_iterator_deinit(&it);
     free(copy);
