@@ -269,6 +269,8 @@ static enum varve_status flush_memtable(struct flush *flush, struct memtable *me
     /* One edit adds the table and makes the segment obsolete. */
     edit.has_first_live_segment = true;
     edit.first_live_segment = segment_id + 1;
+    /* Before the new run exists, or earlier seeks would pay for merging it. */
+    atomic_store(&flush->core->gauges.seeks_at_flush, core_seeks(flush->core));
     status = wal_to_keep(wal, segment_id, &edit);
     if (status == VARVE_OK)
         status = version_set_install(versions, &edit, memtable);

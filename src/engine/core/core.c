@@ -146,6 +146,14 @@ bool core_is_at_rest(const struct core *core)
            env_mono_us(core->env) >= atomic_load(&core->gauges.last_busy_us) + REST_US;
 }
 
+uint64_t core_seeks(const struct core *core)
+{
+    uint64_t seeks = 0;
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
+        seeks += atomic_load_explicit(&core->counters.reads[i].seeks, memory_order_relaxed);
+    return seeks;
+}
+
 uint64_t core_compaction_needs(uint64_t input_bytes)
 {
     return input_bytes + input_bytes / OUTPUT_GROWTH_FRACTION +

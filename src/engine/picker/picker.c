@@ -302,7 +302,11 @@ static enum varve_status run_pickers(const struct version *version,
         RETURN_UNLESS_OK(plan_merge_tiny_tables(version, policy, plan));
     const bool is_last_manual_step = is_manual && !policy_is_blocked(policy);
     if (plan_is_empty(plan) && (is_last_manual_step || tombstone_list_is_long(version->ranges)))
-        return plan_range_rewrite(version, policy, plan);
+        RETURN_UNLESS_OK(plan_range_rewrite(version, policy, plan));
+
+    /* Merges for seeks only speed up reads, so they wait for everything else. */
+    if (plan_is_empty(plan) && !is_manual)
+        return plan_for_seeks(version, policy, plan);
     return VARVE_OK;
 }
 
@@ -321,6 +325,8 @@ enum varve_status compaction_plan_make(const struct version *version,
     /* The statistics count manual and idle compactions as such, whichever picker made the plan. */
     if (policy->mode == COMPACTION_ON_REQUEST)
         plan.reason = COMPACTION_MANUAL;
+    else if (plan.for_seeks)
+        plan.reason = COMPACTION_RUNS;
     else if (policy->mode == COMPACTION_WHEN_IDLE && plan.reason != COMPACTION_GARBAGE)
         plan.reason = COMPACTION_IDLE;
     *ret_plan = plan;

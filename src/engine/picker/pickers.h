@@ -31,6 +31,11 @@ MUST_CHECK enum varve_status compaction_plan_tiered(const struct version *versio
 MUST_CHECK enum varve_status compaction_push_tiered(const struct version *version,
                                                     const struct compaction_policy *policy,
                                                     size_t level, struct compaction_plan *plan);
+/* Plans to merge overlapping runs of a level above the last with each other. The output stays in
+ * that level, so this suits both styles. The version must not have quarantined tables. */
+MUST_CHECK enum varve_status compaction_merge_runs(const struct version *version,
+                                                   const struct compaction_policy *policy,
+                                                   size_t level, struct compaction_plan *plan);
 
 /* rewrite_in_place.c: rewriting or dropping tables in their own level. */
 
@@ -83,6 +88,18 @@ MUST_CHECK enum varve_status compaction_plan_styled(const struct version *versio
 MUST_CHECK enum varve_status compaction_push(const struct version *version,
                                              const struct compaction_policy *policy, size_t level,
                                              struct compaction_plan *plan);
+
+/* seek_merges.c: merging runs that seeks have to search. */
+
+/* True if `policy->seeks` have lost more time than a merge of some runs would take. Always
+ * false if a table is quarantined, because it may lie between the runs. */
+bool merge_for_seeks_pays(const struct version *version, const struct compaction_policy *policy);
+
+/* Plans the next step of such a merge. Call it only if no other compaction is due. The plan stays
+ * empty if a compaction is running or requested. */
+MUST_CHECK enum varve_status plan_for_seeks(const struct version *version,
+                                            const struct compaction_policy *policy,
+                                            struct compaction_plan *plan);
 
 /* picker.c: any version, with damaged tables or without. */
 

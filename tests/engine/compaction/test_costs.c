@@ -25,30 +25,6 @@ static uint64_t run_count(struct fixture *f)
     return runs;
 }
 
-/* Merging the runs would make seeks faster, but reads alone must never cause a rewrite. */
-TEST_EACH(many_seeks_through_several_runs_cause_no_compaction, style, compaction_styles)
-{
-    struct fixture f;
-    open_store(&f, style->compaction);
-    put_all_keys(&f);
-    rig_compact_fully(f.db);
-    put_key(&f, KEYS / 2);
-    rig_flush(f.db);
-    fixture_pass_seconds(&f, 10); /* whatever an idle store does by itself is done */
-    ck_assert_uint_ge(run_count(&f), 2);
-    const uint64_t compactions_before = compaction_count(&f);
-
-    struct varve_iterator *it = NULL;
-    must_ok(varve_iterator_new(f.db, NULL, &it));
-    for (unsigned i = 0; i < 20000; i++)
-        must_ok(varve_iterator_seek(it, rig_key_slice(0)));
-    varve_iterator_free(it);
-    fixture_pass_seconds(&f, 10);
-
-    ck_assert_uint_eq(compaction_count(&f), compactions_before);
-    fixture_close_and_deinit(&f);
-}
-
 static const struct queue_store {
     const char *name;
     enum varve_compaction style;

@@ -30,6 +30,8 @@ static const struct policy_word {
     {"memtable=", offsetof(struct compaction_policy, memtable_bytes)},
     {"table=", offsetof(struct compaction_policy, table_bytes)},
     {"load=", offsetof(struct compaction_policy, load_bytes)},
+    {"seeks=", offsetof(struct compaction_policy, seeks)},
+    {"credit=", offsetof(struct compaction_policy, seek_credit_bytes)},
     {"keep=", offsetof(struct compaction_policy, keep.sequence)},
     {"now_ms=", offsetof(struct compaction_policy, keep.time_ms)},
 };
