@@ -15,6 +15,7 @@ import unittest
 
 BUILD, MODE, NAME = sys.argv[1:]
 HERE = os.path.dirname(os.path.abspath(__file__))
+KEY_SHAPES = ["decimal", "path", "uuid", "time"]
 
 
 def run_varve_bench(*options):
@@ -30,6 +31,11 @@ class VerifiedRun(unittest.TestCase):
     def test_workloads_read_back_what_they_have_written(self):
         """varve-bench fails if a key is missing or out of order, or has another key's value. With
         --verify, each scan also compares all values with a model of the last writes."""
+        for shape in KEY_SHAPES:
+            with self.subTest(shape):
+                self.check_all_workloads(f"--keys={shape}")
+
+    def check_all_workloads(self, *data_options):
         keys = 2000
         memtable = "64K"  # the smallest; the keys fill several, so that reads meet tables too
         one_op_per_key = [
@@ -57,6 +63,7 @@ class VerifiedRun(unittest.TestCase):
             f"--num={keys}",
             f"--memtable-bytes={memtable}",
             "--scan-keys=20",
+            *data_options,
             "--verify",
             "--json",
             "--benchmarks=" + ",".join(workloads),
@@ -100,6 +107,36 @@ class VerifiedRun(unittest.TestCase):
         self.assertEqual(read_bytes["multireadrandom"], reads * batch_keys * entry_bytes)
         self.assertEqual(read_bytes["scanrandom"], reads * scan_keys * entry_bytes)
         self.assertEqual(read_bytes["scanreverse"], reads * scan_keys * entry_bytes)
+
+    def test_threads_load_every_time_key(self):
+        """readseq fails unless it finds every key. The count divides evenly among neither the
+        threads nor the devices, which have 100 reports each."""
+        keys, threads = 2345, 3
+
+        done = run_varve_bench(
+            f"--num={keys}",
+            f"--threads={threads}",
+            "--keys=time",
+            "--json",
+            "--benchmarks=filluniquerandom,readseq",
+        )
+
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        self.assertEqual(json.loads(done.stdout.splitlines()[-1])["ops"], threads * keys)
+
+    def test_unsupported_data_options_are_rejected(self):
+        """Ignoring an option would measure something other than what the command says."""
+        complaints = {
+            "--keys=path --key-bytes=16": "--keys=path cannot be used with --key-bytes",
+            "--keys=uuid --families=4": "--keys=uuid cannot be used with --key-bytes or --families",
+            "--keys=time --num=1000000001": "--keys=time allows 1000000000",
+        }
+        for options, complaint in complaints.items():
+            with self.subTest(options):
+                done = run_varve_bench(*options.split())
+
+                self.assertEqual(done.returncode, 2)
+                self.assertIn(complaint, done.stderr)
 
     def test_rate_and_duration_limit_the_operations(self):
         """A busy machine may drop operations, but never starts more than were scheduled."""

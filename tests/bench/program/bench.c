@@ -32,6 +32,7 @@ struct bench {
     bool is_filled; /* the store was written to since it was created */
     uint64_t puts, put_bytes, device_bytes_at_open; /* since the last open */
 
+    struct key_format key_format;
     struct key_set keys;
     struct value_sums sums; /* disabled unless --verify */
     struct flow flow;
@@ -188,6 +189,7 @@ static enum varve_status run_workload(struct bench *bench, const struct workload
         .order = &bench->order,
         .flow = &bench->flow,
         .path = bench->path,
+        .key_format = &bench->key_format,
         .pool = &bench->pool,
     };
     struct run_result *result = &bench->result;
@@ -281,6 +283,10 @@ static enum varve_status run_all(struct bench *bench)
 static enum varve_status prepare(struct bench *bench)
 {
     const struct bench_options *options = bench->options;
+    bench->key_format =
+        options->key_shape == KEY_SHAPE_DECIMAL
+            ? key_format_decimal(options->num, options->key_bytes, options->families)
+            : key_format_shaped(options->key_shape, options->num);
     bench->order = permutation_make(options->num, options->seed);
     enum varve_status status = key_set_init(&bench->keys, options->num);
     if (status == VARVE_OK)
@@ -358,9 +364,12 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
       NUM_MAX, "1000")                                                                             \
     X(threads, "threads", FLAG_COUNT, "N", "threads that share the operations of a workload", 1,   \
       OPTIONS_THREADS_MAX, "1")                                                                    \
-    X(key_bytes, "key_bytes", FLAG_SIZE, "SIZE", "size of a key", 1, GENERATOR_KEY_BYTES_MAX,      \
-      "16")                                                                                        \
-    X(families, "families", FLAG_COUNT, "N", "keys begin with one of this many letters", 1, 26)    \
+    X(key_shape, "keys", FLAG_CHOICE, "decimal|path|uuid|time", "shape of the keys; see below", 0, \
+      0, "decimal")                                                                                \
+    X(key_bytes, "key_bytes", FLAG_SIZE, "SIZE", "size of a decimal key", 1,                       \
+      GENERATOR_KEY_BYTES_MAX, "16")                                                               \
+    X(families, "families", FLAG_COUNT, "N", "decimal keys begin with one of this many letters",   \
+      1, 26)                                                                                       \
     X(value_bytes, "value_bytes", FLAG_SIZE, "SIZE", "size of a value", 0, MIB(16), "100")         \
     X(sync, "sync", FLAG_SWITCH, NULL, "sync every write")                                         \
     X(use_existing_db, "use_existing_db", FLAG_SWITCH, NULL,                                       \
@@ -392,7 +401,8 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
     X(json, "json", FLAG_SWITCH, NULL, "print one JSON object per workload")
 
 #define OPTION_ROW(member, ...) {__VA_ARGS__},
-enum { AT_ENGINE, AT_BENCHMARKS, AT_DB, AT_NUMBERS };
+#define OPTION_INDEX(member, ...) AT_##member,
+enum { AT_ENGINE, AT_BENCHMARKS, AT_DB, OPTION_MAP(OPTION_INDEX) };
 static const struct flag flags[] = {
     {"engine", FLAG_TEXT, "NAME", "varve (default), leveldb, rocksdb or lmdb"},
     {"benchmarks", FLAG_TEXT, "LIST", "workloads, with commas (default: most of db_bench's)"},
@@ -464,6 +474,23 @@ static enum varve_status check_engine(const struct bench_options *options,
     return VARVE_OK;
 }
 
+/* Checks the options that limit, or are limited by, the shape of the keys. */
+static enum varve_status check_key_shape(const struct bench_options *options,
+                                         const struct flag_value *values,
+                                         struct varve_error *ret_error)
+{
+    if (options->key_shape == KEY_SHAPE_DECIMAL)
+        return VARVE_OK;
+    const char *shape = values[AT_key_shape].text;
+    if (values[AT_key_bytes].given || values[AT_families].given)
+        return error_set(ret_error, VARVE_INVALID,
+                         "--keys=%s cannot be used with --key-bytes or --families", shape);
+    if (options->num > SHAPED_KEY_NUM_MAX)
+        return error_set(ret_error, VARVE_INVALID, "--num=%lu is too large: --keys=%s allows %lu",
+                         options->num, shape, SHAPED_KEY_NUM_MAX);
+    return VARVE_OK;
+}
+
 static enum varve_status check_together(const struct bench_options *options,
                                         struct varve_error *ret_error)
 {
@@ -496,8 +523,7 @@ enum varve_status bench_options_parse(int count, char *const *arguments,
     for (int i = 1; i < count; i++)
         options.help |= strcmp(arguments[i], "--help") == 0 || strcmp(arguments[i], "-h") == 0;
     enum varve_status status = flags_parse(&line, options.help ? 1 : count, arguments, ret_error);
-    const struct flag_value *value = &values[AT_NUMBERS];
-#define OPTION_TAKE(member, ...) options.member = (value++)->number;
+#define OPTION_TAKE(member, ...) options.member = values[AT_##member].number;
     OPTION_MAP(OPTION_TAKE)
     options.db = values[AT_DB].text;
     options.writes = options.writes != 0 ? options.writes : options.num;
@@ -507,6 +533,8 @@ enum varve_status bench_options_parse(int count, char *const *arguments,
     if (status == VARVE_OK)
         status = set_workloads(&options, values[AT_BENCHMARKS].text, ret_error);
     if (status == VARVE_OK)
+        status = check_key_shape(&options, values, ret_error);
+    if (status == VARVE_OK)
         status = check_together(&options, ret_error);
     if (status == VARVE_OK)
         *ret_options = options;
@@ -515,8 +543,17 @@ enum varve_status bench_options_parse(int count, char *const *arguments,
 
 static const char help_end[] =
     "\n"
-    "Settings of all stores: keys are decimal numbers padded with zeros; values compress to\n"
-    "about half their size; Bloom filters of 10 bits per key, blocks of 4 KiB, 2 write\n"
+    "Shapes of keys:\n"
+    "  decimal   0000000000012345\n"
+    "  path      tenants/0012/users/00012345/orders/0007; 20 orders per user\n"
+    "  uuid      session/3f2b8c1e-7a4d-4e09-9b1c-5d6e7f8a9b0c; also cart/, order/, and\n"
+    "            user/profile/\n"
+    "  time      device/17/2027-01-09T18:41:50.123Z; each device reports every 10 s\n"
+    "UUID and time keys depend on --num, so --use-existing-db needs the store's original --num.\n"
+    "\n"
+    "Values compress to about half their size.\n"
+    "\n"
+    "Settings of all stores: Bloom filters of 10 bits per key, blocks of 4 KiB, 2 write\n"
     "buffers, 2 background threads, a write-ahead log, checksums verified.\n"
     "\n"
     "What the columns mean:\n"
@@ -529,12 +566,13 @@ static const char help_end[] =
     "            the kernel counts\n"
     "\n"
     "A run fails if a key is missing or out of order, or a get returns another key's value.\n"
-    "Without --verify, readseq and readreverse check only the size of a value.\n"
+    "Without --verify, readseq and readreverse check only the size of a value, and scans check\n"
+    "only the parts of a path, UUID, or time key that identify it.\n"
     "With --rate every operation has a scheduled start. One that is late starts at once, and\n"
     "its latency counts from the scheduled start. With --duration, operations still scheduled\n"
     "at the end are dropped.\n"
-    "YCSB chooses keys with a Zipfian distribution (skew 0.99); inserts add keys after the\n"
-    "first num.\n"
+    "YCSB chooses keys with a Zipfian distribution (skew 0.99); inserts add keys that sort\n"
+    "after the first num, whatever their shape.\n"
     "Compactions that continue after a workload slow down the next one. To avoid that, add\n"
     "compact (it compacts everything) or waitforcompaction (it waits until nothing was\n"
     "written for 10 s).\n"

@@ -11,6 +11,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "engine.h"
+#include "key_format.h"
 #include "workload.h"
 
 #define OPTIONS_WORKLOADS_MAX 64
@@ -27,6 +28,7 @@ struct bench_options {
     uint64_t duration_ms; /* time limit of random workloads; 0: none */
     uint64_t rate;        /* operations per second of random workloads; 0: unlimited */
     bool sync, json, use_existing_db, software_crc, tune_for_gets, verify, watch, histogram;
+    enum key_shape key_shape;
     enum engine_compaction compaction;
     enum engine_compression compression;
     const char *db; /* borrowed from the arguments; NULL: a temporary directory */

@@ -10,8 +10,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/minmax.h"
-
 #define WORD_BITS 64u
 #define MISSING_KEY_END '.'
 
@@ -152,14 +150,15 @@ void value_pool_deinit(struct value_pool *pool)
 }
 
 enum varve_status generator_init(struct generator *generator, const struct value_pool *pool,
-                                 size_t key_bytes, size_t value_bytes, struct random random)
+                                 const struct key_format *key_format, size_t value_bytes,
+                                 struct random random)
 {
     uint8_t *value = malloc(value_bytes != 0 ? value_bytes : 1);
     if (value == NULL)
         return status_raise(VARVE_NO_MEMORY);
     generator->pool = pool;
     generator->random = random;
-    generator->key_bytes = key_bytes;
+    generator->key_format = *key_format;
     generator->value_bytes = value_bytes;
     generator->value = value;
     return VARVE_OK;
@@ -171,41 +170,10 @@ void generator_deinit(struct generator *generator)
     generator->value = NULL;
 }
 
-static uint8_t family_letter(const struct generator *generator, uint64_t number)
-{
-    return (uint8_t)('a' + min_u64(number / generator->family_keys, 'z' - 'a'));
-}
-
 struct varve_slice generator_key(struct generator *generator, uint64_t number)
 {
-    const uint8_t letter = generator->family_keys != 0 ? family_letter(generator, number) : 0;
-    size_t at = generator->key_bytes;
-    do {
-        generator->key[--at] = (uint8_t)('0' + number % 10);
-        number /= 10;
-    } while (number != 0 && at > 0);
-    memset(generator->key, '0', at);
-    if (letter != 0)
-        generator->key[0] = letter;
-    return varve_slice_of(generator->key, generator->key_bytes);
-}
-
-bool generator_key_number(const struct generator *generator, struct varve_slice key, uint64_t num,
-                          uint64_t *ret_number)
-{
-    uint64_t number = 0;
-    if (key.size != generator->key_bytes)
-        return false;
-    for (size_t i = generator->family_keys != 0; i < key.size; i++) {
-        if (key.data[i] < '0' || key.data[i] > '9' || number >= num)
-            return false;
-        number = number * 10 + (uint64_t)(key.data[i] - '0');
-    }
-    if (number >= num ||
-        (generator->family_keys != 0 && key.data[0] != family_letter(generator, number)))
-        return false;
-    *ret_number = number;
-    return true;
+    const size_t size = key_format_write(&generator->key_format, number, generator->key);
+    return varve_slice_of(generator->key, size);
 }
 
 struct varve_slice generator_missing_key(struct generator *generator, uint64_t number)

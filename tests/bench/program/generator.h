@@ -16,12 +16,10 @@
 
 #include "base/hash.h"
 #include "base/status.h"
+#include "key_format.h"
 
 /* Leaves room for the byte that generator_missing_key appends. */
 #define GENERATOR_KEY_BYTES_MAX (VARVE_KEY_BYTES_MAX - 1)
-
-/* The maximum for `num`: all numbers have at most 18 digits. */
-#define GENERATOR_NUM_MAX 1000000000000000000u
 
 /* Pseudo-random numbers, the same on every machine. Not thread safe. */
 struct random {
@@ -94,23 +92,21 @@ void value_pool_deinit(struct value_pool *pool); /* accepts a zeroed struct */
 struct generator {
     const struct value_pool *pool; /* borrowed until generator_deinit */
     struct random random;
-    size_t key_bytes, value_bytes;
-    uint64_t family_keys; /* if not 0, keys begin with a letter, the same for this many of them */
+    struct key_format key_format;
+    size_t value_bytes;
     uint8_t key[GENERATOR_KEY_BYTES_MAX + 1];
     uint8_t *value;
 };
-/* `key_bytes` is at most GENERATOR_KEY_BYTES_MAX and large enough for the digits of every number.
- * The caller frees the generator with generator_deinit. VARVE_NO_MEMORY. */
+/* Initializes a generator for keys of at most GENERATOR_KEY_BYTES_MAX bytes. The caller frees it
+ * with generator_deinit. Returns VARVE_NO_MEMORY if an allocation fails. */
 MUST_CHECK enum varve_status generator_init(struct generator *generator,
-                                            const struct value_pool *pool, size_t key_bytes,
-                                            size_t value_bytes, struct random random);
+                                            const struct value_pool *pool,
+                                            const struct key_format *key_format, size_t value_bytes,
+                                            struct random random);
 void generator_deinit(struct generator *generator); /* accepts a zeroed struct */
 
-/* The key of a number: decimal, padded with zeros. Valid until the next key is generated. */
+/* Returns the key for `number`. It is valid until the next key is generated. */
 struct varve_slice generator_key(struct generator *generator, uint64_t number);
-/* Parses a key. False if it is not the key of a number below `num`. */
-bool generator_key_number(const struct generator *generator, struct varve_slice key, uint64_t num,
-                          uint64_t *ret_number);
 /* A key that is never written and sorts directly after the key of `number`. Valid until the next
  * key is generated. */
 struct varve_slice generator_missing_key(struct generator *generator, uint64_t number);

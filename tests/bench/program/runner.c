@@ -129,6 +129,7 @@ static enum varve_status member_init(struct member *member, struct runner *runne
     task->flow = config->flow;
     task->path = config->path;
     task->scan_keys = options->scan_keys;
+    task->verify = options->verify;
     task->sync = options->sync || config->workload->sync;
     if (member->measured) {
         task->first = ops / threads * index + (index < ops % threads ? index : ops % threads);
@@ -138,9 +139,7 @@ static enum varve_status member_init(struct member *member, struct runner *runne
     task->measured_done = &runner->done;
     struct random values = random_make(options->seed, config->step * STREAMS_PER_STEP +
                                                           index * STREAMS_PER_THREAD + 1);
-    if (options->families != 0)
-        task->generator.family_keys = (options->num - 1) / options->families + 1;
-    return generator_init(&task->generator, config->pool, options->key_bytes, options->value_bytes,
+    return generator_init(&task->generator, config->pool, config->key_format, options->value_bytes,
                           values);
 }
 

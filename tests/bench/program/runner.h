@@ -22,6 +22,7 @@ struct run_config {
     struct flow *flow;       /* may be read during the run */
     const struct permutation *order;
     const char *path; /* the store's directory */
+    const struct key_format *key_format;
     const struct value_pool *pool;
 };
 

@@ -35,6 +35,10 @@ static uint64_t choose_at_random(struct task *task, uint64_t i)
 
 static uint64_t choose_once_each(struct task *task, uint64_t i)
 {
+    /* Threads take turns with time keys, so that they all write about the same point in time. */
+    const struct key_format *format = &task->generator.key_format;
+    if (format->shape == KEY_SHAPE_TIME)
+        return key_format_in_time_order(format, i * task->threads + task->index);
     return permutation_at(task->order, task->first + i);
 }
 
@@ -135,7 +139,7 @@ static enum varve_status get_batch_at_once(struct task *task, uint8_t *key_room)
 
         /* The key is copied, because the generator overwrites it with the next one. */
         const struct varve_slice key = generator_key(&task->generator, numbers[i]);
-        uint8_t *copy = key_room + i * key.size;
+        uint8_t *copy = key_room + i * task->generator.key_format.bytes_max;
         memcpy(copy, key.data, key.size);
         keys[i] = varve_slice_of(copy, key.size);
     }
@@ -159,7 +163,7 @@ static enum varve_status get_batch_at_once(struct task *task, uint8_t *key_room)
 /* Reads batches of random keys, in the best way that the engine has. A batch is one operation. */
 static enum varve_status run_read_batches(struct task *task)
 {
-    uint8_t *key_room = malloc(ENGINE_BATCH_KEYS * task->generator.key_bytes);
+    uint8_t *key_room = malloc(ENGINE_BATCH_KEYS * task->generator.key_format.bytes_max);
     if (key_room == NULL)
         return error_no_memory(&task->error);
     enum varve_status status = VARVE_OK;
@@ -172,6 +176,14 @@ static enum varve_status run_read_batches(struct task *task)
     }
     free(key_room);
     return status;
+}
+
+/* Parses a key that a scan returned. Returns false if it isn't one of the benchmark's keys. */
+static bool parse_key(const struct task *task, struct varve_slice key, uint64_t *ret_number)
+{
+    const struct key_format *format = &task->generator.key_format;
+    return task->verify ? key_format_read_exact(format, key, ret_number)
+                        : key_format_read(format, key, ret_number);
 }
 
 /* Checks an entry of a scan: keys must be strictly ascending (descending when backwards), and every
@@ -188,7 +200,7 @@ static enum varve_status entry_check(struct task *task, const struct engine_entr
     if (entry->value.size != task->generator.value_bytes)
         return task_wrong(task, "has a value that was never written to it", entry->key);
     uint64_t number = 0;
-    if (!generator_key_number(&task->generator, entry->key, task->keys->num, &number))
+    if (!parse_key(task, entry->key, &number) || number >= task->keys->num)
         return task_wrong(task, "was never written", entry->key);
     if (!value_sums_match(task->sums, number, entry->value))
         return task_wrong(task, "does not have the value that was written last", entry->key);
@@ -283,7 +295,7 @@ static enum varve_status run_seek_random(struct task *task)
 static enum varve_status scan_check(struct task *task, const struct engine_entry *entry,
                                     uint64_t *ret_number)
 {
-    if (!generator_key_number(&task->generator, entry->key, GENERATOR_NUM_MAX, ret_number))
+    if (!parse_key(task, entry->key, ret_number))
         return task_wrong(task, "was never written", entry->key);
     if (!generator_owns_value(&task->generator, *ret_number, entry->value))
         return task_wrong(task, "has a value that was never written to it", entry->key);
@@ -454,7 +466,7 @@ static enum varve_status run_drop_caches(struct task *task)
 
 static const struct workload workloads[] = {
     {.name = "fillseq",
-     .text = "write every key once, in order, to an empty store",
+     .text = "write every key once, in key order, to an empty store",
      .fresh = true,
      .run = run_fill,
      .choose = choose_in_order},
@@ -465,7 +477,7 @@ static const struct workload workloads[] = {
      .run = run_fill,
      .choose = choose_at_random},
     {.name = "filluniquerandom",
-     .text = "write every key once, in random order, to an empty store",
+     .text = "like fillseq, but in random order; time keys in time order",
      .fresh = true,
      .run = run_fill,
      .choose = choose_once_each},
@@ -737,8 +749,13 @@ static uint64_t draw_latest(struct task *task)
 
 static enum varve_status insert(struct task *task)
 {
-    enum varve_status status =
-        task_put(task, ycsb_inserted_number(task, task->keys->num, task->inserted));
+    const uint64_t number = ycsb_inserted_number(task, task->keys->num, task->inserted);
+    const uint64_t limit = task->generator.key_format.number_limit;
+    if (number >= limit)
+        return error_set(&task->error, VARVE_TOO_LARGE,
+                         "%s: cannot insert: all %lu keys of this shape are in use",
+                         task->workload->name, limit);
+    enum varve_status status = task_put(task, number);
     if (status == VARVE_OK)
         task->inserted++;
     return status;

@@ -27,6 +27,7 @@ struct task {
     const struct zipfian *zipfian; /* draws key ranks; only for YCSB workloads */
     const char *path;              /* the store's directory */
     bool sync;
+    bool verify;                      /* true if scans check every byte of each key */
     uint64_t scan_keys;               /* the length of a scan in scanrandom and scanreverse */
     uint64_t first;                   /* run-wide index of this thread's first operation */
     uint64_t index, threads;          /* index of this thread, number of measured threads */
