@@ -15,7 +15,8 @@ import unittest
 
 BUILD, MODE, NAME = sys.argv[1:]
 HERE = os.path.dirname(os.path.abspath(__file__))
-KEY_SHAPES = ["decimal", "path", "uuid", "time"]
+# Every key shape and value kind. The two are independent, so this omits the other combinations.
+DATA = [("decimal", "binary"), ("path", "json"), ("uuid", "json"), ("time", "json")]
 
 
 def run_varve_bench(*options):
@@ -31,9 +32,9 @@ class VerifiedRun(unittest.TestCase):
     def test_workloads_read_back_what_they_have_written(self):
         """varve-bench fails if a key is missing or out of order, or has another key's value. With
         --verify, each scan also compares all values with a model of the last writes."""
-        for shape in KEY_SHAPES:
-            with self.subTest(shape):
-                self.check_all_workloads(f"--keys={shape}")
+        for shape, kind in DATA:
+            with self.subTest(keys=shape, values=kind):
+                self.check_all_workloads(f"--keys={shape}", f"--values={kind}")
 
     def check_all_workloads(self, *data_options):
         keys = 2000
@@ -130,6 +131,7 @@ class VerifiedRun(unittest.TestCase):
             "--keys=path --key-bytes=16": "--keys=path cannot be used with --key-bytes",
             "--keys=uuid --families=4": "--keys=uuid cannot be used with --key-bytes or --families",
             "--keys=time --num=1000000001": "--keys=time allows 1000000000",
+            "--values=json --value-bytes=31": "--values=json needs at least 32",
         }
         for options, complaint in complaints.items():
             with self.subTest(options):
@@ -175,6 +177,24 @@ class VerifiedRun(unittest.TestCase):
                 )
 
                 self.assertEqual(done.returncode, 1)  # a failed run; 2 would be a wrong option
+                self.assertIn(complaint, done.stderr)
+
+    def test_run_fails_if_the_store_has_other_data(self):
+        """Also shows that --keys and --values affect what is written."""
+        complaints = {
+            "--keys=uuid --values=json --benchmarks=readrandom": "was written but is not found",
+            "--keys=time --values=json --benchmarks=readseq": "was never written",
+            "--keys=path --values=binary --benchmarks=readrandom": "value that was never written",
+        }
+        store = [f"--db={self.enterContext(tempfile.TemporaryDirectory())}", "--num=1000"]
+        filled = run_varve_bench(*store, "--keys=path", "--values=json", "--benchmarks=fillseq")
+        self.assertEqual((filled.returncode, filled.stderr), (0, ""))
+
+        for options, complaint in complaints.items():
+            with self.subTest(options):
+                done = run_varve_bench(*store, "--use-existing-db", *options.split())
+
+                self.assertEqual(done.returncode, 1)
                 self.assertIn(complaint, done.stderr)
 
 

@@ -11,6 +11,7 @@
 
 #include "base/command_line_flags.h"
 #include "generator.h"
+#include "json_value.h"
 #include "process.h"
 #include "report.h"
 #include "runner.h"
@@ -290,7 +291,8 @@ static enum varve_status prepare(struct bench *bench)
     bench->order = permutation_make(options->num, options->seed);
     enum varve_status status = key_set_init(&bench->keys, options->num);
     if (status == VARVE_OK)
-        status = value_pool_init(&bench->pool, options->value_bytes, options->seed);
+        status =
+            value_pool_init(&bench->pool, options->value_kind, options->value_bytes, options->seed);
     if (status == VARVE_OK && options->verify)
         status = value_sums_init(&bench->sums, options->num);
     if (status != VARVE_OK)
@@ -370,6 +372,8 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
       GENERATOR_KEY_BYTES_MAX, "16")                                                               \
     X(families, "families", FLAG_COUNT, "N", "decimal keys begin with one of this many letters",   \
       1, 26)                                                                                       \
+    X(value_kind, "values", FLAG_CHOICE, "binary|json", "kind of values; see below", 0, 0,         \
+      "binary")                                                                                    \
     X(value_bytes, "value_bytes", FLAG_SIZE, "SIZE", "size of a value", 0, MIB(16), "100")         \
     X(sync, "sync", FLAG_SWITCH, NULL, "sync every write")                                         \
     X(use_existing_db, "use_existing_db", FLAG_SWITCH, NULL,                                       \
@@ -501,6 +505,10 @@ static enum varve_status check_together(const struct bench_options *options,
         return error_set(ret_error, VARVE_INVALID,
                          "--key-bytes=%lu is too small: the keys of --num=%lu have %lu digits",
                          options->key_bytes, options->num, digits);
+    if (options->value_kind == VALUE_KIND_JSON && options->value_bytes < JSON_VALUE_BYTES_MIN)
+        return error_set(ret_error, VARVE_INVALID,
+                         "--value-bytes=%lu is too small: --values=json needs at least %u",
+                         options->value_bytes, JSON_VALUE_BYTES_MIN);
     if (options->use_existing_db && options->db == NULL)
         return error_set(ret_error, VARVE_INVALID, "--use-existing-db needs --db=DIRECTORY");
     enum varve_status status = check_engine(options, options->engine, ret_error);
@@ -551,7 +559,10 @@ static const char help_end[] =
     "  time      device/17/2027-01-09T18:41:50.123Z; each device reports every 10 s\n"
     "UUID and time keys depend on --num, so --use-existing-db needs the store's original --num.\n"
     "\n"
-    "Values compress to about half their size.\n"
+    "Kinds of values:\n"
+    "  binary    random bytes that compress to about half their size\n"
+    "  json      "
+    "{\"id\":\"00003039\",\"state\":\"shipped\",\"city\":\"osaka\",\"total\":481.07,...}\n"
     "\n"
     "Settings of all stores: Bloom filters of 10 bits per key, blocks of 4 KiB, 2 write\n"
     "buffers, 2 background threads, a write-ahead log, checksums verified.\n"

@@ -29,6 +29,7 @@ struct bench_options {
     uint64_t rate;        /* operations per second of random workloads; 0: unlimited */
     bool sync, json, use_existing_db, software_crc, tune_for_gets, verify, watch, histogram;
     enum key_shape key_shape;
+    enum value_kind value_kind;
     enum engine_compaction compaction;
     enum engine_compression compression;
     const char *db; /* borrowed from the arguments; NULL: a temporary directory */

@@ -10,6 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "json_value.h"
+
 #define WORD_BITS 64u
 #define MISSING_KEY_END '.'
 
@@ -125,7 +127,8 @@ uint64_t key_set_draw(const struct key_set *set, struct random *random)
     return key_set_from(set, random_below(random, set->num));
 }
 
-enum varve_status value_pool_init(struct value_pool *pool, size_t value_bytes, uint64_t seed)
+static enum varve_status binary_pool_init(struct value_pool *pool, size_t value_bytes,
+                                          uint64_t seed)
 {
     size_t size = (POOL_BYTES + value_bytes) / POOL_PIECE_BYTES * POOL_PIECE_BYTES;
     uint8_t *data = malloc(size);
@@ -139,8 +142,38 @@ enum varve_status value_pool_init(struct value_pool *pool, size_t value_bytes, u
         }
         memcpy(data + at + POOL_PIECE_BYTES / 2, data + at, POOL_PIECE_BYTES / 2);
     }
-    *pool = (struct value_pool){.data = data, .offsets = size - value_bytes};
+    *pool = (struct value_pool){
+        .kind = VALUE_KIND_BINARY,
+        .data = data,
+        .offsets = size - value_bytes,
+        .stride = 1,
+    };
     return VARVE_OK;
+}
+
+static enum varve_status json_pool_init(struct value_pool *pool, size_t value_bytes, uint64_t seed)
+{
+    const size_t count = POOL_BYTES / value_bytes + 2; /* even the largest values have a choice */
+    uint8_t *data = malloc(count * value_bytes);
+    if (data == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    struct random random = random_make(seed, count * value_bytes);
+    for (size_t i = 0; i < count; i++)
+        json_value_generate(&random, value_bytes, data + i * value_bytes);
+    *pool = (struct value_pool){
+        .kind = VALUE_KIND_JSON,
+        .data = data,
+        .offsets = count,
+        .stride = value_bytes,
+    };
+    return VARVE_OK;
+}
+
+enum varve_status value_pool_init(struct value_pool *pool, enum value_kind kind, size_t value_bytes,
+                                  uint64_t seed)
+{
+    return kind == VALUE_KIND_JSON ? json_pool_init(pool, value_bytes, seed)
+                                   : binary_pool_init(pool, value_bytes, seed);
 }
 
 void value_pool_deinit(struct value_pool *pool)
@@ -183,7 +216,7 @@ struct varve_slice generator_missing_key(struct generator *generator, uint64_t n
     return varve_slice_of(key.data, key.size + 1);
 }
 
-/* How many bytes of the key's number a value contains. */
+/* How many bytes of the key's number a binary value contains. */
 static size_t mark_bytes(const struct generator *generator)
 {
     return generator->value_bytes < sizeof(uint64_t) ? generator->value_bytes : sizeof(uint64_t);
@@ -191,17 +224,24 @@ static size_t mark_bytes(const struct generator *generator)
 
 struct varve_slice generator_value(struct generator *generator, uint64_t number)
 {
-    size_t offset = (size_t)random_below(&generator->random, generator->pool->offsets);
-    memcpy(generator->value, generator->pool->data + offset, generator->value_bytes);
-    memcpy(generator->value, &number, mark_bytes(generator));
+    const struct value_pool *pool = generator->pool;
+    const size_t offset = (size_t)random_below(&generator->random, pool->offsets) * pool->stride;
+    memcpy(generator->value, pool->data + offset, generator->value_bytes);
+    if (pool->kind == VALUE_KIND_JSON)
+        json_value_set_id(generator->value, number);
+    else
+        memcpy(generator->value, &number, mark_bytes(generator));
     return varve_slice_of(generator->value, generator->value_bytes);
 }
 
 bool generator_owns_value(const struct generator *generator, uint64_t number,
                           struct varve_slice value)
 {
-    return value.size == generator->value_bytes &&
-           (value.size == 0 || memcmp(value.data, &number, mark_bytes(generator)) == 0);
+    if (value.size != generator->value_bytes)
+        return false;
+    if (generator->pool->kind == VALUE_KIND_JSON)
+        return json_value_has_id(value.data, number);
+    return value.size == 0 || memcmp(value.data, &number, mark_bytes(generator)) == 0;
 }
 
 /* zipfian_zeta adds up only the first ZETA_ADDED terms of its sum. The rest is approximated by its

@@ -2,7 +2,7 @@
  * generator.h: generates the keys and values of a benchmark. They depend on the seed
  * only, so all engines get the same bytes in the same order.
  *
- * Keys represent the numbers 0 to num - 1. A value begins with the number of its key, so a reader
+ * Keys represent the numbers 0 to num - 1. A value includes the number of its key, so a reader
  * can check that it belongs to the key, whichever write was the last.
  */
 #ifndef TESTS_BENCH_PROGRAM_GENERATOR_H
@@ -77,15 +77,23 @@ uint64_t key_set_from(const struct key_set *set, uint64_t number);
 /* Returns the first member at or after a random number. The set must not be empty. */
 uint64_t key_set_draw(const struct key_set *set, struct random *random);
 
-/* The bytes that values are copied from. Half of them repeat earlier ones, so values compress to
- * about half their size. */
+/* In the order of the choices of --values. */
+enum value_kind {
+    VALUE_KIND_BINARY, /* random bytes, half of which repeat earlier ones */
+    VALUE_KIND_JSON,   /* see json_value.h */
+};
+
+/* The bytes that values are copied from. */
 struct value_pool {
+    enum value_kind kind;
     uint8_t *data;
     size_t offsets; /* number of offsets at which a value may begin */
+    size_t stride;  /* distance between those offsets */
 };
-/* The caller frees the pool with value_pool_deinit. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status value_pool_init(struct value_pool *pool, size_t value_bytes,
-                                             uint64_t seed);
+/* Fills a pool. JSON values need at least JSON_VALUE_BYTES_MIN bytes. The caller frees the pool
+ * with value_pool_deinit. Returns VARVE_NO_MEMORY if an allocation fails. */
+MUST_CHECK enum varve_status value_pool_init(struct value_pool *pool, enum value_kind kind,
+                                             size_t value_bytes, uint64_t seed);
 void value_pool_deinit(struct value_pool *pool); /* accepts a zeroed struct */
 
 /* Generates the keys and values of one thread. */
@@ -112,7 +120,7 @@ struct varve_slice generator_key(struct generator *generator, uint64_t number);
 struct varve_slice generator_missing_key(struct generator *generator, uint64_t number);
 /* Generates a value for the key of `number`. It is valid until the next call. */
 struct varve_slice generator_value(struct generator *generator, uint64_t number);
-/* True if the value has the right size and begins with `number`, the number of its key. */
+/* True if the value has the right size and includes `number`, the number of its key. */
 bool generator_owns_value(const struct generator *generator, uint64_t number,
                           struct varve_slice value);
 
