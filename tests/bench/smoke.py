@@ -51,14 +51,15 @@ class VerifiedRun(unittest.TestCase):
             "seekrandom",
             "scanrandom",
             "scanreverse",
+            "scanlatest",
             "readwhilewriting",
             "readseq",
             "readreverse",
             "deleterandom",
         ]
-        after_deletes = ["readseq", "compact", "readreverse"]
+        after_deletes = ["readseq", "scanlatest", "compact", "readreverse"]
         ycsb = ["ycsba", "ycsbb", "ycsbc", "ycsbd", "ycsbe", "ycsbf"]
-        workloads = [*one_op_per_key, *after_deletes, *ycsb, "dropcaches", "readseq"]
+        workloads = [*one_op_per_key, *after_deletes, *ycsb, "scanlatest", "dropcaches", "readseq"]
 
         done = run_varve_bench(
             f"--num={keys}",
@@ -89,7 +90,7 @@ class VerifiedRun(unittest.TestCase):
         self.assertEqual(last["readseq"]["ops"], keys_left + inserted)
 
     def test_batches_and_scans_read_as_many_entries_as_they_claim(self):
-        """cold.sh names these lengths in its rows. A shorter read would only look faster."""
+        """The scripts name these lengths in their rows. A shorter read would only look faster."""
         reads, scan_keys, batch_keys = 10, 5, 100
         entry_bytes = 16 + 100  # the default sizes of a key and a value
 
@@ -99,7 +100,7 @@ class VerifiedRun(unittest.TestCase):
             f"--reads={reads}",
             f"--scan-keys={scan_keys}",
             "--json",
-            "--benchmarks=fillseq,dropcaches,multireadrandom,scanrandom,scanreverse",
+            "--benchmarks=fillseq,dropcaches,multireadrandom,scanrandom,scanreverse,scanlatest",
         )
 
         self.assertEqual((done.returncode, done.stderr), (0, ""))
@@ -108,6 +109,31 @@ class VerifiedRun(unittest.TestCase):
         self.assertEqual(read_bytes["multireadrandom"], reads * batch_keys * entry_bytes)
         self.assertEqual(read_bytes["scanrandom"], reads * scan_keys * entry_bytes)
         self.assertEqual(read_bytes["scanreverse"], reads * scan_keys * entry_bytes)
+        self.assertEqual(read_bytes["scanlatest"], reads * (1 + 20) * entry_bytes)  # seek and steps
+
+    def test_scanlatest_handles_both_ends_of_the_store(self):
+        """With one key, the bound is past the last key, and the first step leaves the store."""
+        reads, entry_bytes = 3, 16 + 100
+
+        done = run_varve_bench(
+            "--num=1", f"--reads={reads}", "--verify", "--json", "--benchmarks=fillseq,scanlatest"
+        )
+
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        report = json.loads(done.stdout.splitlines()[-1])
+        self.assertEqual(report["user_bytes"], reads * entry_bytes)
+
+    def test_scanlatest_fails_if_a_step_skips_a_key(self):
+        """One key of 1,000 is deleted. A scan is 20 times as likely to step over it as to seek it,
+        and with the default seed, that happens first."""
+        store = [f"--db={self.enterContext(tempfile.TemporaryDirectory())}", "--num=1000"]
+        filled = run_varve_bench(*store, "--writes=1", "--benchmarks=fillseq,deleterandom")
+        self.assertEqual((filled.returncode, filled.stderr), (0, ""))
+
+        done = run_varve_bench(*store, "--use-existing-db", "--benchmarks=scanlatest")
+
+        self.assertEqual(done.returncode, 1)
+        self.assertIn("was written but is not found by a backward scan", done.stderr)
 
     def test_threads_load_every_time_key(self):
         """readseq fails unless it finds every key. The count divides evenly among neither the
@@ -164,6 +190,7 @@ class VerifiedRun(unittest.TestCase):
             "multireadrandom": "was written but is not found",
             "seekrandom": "was written but is not found by a seek",
             "scanreverse": "was written but is not found by a seek",
+            "scanlatest": "was written but is not found by a backward scan",
             "readseq": "read 1000 entries, but 2000 keys were written",
         }
         folder = self.enterContext(tempfile.TemporaryDirectory())

@@ -111,6 +111,11 @@ struct engine {
     enum varve_status (*iterator_seek)(void *iterator, struct varve_slice key,
                                        struct engine_entry *ret_entry,
                                        struct varve_error *ret_error);
+    /* Moves to the last entry whose key is <= `key`, or returns VARVE_END if there is none. NULL if
+     * the store has nothing better than a seek and a step back. */
+    enum varve_status (*iterator_seek_for_prev)(void *iterator, struct varve_slice key,
+                                                struct engine_entry *ret_entry,
+                                                struct varve_error *ret_error);
     enum varve_status (*iterator_next)(void *iterator, struct engine_entry *ret_entry,
                                        struct varve_error *ret_error);
     /* For reverse scans: move to the last entry, or to the previous entry. */

@@ -339,6 +339,15 @@ static enum varve_status rocksdb_engine_iterator_seek(void *iterator, struct var
     return entry_read(iterator, ret_entry, ret_error);
 }
 
+static enum varve_status rocksdb_engine_iterator_seek_for_prev(void *iterator,
+                                                               struct varve_slice key,
+                                                               struct engine_entry *ret_entry,
+                                                               struct varve_error *ret_error)
+{
+    rocksdb_iter_seek_for_prev(iterator, (const char *)key.data, key.size);
+    return entry_read(iterator, ret_entry, ret_error);
+}
+
 static enum varve_status rocksdb_engine_iterator_next(void *iterator,
                                                       struct engine_entry *ret_entry,
                                                       struct varve_error *ret_error)
@@ -488,6 +497,7 @@ const struct engine engine_rocksdb = {
     .iterator_new = rocksdb_engine_iterator_new,
     .iterator_free = rocksdb_engine_iterator_free,
     .iterator_seek = rocksdb_engine_iterator_seek,
+    .iterator_seek_for_prev = rocksdb_engine_iterator_seek_for_prev,
     .iterator_next = rocksdb_engine_iterator_next,
     .iterator_last = rocksdb_engine_iterator_last,
     .iterator_prev = rocksdb_engine_iterator_prev,

@@ -188,6 +188,13 @@ static enum varve_status varve_engine_iterator_seek(void *iterator, struct varve
     return entry_read(iterator, status, ret_entry, ret_error);
 }
 
+static enum varve_status varve_engine_iterator_seek_for_prev(void *iterator, struct varve_slice key,
+                                                             struct engine_entry *ret_entry,
+                                                             struct varve_error *ret_error)
+{
+    return entry_read(iterator, varve_iterator_seek_for_prev(iterator, key), ret_entry, ret_error);
+}
+
 static enum varve_status varve_engine_iterator_next(void *iterator, struct engine_entry *ret_entry,
                                                     struct varve_error *ret_error)
 {
@@ -335,6 +342,7 @@ const struct engine engine_varve = {
     .iterator_new = varve_engine_iterator_new,
     .iterator_free = varve_engine_iterator_free,
     .iterator_seek = varve_engine_iterator_seek,
+    .iterator_seek_for_prev = varve_engine_iterator_seek_for_prev,
     .iterator_next = varve_engine_iterator_next,
     .iterator_last = varve_engine_iterator_last,
     .iterator_prev = varve_engine_iterator_prev,

@@ -122,6 +122,24 @@ uint64_t key_set_from(const struct key_set *set, uint64_t number)
     return at * WORD_BITS + (unsigned)__builtin_ctzll(word);
 }
 
+bool key_set_before(const struct key_set *set, uint64_t number, uint64_t *ret_number)
+{
+    /* A full set doesn't need its bitmap, which spares a measured operation the cache miss. */
+    if (set->count == set->num && number > 0) {
+        *ret_number = number - 1;
+        return true;
+    }
+    size_t at = (size_t)(number / WORD_BITS);
+    uint64_t word = set->words[at] & (((uint64_t)1 << number % WORD_BITS) - 1);
+    while (word == 0) {
+        if (at == 0)
+            return false;
+        word = set->words[--at];
+    }
+    *ret_number = at * WORD_BITS + (WORD_BITS - 1 - (unsigned)__builtin_clzll(word));
+    return true;
+}
+
 uint64_t key_set_draw(const struct key_set *set, struct random *random)
 {
     return key_set_from(set, random_below(random, set->num));

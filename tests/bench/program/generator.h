@@ -74,6 +74,9 @@ void key_set_add_all(struct key_set *set);
 void key_set_remove_all(struct key_set *set, const struct key_set *others);
 /* The first member >= `number`, wrapping around at the end. The set must not be empty. */
 uint64_t key_set_from(const struct key_set *set, uint64_t number);
+/* Finds the greatest member below `number`, which must be within the set's range. Returns false if
+ * there is none. */
+bool key_set_before(const struct key_set *set, uint64_t number, uint64_t *ret_number);
 /* Returns the first member at or after a random number. The set must not be empty. */
 uint64_t key_set_draw(const struct key_set *set, struct random *random);
 

@@ -21,6 +21,7 @@
 #define IDLE_US 30000         /* background work uses the disk far more often than this */
 #define HOT_SHARE 100         /* 1 / HOT_SHARE of the keys are hot */
 #define TABLE_PROBE_STEP 5000 /* a third of the keys in one of LevelDB's tables, at default sizes */
+#define LATEST_STEPS 20       /* steps back after the seek in scanlatest */
 #define SCAN_TIMED_STEP 17    /* prime, so that timed steps do not align with block boundaries */
 
 static uint64_t choose_in_order(struct task *task, uint64_t i)
@@ -365,6 +366,77 @@ static enum varve_status run_scan_reverse(struct task *task)
     return scan_from_random_keys(task, /* backwards */ true);
 }
 
+/* Moves to the last entry before `bound`, which must not be a key, in the engine's best way. */
+static enum varve_status seek_before(struct task *task, void *iterator, struct varve_slice bound,
+                                     struct engine_entry *ret_entry)
+{
+    const struct engine *engine = task->engine;
+    if (engine->iterator_seek_for_prev != NULL)
+        return engine->iterator_seek_for_prev(iterator, bound, ret_entry, &task->error);
+    const enum varve_status status =
+        engine->iterator_seek(iterator, bound, ret_entry, &task->error);
+    if (status == VARVE_END)
+        return engine->iterator_last(iterator, ret_entry, &task->error);
+    return status == VARVE_OK ? engine->iterator_prev(iterator, ret_entry, &task->error) : status;
+}
+
+/* Checks that a backward move, which returned `status`, arrived at the key for `expected`. */
+static enum varve_status check_arrival(struct task *task, enum varve_status status,
+                                       const struct engine_entry *entry, uint64_t expected)
+{
+    if (status != VARVE_OK && status != VARVE_END)
+        return status;
+    if (status == VARVE_OK) {
+        uint64_t found = 0;
+        RETURN_UNLESS_OK(scan_check(task, entry, &found));
+        if (found == expected)
+            return VARVE_OK;
+        if (found > expected)
+            return task_wrong(task, "is out of order or should not exist", entry->key);
+    }
+    return task_wrong(task, "was written but is not found by a backward scan",
+                      generator_key(&task->generator, expected));
+}
+
+/* Reads the key for `number` and the LATEST_STEPS keys before it, or as many as there are. Like an
+ * application that lists the end of a prefix, it seeks to a bound that isn't a key. Nothing writes
+ * concurrently, so the key set predicts every entry. */
+static enum varve_status scan_latest(struct task *task, void *iterator, uint64_t number)
+{
+    struct engine_entry entry = {};
+    const struct varve_slice bound = generator_missing_key(&task->generator, number);
+    enum varve_status status = seek_before(task, iterator, bound, &entry);
+    RETURN_UNLESS_OK(check_arrival(task, status, &entry, number));
+
+    for (unsigned i = 0; i < LATEST_STEPS; i++) {
+        const bool has_previous = key_set_before(task->keys, number, &number);
+        status = task->engine->iterator_prev(iterator, &entry, &task->error);
+        if (has_previous)
+            RETURN_UNLESS_OK(check_arrival(task, status, &entry, number));
+        else if (status == VARVE_OK)
+            return task_wrong(task, "is out of order or should not exist", entry.key);
+        else
+            return status == VARVE_END ? VARVE_OK : status;
+    }
+    return VARVE_OK;
+}
+
+/* Runs scan_latest from random keys. One operation includes creating and freeing the iterator. */
+static enum varve_status run_scan_latest(struct task *task)
+{
+    while (task_next(task)) {
+        void *iterator = NULL;
+        RETURN_UNLESS_OK(task->engine->iterator_new(task->store, &iterator, &task->error));
+        const enum varve_status status =
+            scan_latest(task, iterator, key_set_draw(task->keys, &task->numbers));
+        task->engine->iterator_free(iterator);
+        if (status != VARVE_OK)
+            return status;
+        task_done(task);
+    }
+    return VARVE_OK;
+}
+
 /* The background writer: overwrites random keys until the readers finish, but at least once. */
 static enum varve_status run_writer(struct task *task)
 {
@@ -548,6 +620,11 @@ static const struct workload workloads[] = {
      .text = "like scanrandom, towards smaller keys",
      .needs_keys = true,
      .run = run_scan_reverse},
+    {.name = "scanlatest",
+     .extent = WORKLOAD_READS,
+     .text = "create an iterator, seek the last key before a bound, step back 20 times",
+     .needs_keys = true,
+     .run = run_scan_latest},
     {.name = "readwhilewriting",
      .extent = WORKLOAD_READS,
      .text = "readrandom while one extra thread overwrites keys",
