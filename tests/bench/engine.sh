@@ -1,7 +1,7 @@
 #!/bin/sh
 # Compares the engine with LevelDB and RocksDB: microseconds per operation in the workloads of
-# db_bench, with one thread and several. libraries.sh has the stores' settings, and explains how to
-# select a newer RocksDB.
+# db_bench, with one thread and several, and in scanlatest, a seek followed by 20 steps back.
+# libraries.sh has the stores' settings, and explains how to select a newer RocksDB.
 #
 #   sh tests/bench/engine.sh
 #
@@ -13,12 +13,17 @@
 # Those stores fit into the block cache. The rows "beyond the cache" have ten times as many keys.
 # Prints a Markdown table of medians with minimum and maximum. Takes about half an hour on two slow
 # processors.
+#
+# KEY_SHAPE (decimal) and VALUE_KIND (binary) set varve-bench's --keys and --values. The key size
+# above applies to decimal keys.
 title="engine"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
 . "$root/tests/bench/libraries.sh"
 
 num=${NUM:-600000}
+key_shape=${KEY_SHAPE:-decimal}
+value_kind=${VALUE_KIND:-binary}
 rounds=${ROUNDS:-5}
 threads_more=${THREADS:-2 4}
 
@@ -45,8 +50,8 @@ EOF
 run() {
     column=$1 suffix=$2 benchmarks=$3
     shift 3
-    bench_store "${column%%,*}" --num="$num" "$@" --benchmarks="$benchmarks" --db="$work/db" \
-        >"$work/run.json" || fail "$column: $benchmarks"
+    bench_store "${column%%,*}" --num="$num" --keys="$key_shape" --values="$value_kind" "$@" \
+        --benchmarks="$benchmarks" --db="$work/db" >"$work/run.json" || fail "$column: $benchmarks"
     rm -rf "$work/db"
     note_run "$column" "$suffix" "$work/run.json"
 }
@@ -56,7 +61,7 @@ one_thread() {
     column=$1
     shift
     run "$column" "" fillseq,fillrandom,fillsync "$@"
-    uncompacted=filluniquerandom,overwrite,readrandom,readmissing,readseq,seekrandom
+    uncompacted=filluniquerandom,overwrite,readrandom,readmissing,readseq,seekrandom,scanlatest
     run "$column" "" "$uncompacted,compact,readrandom,readhot,readseq" "$@"
 }
 
@@ -94,7 +99,8 @@ while [ $round -lt "$rounds" ]; do
     done
 done
 print_library_versions
-echo "Microseconds per operation, $num keys, medians of $rounds rounds (minimum–maximum)."
+echo "Microseconds per operation, $num $key_shape keys with $value_kind values," \
+    "medians of $rounds rounds (minimum–maximum)."
 echo
 python3 "$root/tests/bench/table.py" --title workload --less-is-better --ratio "$best_peer_ratio" \
     --ratio "the same, crc in software=varve, crc in software/$peer_columns" "$work/figures"

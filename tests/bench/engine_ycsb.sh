@@ -9,12 +9,17 @@
 # engines take turns, each time with a new store and process, and make READS (100,000) operations of
 # each workload. Writes are not synced. Prints a Markdown table of medians with minimum and maximum.
 # Takes about three minutes.
+#
+# KEY_SHAPE (decimal) and VALUE_KIND (binary) set varve-bench's --keys and --values. The key size
+# above applies to decimal keys.
 title="engine_ycsb"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
 . "$root/tests/bench/libraries.sh"
 
 num=${NUM:-200000}
+key_shape=${KEY_SHAPE:-decimal}
+value_kind=${VALUE_KIND:-binary}
 reads=${READS:-100000}
 rounds=${ROUNDS:-3}
 
@@ -26,7 +31,8 @@ workloads=filluniquerandom,readseq,ycsba,ycsbb,ycsbc,ycsbf,ycsbd,ycsbe
 run() {
     column=$1
     bench_store "$column" --num="$num" --reads="$reads" --value-bytes=1000 --db="$work/db" \
-        --benchmarks=$workloads >"$work/run.json" || fail "$column: $workloads"
+        --keys="$key_shape" --values="$value_kind" --benchmarks=$workloads >"$work/run.json" ||
+        fail "$column: $workloads"
     rm -rf "$work/db"
     note_time ycsba "A: 50 % reads, 50 % updates"
     note_time ycsbb "B: 95 % reads, 5 % updates"
@@ -51,7 +57,8 @@ while [ $round -lt "$rounds" ]; do
     done
 done
 print_library_versions
-echo "Microseconds per operation, $num keys, medians of $rounds rounds (minimum–maximum)."
+echo "Microseconds per operation, $num $key_shape keys with $value_kind values," \
+    "medians of $rounds rounds (minimum–maximum)."
 echo
 python3 "$root/tests/bench/table.py" --title workload --less-is-better --ratio "$best_peer_ratio" \
     "$work/figures"

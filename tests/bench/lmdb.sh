@@ -1,6 +1,7 @@
 #!/bin/sh
 # Compares the engine's reads with those of Debian's LMDB: microseconds for a get, for a seek with a
-# new iterator, and for a step of a scan, and what a second thread gains.
+# new iterator, for a step of a scan, and for a seek followed by 20 steps back, and what a second
+# thread gains.
 #
 #   sh tests/bench/lmdb.sh
 #
@@ -11,11 +12,17 @@
 # with a new store and process, and make READS (200,000) gets and seeks. The times include making
 # each key and checking each result, which brings the ratios nearer to 1. Prints two Markdown tables
 # of medians. Takes about two minutes.
+#
+# KEY_SHAPE (decimal) and VALUE_KIND (binary) set varve-bench's --keys and --values. The key size
+# above applies to decimal keys. So do the rows for "4 families", which other shapes omit. Time keys
+# are loaded in time order instead of random order.
 title="lmdb"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
 
 num=${NUM:-1000000}
+key_shape=${KEY_SHAPE:-decimal}
+value_kind=${VALUE_KIND:-binary}
 reads=${READS:-200000}
 rounds=${ROUNDS:-3}
 
@@ -24,8 +31,8 @@ bench() {
     workloads=$1
     shift
     "$build/tests/bench/varve-bench" --engine="$engine" --db="$work/db" --num="$num" --json \
-        --reads="$reads" --cache-bytes=256M --benchmarks="$workloads" "$@" \
-        >"$work/run.json" || fail "$column: $workloads"
+        --keys="$key_shape" --values="$value_kind" --reads="$reads" --cache-bytes=256M \
+        --benchmarks="$workloads" "$@" >"$work/run.json" || fail "$column: $workloads"
     sed 's/.*"workload":"\([a-z]*\)".*"us_per_op":\([0-9.]*\).*/\1 \2/' "$work/run.json" \
         >"$work/times"
 }
@@ -40,8 +47,8 @@ state() {
     row=$1 load=$2
     shift 2
     rm -rf "$work/db"
-    bench "$load,readrandom,seekrandom,readrandom,readseq" "$@"
-    for pair in get:readrandom seek:seekrandom next:readseq; do
+    bench "$load,readrandom,seekrandom,readrandom,readseq,scanlatest" "$@"
+    for pair in get:readrandom seek:seekrandom next:readseq "20 steps back:scanlatest"; do
         printf '%s, %s\t%s\t%s\n' "$row" "${pair%:*}" "$column" "$(time_of "${pair#*:}")"
     done >>"$work/figures"
 }
@@ -78,9 +85,12 @@ while [ $round -lt "$rounds" ]; do
     both compacted
     both state fresh filluniquerandom
     both state overwritten filluniquerandom,overwrite,overwrite
-    both state "compacted, 4 families" fillseq,compact --families=4
+    if [ "$key_shape" = decimal ]; then
+        both state "compacted, 4 families" fillseq,compact --families=4
+    fi
 done
-echo "Microseconds per operation, $num keys, medians of $rounds rounds (minimum–maximum)."
+echo "Microseconds per operation, $num $key_shape keys with $value_kind values," \
+    "medians of $rounds rounds (minimum–maximum)."
 echo
 python3 "$root/tests/bench/table.py" --title read --less-is-better --paired \
     --ratio "vs. LMDB=varve/LMDB" "$work/figures"

@@ -230,6 +230,8 @@ TINY_SIZES = {
     "JEMALLOC": "",
     "ROUNDS": "1",
     "NUM": "50",
+    "KEY_SHAPE": "",
+    "VALUE_KIND": "",
     "THREADS": "2",
     "SECONDS_EACH": "1",
     "READS": "300",
@@ -240,6 +242,7 @@ TINY_SIZES = {
     "CLIENTS": "4",
     "REQUESTS": "300",
 }
+SCRIPTS_WITH_DATA_SETTINGS = ["engine", "engine_ycsb", "lmdb"]
 SCENARIOS = [
     "cache",
     "retention",
@@ -268,7 +271,7 @@ TABLES = {
         "read": [
             f"{state}, {read}"
             for state in ("compacted", "fresh", "overwritten", "compacted, 4 families")
-            for read in ("get", "seek", "next")
+            for read in ("get", "seek", "next", "20 steps back")
         ],
         "two threads": ["get", "seek"],
     },
@@ -282,6 +285,7 @@ TABLES = {
             "readmissing",
             "readseq",
             "seekrandom",
+            "scanlatest",
             "readrandom, compacted",
             "readhot, compacted",
             "readseq, compacted",
@@ -366,22 +370,25 @@ def may_be_empty(row_name, column, cells):
     return False
 
 
+def run_script(**settings):
+    # varved would refuse the variables of the tests, such as VARVE_BUDGET, as unknown settings.
+    inherited = {k: v for k, v in os.environ.items() if not k.startswith("VARVE_")}
+    done = subprocess.run(
+        ["sh", os.path.join(HERE, NAME + ".sh")],
+        env=inherited | {"SHOW_BUILD": BUILD} | TINY_SIZES | settings,  # so it builds nothing
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    print(done.stdout, done.stderr, sep="")
+    return done
+
+
 class Script(unittest.TestCase):
     def test_script_prints_its_tables_with_a_figure_in_every_cell(self):
         """results.py finds the figures for README.md by the names of rows and columns."""
-        # varved would refuse the variables of the tests, such as VARVE_BUDGET, as unknown settings.
-        inherited = {k: v for k, v in os.environ.items() if not k.startswith("VARVE_")}
-        environment = dict(inherited, SHOW_BUILD=BUILD, **TINY_SIZES)  # so it builds nothing
+        done = run_script()
 
-        done = subprocess.run(
-            ["sh", os.path.join(HERE, NAME + ".sh")],
-            env=environment,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-
-        print(done.stdout, done.stderr, sep="")
         self.assertEqual(done.returncode, 0)
         tables = parse_markdown_tables(done.stdout)
         self.assertEqual([title for title, _, _ in tables], list(TABLES[NAME]))
@@ -393,6 +400,26 @@ class Script(unittest.TestCase):
                 for column, cell in cells.items():
                     if not may_be_empty(row_name, column, cells):
                         self.assertRegex(cell, r"^\d", f"{title}: {row_name}: {column}")
+
+    @unittest.skipUnless(NAME in SCRIPTS_WITH_DATA_SETTINGS, "its keys and values are fixed")
+    def test_script_measures_other_keys_and_values(self):
+        done = run_script(KEY_SHAPE="path", VALUE_KIND="json")
+
+        self.assertEqual(done.returncode, 0)
+        self.assertIn("path keys with json values", done.stdout)
+        row_names = [row_name for row_name, *_ in parse_markdown_tables(done.stdout)[0][2]]
+        all_row_names = next(iter(TABLES[NAME].values()))
+        self.assertEqual(row_names, [name for name in all_row_names if "families" not in name])
+
+    @unittest.skipUnless(NAME in SCRIPTS_WITH_DATA_SETTINGS, "its keys and values are fixed")
+    def test_script_passes_keys_and_values_to_varve_bench(self):
+        """The tables look alike for all data, but only varve-bench rejects an unknown choice."""
+        for setting, option in {"KEY_SHAPE": "--keys", "VALUE_KIND": "--values"}.items():
+            with self.subTest(setting):
+                done = run_script(**{setting: "unknown"})
+
+                self.assertEqual(done.returncode, 1)
+                self.assertRegex(done.stderr, f"varve-bench: {option}.*unknown")
 
 
 if __name__ == "__main__":
