@@ -11,10 +11,10 @@
 
 #include "base/command_line_flags.h"
 #include "generator.h"
-#include "json_value.h"
 #include "process.h"
 #include "report.h"
 #include "runner.h"
+#include "value_json.h"
 #include "watch.h"
 #include "workload.h"
 
@@ -505,10 +505,10 @@ static enum varve_status check_together(const struct bench_options *options,
         return error_set(ret_error, VARVE_INVALID,
                          "--key-bytes=%lu is too small: the keys of --num=%lu have %lu digits",
                          options->key_bytes, options->num, digits);
-    if (options->value_kind == VALUE_KIND_JSON && options->value_bytes < JSON_VALUE_BYTES_MIN)
+    if (options->value_kind == VALUE_KIND_JSON && options->value_bytes < VALUE_JSON_BYTES_MIN)
         return error_set(ret_error, VARVE_INVALID,
                          "--value-bytes=%lu is too small: --values=json needs at least %u",
-                         options->value_bytes, JSON_VALUE_BYTES_MIN);
+                         options->value_bytes, VALUE_JSON_BYTES_MIN);
     if (options->use_existing_db && options->db == NULL)
         return error_set(ret_error, VARVE_INVALID, "--use-existing-db needs --db=DIRECTORY");
     enum varve_status status = check_engine(options, options->engine, ret_error);

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "json_value.h"
+#include "value_json.h"
 
 #define WORD_BITS 64u
 #define MISSING_KEY_END '.'
@@ -145,8 +145,8 @@ uint64_t key_set_draw(const struct key_set *set, struct random *random)
     return key_set_from(set, random_below(random, set->num));
 }
 
-static enum varve_status binary_pool_init(struct value_pool *pool, size_t value_bytes,
-                                          uint64_t seed)
+static enum varve_status value_pool_init_binary(struct value_pool *pool, size_t value_bytes,
+                                                uint64_t seed)
 {
     size_t size = (POOL_BYTES + value_bytes) / POOL_PIECE_BYTES * POOL_PIECE_BYTES;
     uint8_t *data = malloc(size);
@@ -169,7 +169,8 @@ static enum varve_status binary_pool_init(struct value_pool *pool, size_t value_
     return VARVE_OK;
 }
 
-static enum varve_status json_pool_init(struct value_pool *pool, size_t value_bytes, uint64_t seed)
+static enum varve_status value_pool_init_json(struct value_pool *pool, size_t value_bytes,
+                                              uint64_t seed)
 {
     const size_t count = POOL_BYTES / value_bytes + 2; /* even the largest values have a choice */
     uint8_t *data = malloc(count * value_bytes);
@@ -177,7 +178,7 @@ static enum varve_status json_pool_init(struct value_pool *pool, size_t value_by
         return status_raise(VARVE_NO_MEMORY);
     struct random random = random_make(seed, count * value_bytes);
     for (size_t i = 0; i < count; i++)
-        json_value_generate(&random, value_bytes, data + i * value_bytes);
+        value_json_generate(&random, value_bytes, data + i * value_bytes);
     *pool = (struct value_pool){
         .kind = VALUE_KIND_JSON,
         .data = data,
@@ -190,8 +191,8 @@ static enum varve_status json_pool_init(struct value_pool *pool, size_t value_by
 enum varve_status value_pool_init(struct value_pool *pool, enum value_kind kind, size_t value_bytes,
                                   uint64_t seed)
 {
-    return kind == VALUE_KIND_JSON ? json_pool_init(pool, value_bytes, seed)
-                                   : binary_pool_init(pool, value_bytes, seed);
+    return kind == VALUE_KIND_JSON ? value_pool_init_json(pool, value_bytes, seed)
+                                   : value_pool_init_binary(pool, value_bytes, seed);
 }
 
 void value_pool_deinit(struct value_pool *pool)
@@ -246,7 +247,7 @@ struct varve_slice generator_value(struct generator *generator, uint64_t number)
     const size_t offset = (size_t)random_below(&generator->random, pool->offsets) * pool->stride;
     memcpy(generator->value, pool->data + offset, generator->value_bytes);
     if (pool->kind == VALUE_KIND_JSON)
-        json_value_set_id(generator->value, number);
+        value_json_set_id(generator->value, number);
     else
         memcpy(generator->value, &number, mark_bytes(generator));
     return varve_slice_of(generator->value, generator->value_bytes);
@@ -258,7 +259,7 @@ bool generator_owns_value(const struct generator *generator, uint64_t number,
     if (value.size != generator->value_bytes)
         return false;
     if (generator->pool->kind == VALUE_KIND_JSON)
-        return json_value_has_id(value.data, number);
+        return value_json_has_id(value.data, number);
     return value.size == 0 || memcmp(value.data, &number, mark_bytes(generator)) == 0;
 }
 

@@ -83,7 +83,7 @@ uint64_t key_set_draw(const struct key_set *set, struct random *random);
 /* In the order of the choices of --values. */
 enum value_kind {
     VALUE_KIND_BINARY, /* random bytes, half of which repeat earlier ones */
-    VALUE_KIND_JSON,   /* see json_value.h */
+    VALUE_KIND_JSON,   /* see value_json.h */
 };
 
 /* The bytes that values are copied from. */
@@ -93,7 +93,7 @@ struct value_pool {
     size_t offsets; /* number of offsets at which a value may begin */
     size_t stride;  /* distance between those offsets */
 };
-/* Fills a pool. JSON values need at least JSON_VALUE_BYTES_MIN bytes. The caller frees the pool
+/* Fills a pool. JSON values need at least VALUE_JSON_BYTES_MIN bytes. The caller frees the pool
  * with value_pool_deinit. Returns VARVE_NO_MEMORY if an allocation fails. */
 MUST_CHECK enum varve_status value_pool_init(struct value_pool *pool, enum value_kind kind,
                                              size_t value_bytes, uint64_t seed);

@@ -2,8 +2,8 @@
 #include <jansson.h>
 
 #include "generator.h"
-#include "json_value.h"
 #include "suite.h"
+#include "value_json.h"
 
 struct source {
     struct value_pool pool;
@@ -38,11 +38,11 @@ TEST(every_size_yields_valid_json)
     struct random random = random_make(1, 1);
 
     /* Up to several items, so that each piece sometimes just fits and sometimes just doesn't. */
-    for (size_t size = JSON_VALUE_BYTES_MIN; size <= 400; size++) {
+    for (size_t size = VALUE_JSON_BYTES_MIN; size <= 400; size++) {
         uint8_t *value = calloc(size, 1);
         ck_assert_ptr_nonnull(value);
         for (int round = 0; round < 10; round++) {
-            json_value_generate(&random, size, value);
+            value_json_generate(&random, size, value);
             check_object(varve_slice_of(value, size), "00000000");
         }
         free(value);
@@ -53,7 +53,7 @@ static const struct size {
     const char *name;
     size_t bytes;
 } sizes[] = {
-    {"smallest", JSON_VALUE_BYTES_MIN},
+    {"smallest", VALUE_JSON_BYTES_MIN},
     {"default", 100},
     {"YCSB record", 1000},
     {"larger than the 1 MiB pool", 1100000},

@@ -1,5 +1,5 @@
 /* An object gets as many fields and items as fit. Its last field, the note, fills the rest. */
-#include "json_value.h"
+#include "value_json.h"
 
 #include <assert.h>
 #include <stdarg.h>
@@ -79,11 +79,11 @@ static void fill_with_words(struct writer *writer, struct random *random)
     }
 }
 
-void json_value_generate(struct random *random, size_t size, uint8_t *ret_value)
+void value_json_generate(struct random *random, size_t size, uint8_t *ret_value)
 {
     static const char start[] = ID_START "00000000\"", note[] = ",\"note\":\"", end[] = "\"}";
-    static_assert(sizeof start + sizeof note + sizeof end <= JSON_VALUE_BYTES_MIN);
-    assert(size >= JSON_VALUE_BYTES_MIN);
+    static_assert(sizeof start + sizeof note + sizeof end <= VALUE_JSON_BYTES_MIN);
+    assert(size >= VALUE_JSON_BYTES_MIN);
     struct writer writer = {
         .at = mempcpy(ret_value, start, strlen(start)),
         .room = size - strlen(start) - strlen(note) - strlen(end),
@@ -101,15 +101,15 @@ void json_value_generate(struct random *random, size_t size, uint8_t *ret_value)
     memcpy(writer.at, end, strlen(end));
 }
 
-void json_value_set_id(uint8_t *value, uint64_t number)
+void value_json_set_id(uint8_t *value, uint64_t number)
 {
     for (size_t i = ID_DIGITS; i-- > 0; number >>= 4)
         value[ID_OFFSET + i] = (uint8_t)hex_digit(number);
 }
 
-bool json_value_has_id(const uint8_t *value, uint64_t number)
+bool value_json_has_id(const uint8_t *value, uint64_t number)
 {
     uint8_t expected[ID_OFFSET + ID_DIGITS] = ID_START;
-    json_value_set_id(expected, number);
+    value_json_set_id(expected, number);
     return memcmp(value, expected, sizeof expected) == 0;
 }
