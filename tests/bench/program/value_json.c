@@ -12,7 +12,6 @@
 
 #define ID_START "{\"id\":\""
 #define ID_OFFSET (sizeof ID_START - 1)
-#define ID_DIGITS 8u
 #define PIECE_BYTES_MAX 128
 
 static const char *const states[] = {"pending", "paid", "packed", "shipped", "returned"};
@@ -101,15 +100,25 @@ void value_json_generate(struct random *random, size_t size, uint8_t *ret_value)
     memcpy(writer.at, end, strlen(end));
 }
 
+/* Returns an ID's digits as a little-endian word. Building them in memory, byte by byte, would
+ * stall the load that compares them, in every step of a scan. */
+static uint64_t id_word(uint64_t number)
+{
+    uint64_t word = 0;
+    for (size_t i = 0; i < sizeof word; i++, number >>= 4)
+        word = word << 8 | (uint8_t)hex_digit(number);
+    return word;
+}
+
 void value_json_set_id(uint8_t *value, uint64_t number)
 {
-    for (size_t i = ID_DIGITS; i-- > 0; number >>= 4)
-        value[ID_OFFSET + i] = (uint8_t)hex_digit(number);
+    const uint64_t id = id_word(number);
+    memcpy(value + ID_OFFSET, &id, sizeof id);
 }
 
 bool value_json_has_id(const uint8_t *value, uint64_t number)
 {
-    uint8_t expected[ID_OFFSET + ID_DIGITS] = ID_START;
-    value_json_set_id(expected, number);
-    return memcmp(value, expected, sizeof expected) == 0;
+    const uint64_t id = id_word(number);
+    return memcmp(value, ID_START, ID_OFFSET) == 0 &&
+           memcmp(value + ID_OFFSET, &id, sizeof id) == 0;
 }
