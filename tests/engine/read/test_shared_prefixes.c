@@ -244,8 +244,8 @@ TEST(searches_match_a_sorted_array)
         run_seed();
 }
 
-/* A block omits the bytes that an entry's internal key shares with the previous one. If the previous
- * user key is a prefix, those bytes can reach into the entry's tag. */
+/* A block omits the bytes that an entry's internal key shares with the previous one. If the
+ * previous user key is a prefix, those bytes can reach into the entry's tag. */
 TEST(step_into_another_run_reads_tag_that_is_partly_shared)
 {
     /* A tag is the kind (1 for a put), and then the revision in little-endian order. So the first
