@@ -102,11 +102,23 @@ enum varve_status flush_write_table(struct version_set *versions, struct flush_i
     return status;
 }
 
+/* Each flushed byte pays off this many bytes of merges for seeks. */
+#define SEEK_BYTES_PER_FLUSHED_BYTE 10u
+
+static void seek_debt_repay(struct core *core, uint64_t flushed_bytes)
+{
+    _Atomic uint64_t *debt = &core->gauges.seek_debt_bytes;
+    /* Only flushes subtract, and they run one at a time, so the debt can't become negative. */
+    atomic_fetch_sub(debt, min_u64(atomic_load(debt), SEEK_BYTES_PER_FLUSHED_BYTE * flushed_bytes));
+}
+
 static void flush_account(struct core *core, const struct manifest_edit *edit, uint64_t began_us)
 {
     COUNT(core->counters.flushes, 1);
-    for (size_t i = 0; i < edit->added_count; i++)
+    for (size_t i = 0; i < edit->added_count; i++) {
         COUNT(core->counters.flush_bytes, edit->added[i].file_bytes);
+        seek_debt_repay(core, edit->added[i].file_bytes);
+    }
     histogram_record(&core->latencies[VARVE_LATENCY_FLUSH], env_mono_us(core->env) - began_us);
 }
 
@@ -270,7 +282,7 @@ static enum varve_status flush_memtable(struct flush *flush, struct memtable *me
     edit.has_first_live_segment = true;
     edit.first_live_segment = segment_id + 1;
     /* Before the new run exists, or earlier seeks would pay for merging it. */
-    atomic_store(&flush->core->gauges.seeks_at_flush, core_seeks(flush->core));
+    atomic_store(&flush->core->gauges.seeks_discounted, core_seeks(flush->core));
     status = wal_to_keep(wal, segment_id, &edit);
     if (status == VARVE_OK)
         status = version_set_install(versions, &edit, memtable);

@@ -81,8 +81,11 @@ static enum varve_status plan_step(const struct version *version,
                                    struct compaction_plan *plan)
 {
     if (topmost_wanted(version, policy) == target) {
-        const bool is_last = target + 1 == policy->max_levels;
-        return is_last ? VARVE_OK : compaction_merge_runs(version, policy, target, plan);
+        if (target + 1 < policy->max_levels)
+            RETURN_UNLESS_OK(compaction_merge_runs(version, policy, target, plan));
+        /* Runs of level 0 that don't overlap become one only by leaving it. */
+        if (!plan_is_empty(plan) || target > 0)
+            return VARVE_OK;
     }
 
     /* A manual compaction of the whole store begins with the same steps: it takes the topmost level

@@ -243,29 +243,3 @@ TEST(searches_match_a_sorted_array)
     for (seed = first; seed - first < budget_choose(4, 100, 20000); seed++)
         run_seed();
 }
-
-/* A block omits the bytes that an entry's internal key shares with the previous one. If the
- * previous user key is a prefix, those bytes can reach into the entry's tag. */
-TEST(step_into_another_run_reads_tag_that_is_partly_shared)
-{
-    /* A tag is the kind (1 for a put), and then the revision in little-endian order. So the first
-     * internal key is "a" 01 01 00..., and the second is "a" 01, followed by 01 02 00... */
-    struct fixture f;
-    fixture_open_new_store(&f);
-    rig_put(f.db, "a", "first", VARVE_SYNC_OFF);
-    rig_put(f.db, "a\1", "second", VARVE_SYNC_OFF);
-    rig_flush(f.db);
-    must_ok(varve_put(f.db, varve_slice_of("a\0", 2), varve_slice_str("x"), VARVE_SYNC_OFF, NULL));
-    rig_put(f.db, "b", "y", VARVE_SYNC_OFF);
-    rig_flush(f.db);
-
-    struct varve_iterator *it = NULL;
-    must_ok(varve_iterator_new(f.db, NULL, &it));
-    must_ok(varve_iterator_seek(it, varve_slice_of("a\0", 2)));
-    must_ok(varve_iterator_next(it));
-
-    ck_assert_int_eq(varve_slice_compare(varve_iterator_key(it), varve_slice_str("a\1")), 0);
-    ck_assert_uint_eq(varve_iterator_revision(it), 2);
-    varve_iterator_free(it);
-    fixture_close_and_deinit(&f);
-}

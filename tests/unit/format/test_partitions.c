@@ -180,6 +180,28 @@ TEST(damaged_index_partition_loses_only_the_blocks_that_it_points_to)
     table_deinit(&t);
 }
 
+/* The failed search knows only the partition's last block, which is far beyond the target. */
+TEST(seek_before_stays_before_its_target_after_a_transient_read_error)
+{
+    struct table t;
+    make_table(&t, WITH_STORED_MAP);
+    ck_ok(save_and_open_within(&t, NO_ROOM));
+    const size_t target = partition_map_first_block(sstable_reader_partitions(t.f.reader), 1) + 1;
+    struct entry_iterator *it = new_table_iterator(&t.f);
+    uint64_t skipped = 0;
+    sstable_iterator_skip_damage(it, &skipped);
+    fault_env_set_rule(t.f.fault, &(struct fault_rule){
+                                      .operations = FAULT_READ, .nth_call = 1, .status = VARVE_IO});
+
+    entry_iterator_seek_before(it, buf_slice(&t.f.keys[target]));
+
+    ck_assert_uint_eq(skipped, 1);
+    ck_assert(it->valid);
+    ck_slice_eq(it->key, buf_slice(&t.f.keys[target - 1]));
+    entry_iterator_free(it);
+    table_deinit(&t);
+}
+
 /* Looks up a sample of the entries. Each may fail, but must not yield a wrong value. */
 static void expect_no_wrong_value(struct fixture *f)
 {
