@@ -170,6 +170,9 @@ enum varve_client_op_kind {
      * lock, whose revision changes with each renewal while its value stays. If it fails, it is the
      * only operation marked `failed`. */
     VARVE_CLIENT_CHECK_VALUE,
+    /* Applies `value`, a JSON Merge Patch (RFC 7396), to the key's JSON value. The key keeps its
+     * expiry. If the key is absent, it fails like a check. */
+    VARVE_CLIENT_PATCH,
 };
 struct varve_client_op {
     enum varve_client_op_kind kind;

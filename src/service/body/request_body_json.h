@@ -29,6 +29,12 @@ MUST_CHECK enum varve_status request_body_parse_put(struct varve_slice body, siz
                                                     struct lifetime *ret_lifetime,
                                                     struct problem *ret_problem);
 
+/* Checks the body of a PATCH, which may be any JSON value that document_check accepts. On failure
+ * `ret_problem` is set. */
+MUST_CHECK enum varve_status request_body_check_patch(struct varve_slice body,
+                                                      size_t value_bytes_max,
+                                                      struct problem *ret_problem);
+
 /* Parses the body of POST /set: {"key":…,"value":…}, where both members are plain text. The slices
  * point into `bytes`, whose content is replaced. On failure `ret_problem` is set. */
 MUST_CHECK enum varve_status request_body_parse_pair(struct varve_slice body, struct buf *bytes,

@@ -11,9 +11,9 @@ static const char *const route_paths[] = {
 };
 
 static const char *const method_names[] = {
-    [METHOD_GET] = "GET",       [METHOD_HEAD] = "HEAD",   [METHOD_PUT] = "PUT",
-    [METHOD_DELETE] = "DELETE", [METHOD_POST] = "POST",   [METHOD_LOCK] = "LOCK",
-    [METHOD_UNLOCK] = "UNLOCK", [METHOD_OTHER] = "other",
+    [METHOD_GET] = "GET",     [METHOD_HEAD] = "HEAD",     [METHOD_PUT] = "PUT",
+    [METHOD_PATCH] = "PATCH", [METHOD_DELETE] = "DELETE", [METHOD_POST] = "POST",
+    [METHOD_LOCK] = "LOCK",   [METHOD_UNLOCK] = "UNLOCK", [METHOD_OTHER] = "other",
 };
 
 const uint64_t meter_bounds_us[METER_BOUND_COUNT] = {
@@ -66,6 +66,7 @@ static enum meter_op classify_request(enum meter_route route, enum request_metho
     case METHOD_HEAD:
         return METER_OP_GET;
     case METHOD_PUT:
+    case METHOD_PATCH:
     case METHOD_POST:
         return METER_OP_PUT;
     case METHOD_DELETE:

@@ -49,11 +49,12 @@ enum request_method {
     METHOD_GET,
     METHOD_HEAD,
     METHOD_PUT,
+    METHOD_PATCH,
     METHOD_DELETE,
     METHOD_POST,
     METHOD_LOCK,
     METHOD_UNLOCK,
-    METHOD_OTHER, /* including OPTIONS, TRACE, PATCH, CONNECT */
+    METHOD_OTHER, /* including OPTIONS, TRACE, CONNECT */
 };
 
 /* X(name, the route's label in the metrics) */

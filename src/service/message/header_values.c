@@ -223,20 +223,33 @@ static enum varve_status check_charset(struct varve_slice parameters, struct pro
     return VARVE_OK;
 }
 
+/* Returns the media type in Content-Type, which is empty if there is none. */
+static struct varve_slice split_content_type(const struct fields *fields,
+                                             struct varve_slice *ret_parameters)
+{
+    const struct header *field = fields_find(fields, FIELD_CONTENT_TYPE);
+    struct varve_slice type = {0};
+    *ret_parameters = field != NULL ? field->value : (struct varve_slice){0};
+    (void)slice_take_part(ret_parameters, ';', &type);
+    return type;
+}
+
+/* If nobody chooses a type, curl -d labels the body as a form, and fetch and Postman label it as
+ * text. So these count as JSON, but text only under /kv. */
+static bool counts_as_json(struct varve_slice type, bool is_under_kv)
+{
+    return type.size == 0 || slice_is_any_case(type, "application/json") ||
+           slice_is_any_case(type, "application/x-www-form-urlencoded") ||
+           (is_under_kv && slice_is_any_case(type, "text/plain"));
+}
+
 enum varve_status content_type_choose(const struct fields *fields, enum representation other,
                                       enum representation *ret_representation,
                                       struct problem *ret_problem)
 {
-    const struct header *field = fields_find(fields, FIELD_CONTENT_TYPE);
-    struct varve_slice rest = field != NULL ? field->value : (struct varve_slice){0}, type = {0};
-
-    /* If nobody chooses a type, curl -d labels the body as a form, and fetch and Postman label it
-     * as text. So these count as JSON, but text only under /kv, which has a second format. */
-    const bool is_under_kv = other != REPRESENTATION_JSON;
-    if (!slice_take_part(&rest, ';', &type) || type.size == 0 ||
-        slice_is_any_case(type, "application/json") ||
-        slice_is_any_case(type, "application/x-www-form-urlencoded") ||
-        (is_under_kv && slice_is_any_case(type, "text/plain"))) {
+    struct varve_slice rest;
+    const struct varve_slice type = split_content_type(fields, &rest);
+    if (counts_as_json(type, /* is_under_kv */ other != REPRESENTATION_JSON)) {
         *ret_representation = REPRESENTATION_JSON;
         return check_charset(rest, ret_problem);
     }
@@ -259,11 +272,21 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
                        (const char *)type.data, hints[other]);
 }
 
+enum varve_status content_type_check_patch(const struct fields *fields, struct problem *ret_problem)
+{
+    struct varve_slice rest;
+    const struct varve_slice type = split_content_type(fields, &rest);
+    if (slice_is_any_case(type, MERGE_PATCH_TYPE) || counts_as_json(type, /* is_under_kv */ true))
+        return check_charset(rest, ret_problem);
+    return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,
+                       "\"%.*s\" is not supported; send " MERGE_PATCH_TYPE,
+                       (int)min_u64(type.size, VALUE_SHOWN_BYTES), (const char *)type.data);
+}
+
 enum varve_status content_type_reject_form(const struct fields *fields, struct problem *ret_problem)
 {
-    const struct header *field = fields_find(fields, FIELD_CONTENT_TYPE);
-    struct varve_slice rest = field != NULL ? field->value : (struct varve_slice){0}, type = {0};
-    if (!slice_take_part(&rest, ';', &type) || !slice_is_any_case(type, "multipart/form-data"))
+    struct varve_slice rest;
+    if (!slice_is_any_case(split_content_type(fields, &rest), "multipart/form-data"))
         return VARVE_OK;
     return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,
                        "\"multipart/form-data\" is not supported; send the value itself as the "

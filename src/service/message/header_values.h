@@ -57,6 +57,13 @@ MUST_CHECK enum varve_status content_type_choose(const struct fields *fields,
                                                  enum representation *ret_representation,
                                                  struct problem *ret_problem);
 
+#define MERGE_PATCH_TYPE "application/merge-patch+json"
+
+/* Rejects the body of a PATCH with 415 unless it is MERGE_PATCH_TYPE, or JSON by the rules of
+ * content_type_choose for /kv. */
+MUST_CHECK enum varve_status content_type_check_patch(const struct fields *fields,
+                                                      struct problem *ret_problem);
+
 /* Rejects a multipart/form-data body with 415, because its envelope would become the value. */
 MUST_CHECK enum varve_status content_type_reject_form(const struct fields *fields,
                                                       struct problem *ret_problem);

@@ -6,8 +6,10 @@
 #include "base/text/decimal.h"
 #include "service/transaction/counter.h"
 #include "service/transaction/replica_rules.h"
+#include "json/merge_patch.h"
 
 #define COPY_SLACK_BYTES (1u << 20) /* for the bookkeeping of copies, and the sums of adds */
+#define MERGE_COST_PER_BYTE 4u /* merging a byte of JSON takes about as long as copying this many */
 
 /* Returns whether the operation reads or writes the value of `key`. */
 static bool uses_value(const struct varve_client_op *op, struct varve_slice key)
@@ -76,12 +78,25 @@ enum varve_status operations_begin(struct transaction *transaction, struct varve
     return VARVE_OK;
 }
 
-const char *operation_refusal_of_add(enum varve_increment_outcome outcome)
+const char *operation_refusal_text(enum operation_refusal refusal)
+{
+    static const char *const texts[] = {
+        [OPERATION_NOT_A_NUMBER] = "the key's value is not a decimal integer",
+        [OPERATION_OVERFLOWS] = "the sum would overflow",
+        [OPERATION_NOT_JSON] = "the key's value is not JSON, has a duplicate field name, or is "
+                               "nested too deeply",
+        [OPERATION_VALUE_TOO_LARGE] = "the patched value would exceed max_value_bytes",
+        [OPERATION_BATCH_TOO_LARGE] = "the values that the batch touches or patches exceed "
+                                      "max_value_bytes plus 1 MiB",
+    };
+    return texts[refusal];
+}
+
+enum operation_refusal operation_refusal_of_add(enum varve_increment_outcome outcome)
 {
     if (outcome == VARVE_INCREMENT_WRITTEN)
-        return NULL;
-    return outcome == VARVE_INCREMENT_OVERFLOWS ? "the sum would overflow"
-                                                : "the key's value is not a decimal integer";
+        return OPERATION_ALLOWED;
+    return outcome == VARVE_INCREMENT_OVERFLOWS ? OPERATION_OVERFLOWS : OPERATION_NOT_A_NUMBER;
 }
 
 static enum varve_status execute_add(struct transaction *transaction,
@@ -97,39 +112,82 @@ static enum varve_status execute_add(struct transaction *transaction,
     return status;
 }
 
-/* Gives the key another expiry time, by writing its value again. VARVE_CONFLICT: the key is absent,
- * and `op` is marked as failed. */
+/* Reads the value that `op` is going to write again. If the key is absent, marks `op` as failed and
+ * returns VARVE_CONFLICT. */
+static enum varve_status read_existing(struct transaction *transaction, struct varve_client_op *op,
+                                       struct varve_value *ret_value)
+{
+    const enum varve_status status = transaction_read(transaction, op->key, ret_value);
+    if (status != VARVE_NOT_FOUND)
+        return status;
+    op->failed = true;
+    op->revision = 0;
+    return status_raise(VARVE_CONFLICT);
+}
+
+/* Puts a copy of `value`, which comes from the store and not from the request's body. */
+static enum varve_status put_copy(struct transaction *transaction, struct varve_slice key,
+                                  struct varve_slice value, struct varve_attributes attributes,
+                                  struct operation_result *result)
+{
+    /* A commit has room for the request's body and for one value of the largest size. */
+    if (transaction->copied_bytes + value.size > transaction->max_value_bytes + COPY_SLACK_BYTES) {
+        result->refusal = OPERATION_BATCH_TOO_LARGE;
+        return status_raise(VARVE_TOO_LARGE);
+    }
+
+    struct varve_slice copy = {0};
+    RETURN_UNLESS_OK(transaction_copy(transaction, value, &copy));
+    return transaction_put(transaction, key, copy, attributes);
+}
+
+/* Gives the key another expiry time, by writing its value again. Fails like read_existing. */
 static enum varve_status execute_touch(struct transaction *transaction, struct varve_client_op *op,
                                        uint64_t expires_at_ms, struct operation_result *result)
 {
-    struct varve_value old = {0};
-    enum varve_status status = transaction_read(transaction, op->key, &old);
-    if (status == VARVE_NOT_FOUND) {
-        op->failed = true;
-        op->revision = 0;
-        return status_raise(VARVE_CONFLICT);
-    }
-    if (status != VARVE_OK)
-        return status;
-
-    /* A commit has room for the request's body and for one value of the largest size. */
-    if (transaction->copied_bytes + old.data.size >
-        transaction->max_value_bytes + COPY_SLACK_BYTES) {
-        result->refusal = "the values that the batch touches exceed max_value_bytes plus 1 MiB";
-        status = status_raise(VARVE_TOO_LARGE);
-    }
+    [[gnu::cleanup(varve_value_release)]] struct varve_value old = {0};
+    RETURN_UNLESS_OK(read_existing(transaction, op, &old));
 
     /* Copy the value, because the original would pin a memtable while the commit may be waiting for
      * its flush. */
-    struct varve_slice copy = {0};
     struct varve_attributes attributes = old.attributes;
     attributes.expires_at_ms = expires_at_ms;
-    if (status == VARVE_OK)
-        status = transaction_copy(transaction, old.data, &copy);
-    varve_value_release(&old);
-    if (status != VARVE_OK)
-        return status;
-    return transaction_put(transaction, op->key, copy, attributes);
+    return put_copy(transaction, op->key, old.data, attributes, result);
+}
+
+/* Charges the request for a merge. Returns VARVE_PAUSED if the merge is too long for an event loop,
+ * or has to wait for its memory. */
+static enum varve_status admit_merge(struct work *work, struct varve_slice target,
+                                     struct varve_slice patch)
+{
+    const size_t bytes = target.size + patch.size;
+    if (work->place == WORK_ON_LOOP && bytes > LIMIT_INLINE_JSON_BYTES)
+        return work_pause(work, RETRY_LONG_WORK);
+    work_charge(work, bytes * MERGE_COST_PER_BYTE);
+    return work_reserve_bytes(work, RESOURCE_COMMITS, merge_patch_memory_bytes(target, patch));
+}
+
+/* Writes the key's value again with the patch applied, and with the same expiry. Fails like
+ * read_existing. */
+static enum varve_status execute_patch(struct transaction *transaction, struct varve_client_op *op,
+                                       struct operation_result *result)
+{
+    [[gnu::cleanup(varve_value_release)]] struct varve_value old = {0};
+    RETURN_UNLESS_OK(read_existing(transaction, op, &old));
+    RETURN_UNLESS_OK(admit_merge(transaction->work, old.data, op->value));
+
+    [[gnu::cleanup(buf_deinit)]] struct buf merged = {0};
+    const enum varve_status status = merge_patch_apply(old.data, op->value, &merged);
+    if (status == VARVE_INVALID)
+        result->refusal = OPERATION_NOT_JSON;
+    RETURN_UNLESS_OK(status);
+    if (merged.size > transaction->max_value_bytes) {
+        result->refusal = OPERATION_VALUE_TOO_LARGE;
+        return status_raise(VARVE_TOO_LARGE);
+    }
+
+    const struct varve_attributes attributes = {.expires_at_ms = old.same_expiry};
+    return put_copy(transaction, op->key, buf_slice(&merged), attributes, result);
 }
 
 /* Checks that the key's committed value equals `op->value`. VARVE_CONFLICT: it does not, and `op`
@@ -186,6 +244,8 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
         if (op->attributes.expires_at_ms != 0) /* only a put takes a point in time */
             break;
         return execute_touch(transaction, op, expires_at_ms, ret_result);
+    case VARVE_CLIENT_PATCH:
+        return execute_patch(transaction, op, ret_result);
     }
     return status_raise(VARVE_INVALID);
 }

@@ -31,21 +31,35 @@ MUST_CHECK enum varve_status operations_begin(struct transaction *transaction,
                                               struct varve_client_op *ops, size_t count,
                                               struct batch_traits traits);
 
+/* Why the stored value doesn't allow an operation. */
+enum operation_refusal {
+    OPERATION_ALLOWED,
+    /* The status of these is VARVE_INVALID. */
+    OPERATION_NOT_A_NUMBER,
+    OPERATION_OVERFLOWS,
+    OPERATION_NOT_JSON,
+    /* The status of these is VARVE_TOO_LARGE. */
+    OPERATION_VALUE_TOO_LARGE,
+    OPERATION_BATCH_TOO_LARGE,
+};
+
+/* Returns a static message for the client, or NULL for OPERATION_ALLOWED. */
+const char *operation_refusal_text(enum operation_refusal refusal);
+
 struct operation_result {
     /* If the operation's type has a result. Its revision is 0 if the key is absent, and
      * TRANSACTION_OWN_REVISION if the batch has written it. The caller releases it in any case. */
     struct varve_value value;
-    /* Static: why the stored value does not allow the operation; or NULL. The status is then
-     * VARVE_INVALID if the value is not a number, or VARVE_TOO_LARGE. */
-    const char *refusal;
+    enum operation_refusal refusal;
 };
 
 /* The `refusal` of an add with this outcome. */
-const char *operation_refusal_of_add(enum varve_increment_outcome outcome);
+enum operation_refusal operation_refusal_of_add(enum varve_increment_outcome outcome);
 
 /* Executes one operation of a batch in the transaction. `expires_at_ms` is the expiry that results
- * from the operation's time to live or expiry time. VARVE_INVALID: the operation is malformed, or
- * see `refusal`. Otherwise fails like the functions of the transaction. */
+ * from the operation's time to live or expiry time. The value of a patch must have passed
+ * document_check. VARVE_INVALID: the operation is malformed, or see `refusal`. Otherwise fails like
+ * the functions of the transaction. */
 MUST_CHECK enum varve_status operation_execute(struct transaction *transaction,
                                                struct varve_client_op *op, uint64_t expires_at_ms,
                                                struct operation_result *ret_result);

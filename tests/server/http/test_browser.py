@@ -300,7 +300,7 @@ class ListedOrigins(BrowserCase):
             ("DELETE", "/kv/new", 204),
             ("POST", "/kv/batch", 400),  # its body has no operations
             ("GET", "/health", 200),
-            ("PATCH", "/kv/a", 405),
+            ("POST", "/kv/a", 405),
         )
         for origin in (LISTED, "http://localhost:3000"):  # cors_origins lists both
             for method, target, status in requests:
@@ -318,7 +318,7 @@ class ListedOrigins(BrowserCase):
                     exposed = answer.header("Access-Control-Expose-Headers").split(", ")
                     for name in ("ETag", "X-Varve-Revision", "X-Request-Id", "Retry-After", "Date"):
                         self.assertIn(name, exposed)
-                    for name in ("X-Varve-Modified-At-Ms", "X-Varve-Expires-At-Ms"):
+                    for name in ("X-Varve-Modified-At-Ms", "X-Varve-Expires-At-Ms", "Accept-Patch"):
                         self.assertIn(name, exposed)
 
     def test_the_preflight_of_a_listed_origin_allows_all_that_it_asks_for(self):
@@ -339,7 +339,7 @@ class ListedOrigins(BrowserCase):
                 self.assertEqual(answer.header("Access-Control-Allow-Headers"), wanted_fields)
                 self.assertEqual(answer.header("Access-Control-Allow-Private-Network"), "true")
                 methods = answer.header("Access-Control-Allow-Methods").split(", ")
-                self.assertEqual(sorted(methods), ["DELETE", "GET", "HEAD", "POST", "PUT"])
+                self.assertEqual(sorted(methods), ["DELETE", "GET", "HEAD", "PATCH", "POST", "PUT"])
                 self.assertGreater(int(answer.header("Access-Control-Max-Age")), 0)
                 self.assertEqual(conn.request("GET", "/health/live").status, 200)  # it stays open
 

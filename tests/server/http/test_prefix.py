@@ -70,7 +70,7 @@ def routes_of(openapi):
     """Yields the method, the path and the names of the parameters of each route."""
     shared = openapi["components"]["parameters"]
     for path, item in openapi["paths"].items():
-        for method in sorted(item.keys() & {"get", "head", "put", "delete", "post"}):
+        for method in sorted(item.keys() & {"get", "head", "put", "patch", "delete", "post"}):
             parameters = item.get("parameters", []) + item[method].get("parameters", [])
             yield (
                 method.upper(),
@@ -237,6 +237,7 @@ class Routes(PrefixCase):
             ops_outside += [
                 put | {"key": key},
                 failing_check | {"key": key},
+                {"op": "patch", "key": key, "value": {}},
                 *({"op": kind, "key": key} for kind in ("get", "delete", "add")),
             ]
 

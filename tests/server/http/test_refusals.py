@@ -155,7 +155,7 @@ class Closing(Case):
             ("bad parameter", 400, "POST", "/admin/flush?wait=x", b""),
             ("unknown path", 404, "POST", "/admin/none", b""),
             ("wrong method", 405, "GET", "/admin/flush"),
-            ("unknown method", 405, "PATCH", "/kv/range"),
+            ("unknown method", 405, "TRACE", "/kv/range"),
             ("start after end", 400, "GET", "/kv/range?start=b&end=a"),
             ("range as text", 406, "GET", "/kv/range", None, as_text),
         ):
@@ -246,16 +246,18 @@ class Methods(Case):
 
     def test_a_405_lists_exactly_the_methods_of_its_target(self):
         # /kv/range and /kv/batch also name the keys "range" and "batch".
-        of_a_key, read_only, of_admin = {"GET", "HEAD", "PUT", "DELETE"}, {"GET", "HEAD"}, {"POST"}
+        read_only, of_admin = {"GET", "HEAD"}, {"POST"}
+        of_a_key = read_only | {"PUT", "PATCH", "DELETE"}
         for wrong_method, target, expected in (
             *(
                 (method, "/kv/a", of_a_key)
-                for method in ("POST", "PATCH", "TRACE", "PROPFIND", "FOO")
+                for method in ("POST", "TRACE", "PROPFIND", "FOO")
             ),
             ("POST", "/kv?key=a", of_a_key),
             ("POST", "/kv/range", of_a_key),
-            ("PATCH", "/kv/range", of_a_key),
-            ("PATCH", "/kv/batch", of_a_key | {"POST"}),
+            ("TRACE", "/kv/range", of_a_key),
+            ("TRACE", "/kv/batch", of_a_key | {"POST"}),
+            ("PATCH", "/raw/a", read_only | {"PUT", "DELETE", "POST", "LOCK", "UNLOCK"}),
             ("PATCH", "/health/live", read_only),
             ("PATCH", "/health/ready", read_only),
             *(
@@ -280,7 +282,7 @@ class Methods(Case):
 
     def test_get_and_head_are_served_wherever_a_405_lists_them(self):
         for target in ("/kv/a", "/kv/range", "/health", "/stats", "/metrics", "/version"):
-            for method in self.allowed_methods("PATCH", target) & {"GET", "HEAD"}:
+            for method in self.allowed_methods("TRACE", target) & {"GET", "HEAD"}:
                 self.assertNotEqual(self.request(method, target).status, 405)
 
     def test_a_parameter_that_only_another_method_has_is_refused_by_name(self):
@@ -392,7 +394,7 @@ class Documents(Case):
         failing_requests = (
             ("GET", "/kv/none"),
             ("GET", "/kv/"),
-            ("PATCH", "/kv/a"),
+            ("TRACE", "/kv/a"),
             ("PUT", "/kv/a"),
             ("GET", "/kv/a", None, [("Accept", "text/plain")]),
             ("PUT", "/kv/a", b"", [("Content-Type", "text/html")]),

@@ -473,7 +473,7 @@ class Heads(Case):
             ("GET", "/kv/" + self.prefix),
             ("GET", "/kv/none"),
             ("DELETE", "/kv/none"),
-            ("PATCH", "/kv/a"),
+            ("TRACE", "/kv/a"),
             ("GET", "/metrics"),
             ("GET", "/kv/range?limit=1"),
             ("GET", "/stats"),

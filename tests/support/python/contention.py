@@ -30,6 +30,31 @@ def assert_concurrent_adds(case, daemons, key, rounds, clients=32):
         case.assertEqual(daemon.request("GET", "/raw/" + key).body, b"%d" % total)
 
 
+def assert_concurrent_patches(case, daemons, key, rounds, clients):
+    """Many clients add fields to one key at once, by PATCH and in batches. Each patch must succeed,
+    and the key must end up with all of the fields."""
+
+    def patch(conn, field, in_batch):
+        if not in_batch:
+            return conn.request("PATCH", "/kv/" + key, {field: True})
+        op = {"op": "patch", "key": key, "value": {field: True}}
+        return conn.request("POST", "/kv/batch", {"ops": [op]})
+
+    def add_fields(client):
+        fields = ["%d/%d" % (client, number) for number in range(rounds)]
+        with daemons[client % len(daemons)].connect() as conn:
+            return {field: patch(conn, field, in_batch=client % 4 == 0) for field in fields}
+
+    case.assertEqual(daemons[0].request("PUT", "/raw/" + key, b"{}").status, 200)
+    answers = {}
+    with concurrent.futures.ThreadPoolExecutor(clients) as pool:
+        for answers_of_client in pool.map(add_fields, range(clients)):
+            answers |= answers_of_client
+    case.assertEqual([answer for answer in answers.values() if answer.status != 200], [])
+    for daemon in daemons:
+        case.assertEqual(daemon.request("GET", "/raw/" + key).json(), dict.fromkeys(answers, True))
+
+
 def lock_info(name):
     """The body of a LOCK or UNLOCK request for the lock ID `name`."""
     return json.dumps({"Who": "somebody", "ID": name, "Info": {"ID": "inner"}}).encode()

@@ -74,7 +74,7 @@ REFUSALS = [
     (403, "foreign_origin", "PUT", "/kv/k", "large", {"Origin": "https://page.example"}),
     (404, "not_found", "GET", "/kv/k", None, {"Cookie": "c=" + "x" * 12288}),
     (404, "no_such_path", "PUT", "/other", "large", {}),
-    (405, "method_not_allowed", "PATCH", "/kv/k", "large", {}),
+    (405, "method_not_allowed", "POST", "/kv/k", "large", {}),
     (406, "not_acceptable", "GET", "/kv/range", None, {"Accept": "image/png"}),
     (409, "no_backup_dir", "POST", "/admin/backup", "backup", JSON),
     (411, "length_required", "PUT", "/kv/other", None, {"Content-Length": ""}),

@@ -199,11 +199,11 @@ TEST(unsupported_method_is_refused_with_the_methods_that_the_target_allows)
         const char *raw, *allow;
         enum request_method method;
     } cases[] = {
-        {"/kv/a", "GET, HEAD, PUT, DELETE", METHOD_POST},
-        {"/kv/a", "GET, HEAD, PUT, DELETE", METHOD_OTHER},
-        {"/kv?key=a", "GET, HEAD, PUT, DELETE", METHOD_POST},
-        {"/kv/range", "GET, HEAD, PUT, DELETE", METHOD_OTHER},
-        {"/kv/batch", "GET, HEAD, PUT, DELETE, POST", METHOD_OTHER},
+        {"/kv/a", "GET, HEAD, PUT, PATCH, DELETE", METHOD_POST},
+        {"/kv/a", "GET, HEAD, PUT, PATCH, DELETE", METHOD_OTHER},
+        {"/kv?key=a", "GET, HEAD, PUT, PATCH, DELETE", METHOD_POST},
+        {"/kv/range", "GET, HEAD, PUT, PATCH, DELETE", METHOD_OTHER},
+        {"/kv/batch", "GET, HEAD, PUT, PATCH, DELETE, POST", METHOD_OTHER},
     };
 
     for (size_t i = 0; i < COUNT_OF(cases); i++) {
@@ -222,10 +222,11 @@ TEST(method_is_recognized_only_by_its_exact_upper_case_name)
     ck_assert_int_eq(request_method_parse("GET"), METHOD_GET);
     ck_assert_int_eq(request_method_parse("HEAD"), METHOD_HEAD);
     ck_assert_int_eq(request_method_parse("PUT"), METHOD_PUT);
+    ck_assert_int_eq(request_method_parse("PATCH"), METHOD_PATCH);
     ck_assert_int_eq(request_method_parse("DELETE"), METHOD_DELETE);
     ck_assert_int_eq(request_method_parse("POST"), METHOD_POST);
 
-    static const char *const others[] = {"get", "Get", "PATCH", "OPTIONS", "", "GETS", "PUT "};
+    static const char *const others[] = {"get", "Get", "TRACE", "OPTIONS", "", "GETS", "PUT "};
     for (size_t i = 0; i < COUNT_OF(others); i++)
         ck_assert_int_eq(request_method_parse(others[i]), METHOD_OTHER);
 }
