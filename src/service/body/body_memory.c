@@ -7,7 +7,7 @@
 #include "base/minmax.h"
 #include "service/config/limits.h"
 
-/* To find duplicate names, the scanner keeps a hash of each, and qsort copies those. */
+/* To find duplicate names, the scanner keeps a hash of each, and a table of the same size. */
 #define FIELD_BYTES (2 * sizeof(uint64_t))
 
 /* Adds the occurrences of `byte` to `*count`, until that reaches `most`. */

@@ -122,6 +122,23 @@ TEST(valid_and_invalid_texts_are_parsed_as_jansson_parses_them)
         (void)expect_same_result_as_jansson(texts[i]);
 }
 
+/* An object with many names is checked with a hash table, and a smaller one pair by pair. */
+TEST(duplicate_of_any_name_is_found_in_large_object)
+{
+    const int names = 100;
+    for (int last = 0; last <= names; last++) {
+        struct buf text = {0};
+        for (int i = 0; i < names; i++)
+            ck_ok(buf_append_format(&text, "%c\"%d\":0", i == 0 ? '{' : ',', i));
+        ck_ok(buf_append_format(&text, ",\"%d\":0}", last));
+
+        const bool is_valid = expect_same_result_as_jansson(buf_slice(&text));
+
+        ck_assert(is_valid == (last == names)); /* only that name is new */
+        buf_deinit(&text);
+    }
+}
+
 /* A long string is checked many bytes at a time, so each position within such a step matters. */
 TEST(special_byte_is_found_anywhere_in_a_long_string)
 {
