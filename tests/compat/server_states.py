@@ -110,6 +110,8 @@ def damaged():
 class Full(Daemon):
     """A daemon whose file system is full."""
 
+    DOCUMENT = "document"  # a key with a JSON value
+
     def __init__(self):
         super().__init__(env={"VARVE_MEMTABLE_BYTES": "1MiB", **UNCOMPRESSED})
         os.mkdir(self.data_dir)
@@ -123,6 +125,7 @@ class Full(Daemon):
         )
         self.mounted = True
         super().start(wait)
+        self.request("PUT", "/kv/" + self.DOCUMENT, b"{}", RAW)
         self.fill_up()
         return self
 

@@ -32,6 +32,7 @@ OWN_FIELDS = (
     "Retry-After",
     "WWW-Authenticate",
     "Allow",
+    "Accept-Patch",
 )
 STATUSES_OF_VALID_REQUESTS = {200, 202, 204, 304, 412}  # a condition may be false
 
@@ -151,7 +152,7 @@ class RequestCase(Case):
         for name in os.listdir(self.daemon.backup_dir):
             shutil.rmtree(os.path.join(self.daemon.backup_dir, name))
         for key in server_states.KEYS:
-            response = self.request("PUT", "/kv/" + key + "?ttl=3600", b"Ada", RAW)
+            response = self.request("PUT", "/kv/" + key + "?ttl=3600", b'"Ada"', RAW)
             self.assertEqual(response.status, 200, response)
 
     def follow(self, daemon, target, headers):
@@ -248,8 +249,8 @@ class Generated(RequestCase):
             methods = allowed.setdefault(operation.path, set())
             methods |= {operation.method} | ({"HEAD"} if operation.method == "GET" else set())
         # These paths also address the keys "range" and "batch".
-        allowed["/kv/range"] |= {"PUT", "DELETE"}
-        allowed["/kv/batch"] |= {"GET", "HEAD", "PUT", "DELETE"}
+        allowed["/kv/range"] |= {"PUT", "PATCH", "DELETE"}
+        allowed["/kv/batch"] |= {"GET", "HEAD", "PUT", "PATCH", "DELETE"}
         allowed["/raw/{key}"] |= {"LOCK", "UNLOCK"}  # OpenAPI has no place for them
         return allowed
 
@@ -335,6 +336,12 @@ class Documented(RequestCase):
     def plain(self, operation, **changes):
         return self.generator.plain(operation)._replace(**changes)
 
+    def plain_for_name(self, operation, key):
+        """The plain request for another key, or another backup or file."""
+        plain = self.plain(operation)
+        query = [(name, key if name == "key" else value) for name, value in plain.query]
+        return plain._replace(path=dict.fromkeys(plain.path, key), query=query)
+
     # Each of the following methods tries to cause one status, and returns the response.
 
     def success(self, operation):
@@ -376,10 +383,7 @@ class Documented(RequestCase):
         )
 
     def not_found(self, operation):
-        plain = self.plain(operation)
-        path = {name: "absent" for name in plain.path}
-        query = [(name, "absent" if name == "key" else value) for name, value in plain.query]
-        return self.send(operation, plain._replace(path=path, query=query))
+        return self.send(operation, self.plain_for_name(operation, "absent"))
 
     def turned_off(self, operation):
         return self.send(
@@ -408,6 +412,8 @@ class Documented(RequestCase):
                 server_states.OPERATOR,
             )
         self.success(operation)
+        if operation.method == "PATCH":
+            self.request("PUT", "/kv/" + server_states.KEYS[0], b"not JSON", RAW)
         if operation.id == "writeBatch":
             body = {"ops": [{"op": "add", "key": server_states.KEYS[0]}]}
             return self.send(operation, self.plain(operation, body=encode(JSON, body)))
@@ -489,6 +495,8 @@ class Documented(RequestCase):
     def no_space(self, operation):
         daemon = self.daemon_in_state(server_states.full)
         request = self.plain(operation)
+        if operation.method == "PATCH":  # it needs a key that exists
+            request = self.plain_for_name(operation, daemon.DOCUMENT)
         if 507 not in operation.responses or operation.id in MAKE_ROOM:
             return self.send(operation, request, daemon)
         return daemon.ask_when_full(lambda: self.send(operation, request, daemon))

@@ -405,6 +405,7 @@ static const struct worst_request {
     {"/kv/batch", "/kv/batch", "",
      "{\"op\":\"get\",\"key\":\"%1$s\"}\n{\"op\":\"delete\",\"key\":\"%1$s\"}\n"},
     {"/kv/batch", "/kv/batch", "", "{\"op\":\"add\",\"key\":\"%s+\"}\n"},
+    {"/kv/batch", "/kv/batch", "", "{\"op\":\"patch\",\"key\":\"%s\",\"value\":{}}\n"},
     {"/changes", "/changes?wait=0", ""}, /* the feed has a test of its own */
     {"/health", "/health", ""},
     {"/health/ready", "/health/ready", ""},
@@ -459,12 +460,14 @@ static void expect_request_within_budgets(const struct worst_request *worst, con
     if (strncmp(worst->path, "/kv", 3) == 0 || strncmp(worst->path, "/raw", 4) == 0)
         put_data(data);
 
-    const bool takes_body = strcmp(method, "PUT") == 0 || strcmp(method, "POST") == 0;
+    const bool takes_body =
+        strcmp(method, "PUT") == 0 || strcmp(method, "PATCH") == 0 || strcmp(method, "POST") == 0;
     const long status =
         run_http_within_budgets(method, worst->target, fields, takes_body ? &body : NULL);
 
     /* Any other status means that the row is wrong, and was refused before it cost anything. 409:
-     * this server has no backups and no tokens. 412: a batch's checks fail. */
+     * this server has no backups and no tokens, or the value to patch isn't JSON. 412: a
+     * batch's checks fail. */
     const bool is_expected = strstr(worst->path, "/cluster") != NULL
                                  ? status == 404
                                  : status / 100 == 2 || status == 409 || status == 412;
@@ -479,8 +482,8 @@ static size_t expect_all_methods_within_budgets(const struct worst_request *wors
 {
     static const struct {
         const char *in_openapi, *in_http;
-    } methods[] = {
-        {"get", "GET"}, {"head", "HEAD"}, {"put", "PUT"}, {"delete", "DELETE"}, {"post", "POST"}};
+    } methods[] = {{"get", "GET"},     {"head", "HEAD"},     {"put", "PUT"},
+                   {"patch", "PATCH"}, {"delete", "DELETE"}, {"post", "POST"}};
     size_t count = 0;
     for (size_t m = 0; m < COUNT_OF(methods); m++) {
         if (json_object_get(operations, methods[m].in_openapi) == NULL)
