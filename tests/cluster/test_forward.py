@@ -178,6 +178,20 @@ class Forwarding(Store):
 
         self.expect(404, self.b, "GET", "/raw/" + key)
 
+    def test_forwarded_patch_changes_key_at_its_owner(self):
+        key = self.own_key_in_group("b")
+        etag = self.expect(200, self.a, "PUT", "/raw/" + key + "?ttl=9000", b"{}").header("ETag")
+        expiry = self.b.request("GET", "/kv/" + key).json()["expires_at"]
+        headers = [("Content-Type", "application/merge-patch+json"), ("If-Match", etag)]
+        batch = {"ops": [{"op": "patch", "key": key, "value": {"b": 2}}]}
+
+        self.expect(200, self.a, "PATCH", "/kv/" + key, b'{"a":1}', headers)
+        self.expect(412, self.a, "PATCH", "/kv/" + key, b'{"stale":1}', headers)
+        self.expect(200, self.a, "POST", "/kv/batch", batch)
+
+        item = self.b.request("GET", "/kv/" + key + "?encoding=json").json()
+        self.assertEqual((item["value"], item["expires_at"]), ({"a": 1, "b": 2}, expiry))
+
     def test_x_varve_forward_turns_forwarding_off_and_has_no_value_but_no(self):
         target = "/raw/" + self.own_key_in_group("b")
 

@@ -8,11 +8,14 @@ the machines share one network and disk. MACHINES_LOGS names a directory that ge
 """
 
 import collections
+import concurrent.futures
 import contextlib
 import glob
+import itertools
 import os
 import random
 import shutil
+import threading
 import time
 import unittest
 
@@ -26,6 +29,7 @@ from linear import Violation
 from order import Order
 from workload import (
     LASTING_S,
+    PAUSE_S,
     Count,
     Kept,
     Run,
@@ -40,6 +44,10 @@ pytestmark = pytest.mark.integration
 # The number of random faults; 0: each kind strikes once.
 FAULTS = int(os.environ.get("MACHINES_FAULTS") or budget_choose(0, 0, 500))
 FAULTS_PER_HISTORY = 20
+FAULTS_FOR_PATCHES = {
+    *("cut_both_ways", "cut_one_way", "kill_node", "kill_member", "pause_node", "pause_leader"),
+    *("full_disk", "power_cut", "power_cut_of_all", "rolling_restart"),
+}
 # Flushes, compactions and trimming happen all the time, and short faults outlast a request.
 SETTINGS = {
     "memtable_bytes": "128KiB",
@@ -152,6 +160,44 @@ class Histories(unittest.TestCase):
         finally:
             if os.environ.get("MACHINES_LOGS"):
                 self.save_logs(os.environ["MACHINES_LOGS"])
+
+    def test_acknowledged_patches_survive_faults(self):
+        """Two clients at each node keep adding fields to one key. A patch that overwrote another,
+        or that a fault undid, would leave an acknowledged field missing."""
+        nodes = self.group.start().nodes
+        until(lambda: try_request(nodes[0], "PUT", "/raw/document", b"{}"), "a put")
+        acknowledged, stopping = [], threading.Event()
+
+        def add_fields(client):
+            for field in ("%d/%d" % (client, number) for number in itertools.count()):
+                if stopping.wait(PAUSE_S):
+                    return
+                node = nodes[client % len(nodes)]
+                if answer := try_request(node, "PATCH", "/kv/document", {field: 1}):
+                    self.assertEqual(answer.status, 200, answer)
+                    acknowledged.append(field)
+
+        def wait_for_patches():
+            count = len(acknowledged) + 10
+            until(lambda: len(acknowledged) >= count, "more acknowledged patches")
+
+        with concurrent.futures.ThreadPoolExecutor(2 * len(nodes)) as pool:
+            clients = [pool.submit(add_fields, client) for client in range(2 * len(nodes))]
+            try:
+                for kind in (kind for kind in self.faults.kinds() if kind in FAULTS_FOR_PATCHES):
+                    wait_for_patches()
+                    self.faults.strike(kind)
+                self.faults.heal()
+                wait_for_patches()
+            finally:
+                stopping.set()
+                for client in clients:
+                    client.result()
+
+        print(*self.faults.events, "%d acknowledged patches" % len(acknowledged), sep="\n")
+        for node in nodes:
+            document = until(lambda node=node: try_request(node, "GET", "/raw/document")).json()
+            self.assertEqual(set(acknowledged) - set(document), set())
 
 
 @pytest.mark.races_timer

@@ -21,7 +21,7 @@ import pytest
 from cluster import LONG_TIMEOUTS, varve
 from cluster_case import ClusterCase
 from constants import KIB, MIB, VALUE_BYTES_MAX
-from contention import assert_concurrent_adds, count_under_lock
+from contention import assert_concurrent_adds, assert_concurrent_patches, count_under_lock
 from exit_status import VarvedExit
 from harness import (
     ACCEPT_NDJSON,
@@ -229,6 +229,10 @@ class Three(ClusterCase):
 
     def test_concurrent_http_adds_at_all_nodes_each_get_another_sum(self):
         assert_concurrent_adds(self, self.nodes, "sum", rounds=budget_choose(1, 3, 100))
+
+    def test_concurrent_patches_at_all_nodes_lose_no_update(self):
+        rounds = budget_choose(1, 3, 100)
+        assert_concurrent_patches(self, self.nodes, "document", rounds, clients=16)
 
     def test_concurrent_redis_increments_at_all_nodes_each_get_another_sum(self):
         conns = [self.resp(node) for node in 2 * self.nodes]

@@ -249,10 +249,7 @@ class Methods(Case):
         read_only, of_admin = {"GET", "HEAD"}, {"POST"}
         of_a_key = read_only | {"PUT", "PATCH", "DELETE"}
         for wrong_method, target, expected in (
-            *(
-                (method, "/kv/a", of_a_key)
-                for method in ("POST", "TRACE", "PROPFIND", "FOO")
-            ),
+            *((method, "/kv/a", of_a_key) for method in ("POST", "TRACE", "PROPFIND", "FOO")),
             ("POST", "/kv?key=a", of_a_key),
             ("POST", "/kv/range", of_a_key),
             ("TRACE", "/kv/range", of_a_key),

@@ -103,7 +103,9 @@ class Model(RouteCase):
             (old_name, old_value), (new_name, new_value) = old[name], new[name]
             self.assertEqual(new_name, old_name)
             if name in patch:
-                compared += self.assert_untouched_parts_keep_bytes(old_value, patch[name], new_value)
+                compared += self.assert_untouched_parts_keep_bytes(
+                    old_value, patch[name], new_value
+                )
             else:
                 self.assertEqual(new_value, old_value)
                 compared += 1
