@@ -121,6 +121,12 @@ KINDS = {
     "PUT of a document": Kind(
         128, lambda n: put(scattered("written", n), {"value": DOCUMENT, "encoding": "json"})
     ),
+    "PUT of a document, raw": Kind(
+        128, lambda n: make_request("PUT", "/raw/" + scattered("written", n), json.dumps(DOCUMENT))
+    ),
+    "PATCH of a document": Kind(
+        128, lambda n: make_request("PATCH", "/kv/" + scattered("document", n), {"version": n})
+    ),
     "PUT of 100 KB": Kind(8, lambda n: put(scattered("written", n), random_value(100_000))),
     "PUT for one subscriber": Kind(
         32, lambda n: put("followed", random_value(100)), is_followed=True
@@ -191,6 +197,8 @@ class Server:
         self.send(puts([key("medium", number) for number in range(KEYS)], 1000))
         self.send(put("large", random_value(100_000)))
         self.send(put("document", {"value": DOCUMENT, "encoding": "json"}))
+        versioned = {"op": "put", "value": DOCUMENT | {"version": 0}, "encoding": "json"}
+        self.send(batch([versioned | {"key": key("document", number)} for number in range(KEYS)]))
 
     def follow(self, query):
         """Returns the connection of a new subscriber, which has got its first line."""

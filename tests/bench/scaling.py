@@ -16,6 +16,7 @@ import asyncio
 import contextlib
 import functools
 import gc
+import json
 import os
 import pathlib
 import resource
@@ -159,6 +160,18 @@ def wake_watchers(server: Server, count: int, value: str = "QQ==") -> float:
     return cost_of(server.pid, write)
 
 
+def patch_fields(server: Server, fields: int, prefix: str = "field ", levels: int = 0) -> float:
+    """The patch changes every tenth field of an object that lies inside `levels` other ones."""
+
+    def document(names: list[str], value: int) -> str:
+        return '{"a":' * levels + json.dumps(dict.fromkeys(names, value)) + "}" * levels
+
+    names = numbered(prefix, fields)
+    server.send([make_request("PUT", "/raw/document", document(names, 0))])
+    patch = make_request("PATCH", "/kv/document", document(names[::10], 1))
+    return cost_of(server.pid, lambda: server.send([patch] * 20))
+
+
 @contextlib.contextmanager
 def started(*command: str | pathlib.Path) -> Iterator[subprocess.Popen[str]]:
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
@@ -240,6 +253,9 @@ FEATURES: list[tuple[str, int, Callable[[Server, int], float]]] = [
     ("server: stack during an export", 3000, functools.partial(drain_queue, reverse=True)),
     ("server: watchers of one batch", 250, wake_watchers),
     ("server: watchers of 600-byte values", 250, functools.partial(wake_watchers, value="A" * 800)),
+    ("server: patch of a tenth of the fields", 10_000, patch_fields),
+    ("server: patch, 60 levels deep", 10_000, functools.partial(patch_fields, levels=60)),
+    ("server: patch of escaped names", 10_000, functools.partial(patch_fields, prefix="é")),
     ("varve watch --expirations: range deletes", 9000, watch_range_deletes),
     ("Python: range deletes in a mirror", 3000, python_mirror_range_deletes),
     ("Python: length of a mirror", 3000, python_mirror_length),
