@@ -39,13 +39,6 @@ struct merge {
     uint8_t *out;         /* where the next byte of the result goes */
 };
 
-static void merge_deinit(struct merge *merge)
-{
-    free(merge->fields);
-    free(merge->buckets);
-    buf_deinit(&merge->unescaped);
-}
-
 /* Returns an upper bound for the number of struct patch_field that the patch needs. */
 static size_t count_fields(struct varve_slice patch)
 {
@@ -201,6 +194,24 @@ static enum varve_status merge_value(struct merge *merge, uint32_t index, struct
     return merge_object(merge, index, &empty);
 }
 
+static enum varve_status merge_texts(struct merge *merge, struct varve_slice target,
+                                     struct varve_slice patch, struct buf *out)
+{
+    struct scanner rest = scanner_of(patch);
+    RETURN_UNLESS_OK(index_value(merge, /* index */ 0, &rest));
+
+    buf_clear(out);
+    RETURN_UNLESS_OK(buf_reserve(out, target.size + patch.size));
+    merge->out = out->data;
+    rest = scanner_of(target);
+    scanner_skip_blanks(&rest);
+    copy_out(merge, target.data, rest.at);
+    RETURN_UNLESS_OK(merge_value(merge, /* index */ 0, &rest));
+    copy_out(merge, rest.at, rest.end);
+    out->size = (size_t)(merge->out - out->data);
+    return VARVE_OK;
+}
+
 enum varve_status merge_patch_apply(struct varve_slice target, struct varve_slice patch,
                                     struct buf *out)
 {
@@ -210,25 +221,17 @@ enum varve_status merge_patch_apply(struct varve_slice target, struct varve_slic
     RETURN_UNLESS_OK(scanner_check_grammar(target, &mistake));
 
     const size_t count = count_fields(patch);
-    [[gnu::cleanup(merge_deinit)]] struct merge merge = {
+    struct merge merge = {
         .fields = calloc(count, sizeof *merge.fields),
         .field_count = 1,
         .buckets = calloc(count, sizeof *merge.buckets),
         .bucket_count = count,
     };
-    if (merge.fields == NULL || merge.buckets == NULL)
-        return status_raise(VARVE_NO_MEMORY);
-    struct scanner rest = scanner_of(patch);
-    RETURN_UNLESS_OK(index_value(&merge, 0, &rest));
-
-    buf_clear(out);
-    RETURN_UNLESS_OK(buf_reserve(out, target.size + patch.size));
-    merge.out = out->data;
-    rest = scanner_of(target);
-    scanner_skip_blanks(&rest);
-    copy_out(&merge, target.data, rest.at);
-    RETURN_UNLESS_OK(merge_value(&merge, 0, &rest));
-    copy_out(&merge, rest.at, rest.end);
-    out->size = (size_t)(merge.out - out->data);
-    return VARVE_OK;
+    const enum varve_status status = merge.fields != NULL && merge.buckets != NULL
+                                         ? merge_texts(&merge, target, patch, out)
+                                         : status_raise(VARVE_NO_MEMORY);
+    free(merge.fields);
+    free(merge.buckets);
+    buf_deinit(&merge.unescaped);
+    return status;
 }
