@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import json
 import os
 import pathlib
 import struct
@@ -51,6 +52,31 @@ class FailedAllocation(unittest.TestCase):
 
             items = self.daemon.request("GET", "/kv/range").json()["items"]
             self.assertEqual([item["key"] for item in items], others, number)
+            if left > 0:
+                break
+
+        self.assertGreater(number, 1, "no allocation failed")
+
+    @unittest.skipIf("ASAN_OPTIONS" in os.environ, "the sanitizer has its own malloc")
+    def test_patch_is_applied_exactly_or_not_at_all(self):
+        """Escaped names and large objects take memory. A failure must not make a name look absent,
+        or the value look malformed."""
+        old = {"é%d" % number: number for number in range(40)}  # json.dumps escapes the names
+        patch = {"é7": "new", "ü": {"a": 1}}
+        before, after = json.dumps(old).encode(), old | patch
+
+        for number in itertools.count(1):
+            self.assertEqual(self.daemon.request("PUT", "/raw/k", before).status, 200)
+            self.fail_allocation(number)
+            status = None
+            with contextlib.suppress(OSError, ProtocolError):  # there may be no response
+                status = self.daemon.request("PATCH", "/kv/k", patch).status
+            (left,) = COUNTDOWN.unpack(self.countdown.read_bytes())
+            self.fail_allocation(0)
+
+            stored = self.daemon.request("GET", "/raw/k").json()
+            self.assertIn(status, (200, 503, None), number)
+            self.assertIn(stored, [after] if status == 200 else [old, after], number)
             if left > 0:
                 break
 
