@@ -138,6 +138,22 @@ class UndoCase(BucketCase):
         wait_until_later_than(now_ms)
         return format_utc(now_ms)
 
+    def check_that_del_reports_revision_that_undoes_it(self):
+        sender = self.start_backup(self.nodes)
+        sender.until(self.spans)
+        self.put(["user/a"], b"good")
+        command = "del", "--prefix=user/", "--yes", "--json"
+        done = run_varve(
+            url_of(*self.nodes), *command, env=self.env, launcher=launcher_of(self.nodes[0])
+        )
+        self.assertEqual(done.returncode, VarveExit.OK, done.stderr)
+        revision = json.loads(done.stdout)["revision_before"]
+        sender.until(lambda: self.spans()[0]["last_revision"] > revision)
+
+        self.undo("user/", "--until", str(revision), "--yes")
+
+        self.assertEqual(self.content(), {"user/a": item(b"good")})
+
     def check_that_undo_refuses_a_time_whose_writes_the_bucket_lacks(
         self, keys=("user/price", "user/banned"), options=()
     ):
@@ -290,6 +306,9 @@ class OneNode(UndoCase):
 
         self.assertEqual(self.content(), {"user/a": item(b"good")})
 
+    def test_del_reports_revision_that_undoes_it(self):
+        self.check_that_del_reports_revision_that_undoes_it()
+
     def test_undo_reads_a_single_backup_from_its_directory(self):
         self.put(["user/a", "user/b"], b"good")
         good = self.content()
@@ -416,6 +435,9 @@ class Cluster(UndoCase):
         nodes = [self.add_backup_dir(node) for node in group.nodes]
         group.start()
         return nodes
+
+    def test_del_reports_revision_that_undoes_it(self):
+        self.check_that_del_reports_revision_that_undoes_it()
 
     def test_undo_keeps_what_others_write_while_it_runs(self):
         self.check_that_undo_keeps_what_others_write_while_it_runs()

@@ -483,6 +483,10 @@ class Life(unittest.TestCase):
         self.assert_store_has_all_items()
 
     def check_that_range_deletions_reach_both_groups(self):
+        summary = varve(self.a, "del", "--yes", "--json", "--start=k/0", "--end=k/05")
+        self.assertEqual(contents(export(self.a)), contents(self.items[5000:]))
+        self.assertIsNone(json.loads(summary)["revision_before"])  # each group has its own
+
         varve(self.a, "del", "--yes", "--prefix=k/0")  # the keys up to k/09999
         self.assertEqual(contents(export(self.a)), contents(self.items[10000:]))
 

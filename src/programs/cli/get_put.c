@@ -1,5 +1,4 @@
-/* The commands for keys: get, ttl, put and del. */
-#include <assert.h>
+/* The commands for one key: get, ttl, and put. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -8,7 +7,6 @@
 #include <unistd.h>
 
 #include "base/buf.h"
-#include "base/text/log_escape.h"
 #include "base/text/shell_quote.h"
 #include "client/items/item_json.h"
 #include "client/server_clock.h"
@@ -17,7 +15,6 @@
 #include "programs/common/key_successor.h"
 
 #define READ_BYTES ((size_t)1 << 16)
-#define SHOWN_KEYS 5u
 
 static enum varve_status format_item(void *context, const struct varve_client_item *item)
 {
@@ -257,150 +254,4 @@ const struct cli_command command_put = {
     .destroys_data = true,
     .needs = NEEDS_WRITER,
     .run = put,
-};
-
-static enum varve_status print_example_key(void *context, const struct varve_client_item *item)
-{
-    char text[ESCAPE_SHORT_BYTES];
-    fprintf(stderr, "  %s\n", escape_short(item->key, text));
-    return VARVE_OK;
-}
-
-/* Shows the first of the `count` keys that have the prefix, and asks whether to delete them all.
- * Returns CLI_OK only if the user agrees. */
-static enum cli_exit confirm_deletion(struct cli *cli, struct varve_slice prefix, uint64_t count)
-{
-    const struct varve_client_range first = {
-        .prefix = prefix, .keys_only = true, .paged = true, .limit = SHOWN_KEYS};
-    char text[ESCAPE_SHORT_BYTES];
-    fprintf(stderr, "%" PRIu64 " %s with \"%s\":\n", count,
-            count == 1 ? "key begins" : "keys begin", escape_short(prefix, text));
-    enum varve_status status = STORE_CALL(cli->store, range, &first, print_example_key, NULL, NULL);
-    if (status != VARVE_OK)
-        return cli_fail_store(cli, status, NULL);
-    if (count > SHOWN_KEYS)
-        fprintf(stderr, "  ...\n");
-
-    if (isatty(STDIN_FILENO) != 1) /* nobody can be asked */
-        return cli_fail(CLI_USAGE, "nothing was deleted: add --yes to delete them");
-    if (cli_confirm("Delete them?"))
-        return CLI_OK;
-    return cli_fail(CLI_USAGE, "nothing was deleted");
-}
-
-/* Performs the deletion of a prefix or a range that `op` describes. A server gets it as a request
- * of its own, because a batch could not reach all groups of a sharded store. */
-static enum varve_status delete_range(struct cli *cli, struct varve_client_op op)
-{
-    if (cli->store->client == NULL)
-        return embedded_store_batch(cli->store->directory, &op, 1, cli_sync(cli), NULL);
-
-    struct varve_client_range range = {.start = op.key, .end = op.end};
-    if (op.kind == VARVE_CLIENT_DELETE_PREFIX)
-        range = (struct varve_client_range){.prefix = op.key};
-    return varve_client_delete_range(cli->store->client, &range, cli_sync(cli), NULL);
-}
-
-/* Deletes all keys. A range deletion needs both bounds and excludes its end. So this deletes from
- * the least possible key, a single NUL, up to the greatest, and then the greatest itself. */
-static enum varve_status delete_all(struct cli *cli)
-{
-    uint8_t bytes[VARVE_KEY_BYTES_MAX];
-    const struct varve_slice greatest =
-        varve_slice_of(memset(bytes, 0xff, sizeof bytes), sizeof bytes);
-    struct varve_client_op ops[] = {
-        {.kind = VARVE_CLIENT_DELETE_RANGE, .key = varve_slice_of("", 1), .end = greatest},
-        {.kind = VARVE_CLIENT_DELETE, .key = greatest},
-    };
-    enum varve_status status =
-        STORE_CALL(cli->store, batch, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
-
-    /* A sharded store refuses a batch that spans its groups, so it gets the two one at a time. */
-    const char *code = store_failure(cli->store)->code;
-    const bool is_sharded = strcmp(code, "needs_group") == 0 || strcmp(code, "cross_slot") == 0;
-    if (status == VARVE_OK || !is_sharded)
-        return status;
-    RETURN_UNLESS_OK(delete_range(cli, ops[0]));
-    return STORE_CALL(cli->store, batch, &ops[1], 1, cli_sync(cli), NULL);
-}
-
-/* Deletes the keys with the prefix in --prefix, or with --all every key. Asks first, unless --yes
- * is given. */
-static enum cli_exit delete_prefix(struct cli *cli)
-{
-    struct varve_client_op op = {.kind = VARVE_CLIENT_DELETE_PREFIX};
-    if (!GIVEN(cli, all) && !cli_read_key(cli, TEXT_OF(cli, prefix), &op.key))
-        return CLI_USAGE;
-    if (op.key.size > VARVE_KEY_BYTES_MAX)
-        return cli_fail(CLI_USAGE, "the prefix is too long: a key has at most %u bytes",
-                        (unsigned)VARVE_KEY_BYTES_MAX);
-    cli_warn_of_wildcard(cli, op.key);
-
-    if (!GIVEN(cli, yes)) {
-        const struct varve_client_range range = {.prefix = op.key};
-        uint64_t count = 0;
-        const enum varve_status status = STORE_CALL(cli->store, count, &range, &count);
-        if (status != VARVE_OK)
-            return cli_fail_store(cli, status, NULL);
-        if (count == 0) {
-            cli_note("there are no such keys");
-            return CLI_OK;
-        }
-        const enum cli_exit result = confirm_deletion(cli, op.key, count);
-        if (result != CLI_OK)
-            return result;
-    }
-    if (GIVEN(cli, all))
-        return cli_report(cli, delete_all(cli));
-    return cli_report(cli, delete_range(cli, op));
-}
-
-/* Warns if `key` does not exist, and seems meant as a folder or a pattern. Deleting an absent key
- * succeeds, so the user would think that many keys are gone. */
-static void warn_of_folder_or_wildcard(struct cli *cli, struct varve_slice key)
-{
-    assert(key.size > 0); /* cli_run and cli_read_key refuse an empty one */
-    cli_warn_of_wildcard(cli, key);
-    if (key.data[key.size - 1] == '/' && cli_first_key_size(cli, key) > (long)key.size)
-        cli_note_key(key, "there is no such key; del --prefix deletes the keys that begin with it");
-}
-
-/* Runs `varve del`: deletes the keys in the operands one by one, and stops at the first failure.
- * Without operands it deletes a prefix or all keys. */
-static enum cli_exit del(struct cli *cli, int count, char **operands)
-{
-    const struct varve_client_write how = {.if_revision = NUMBER_OF(cli, if_revision),
-                                           .sync = cli_sync(cli)};
-    const bool has_prefix = GIVEN(cli, prefix) && TEXT_OF(cli, prefix)[0] != '\0';
-    if (GIVEN(cli, prefix) && !has_prefix && !GIVEN(cli, all))
-        return cli_fail(CLI_USAGE, "--prefix: it is empty; deleting all keys needs --all");
-    if ((count > 0) + has_prefix + GIVEN(cli, all) != 1) /* exactly one of the three */
-        return cli_fail(CLI_USAGE, "expected keys, or --prefix, or --all");
-    if (GIVEN(cli, if_revision) && (count != 1 || how.if_revision == 0))
-        return cli_fail(CLI_USAGE,
-                        "--if-revision needs exactly one key and a revision of at least 1");
-
-    if (count == 0)
-        return delete_prefix(cli);
-    for (int i = 0; i < count; i++) {
-        struct varve_slice key = {0};
-        if (!cli_read_key(cli, operands[i], &key))
-            return CLI_USAGE;
-        warn_of_folder_or_wildcard(cli, key);
-        const enum varve_status status = STORE_CALL(cli->store, delete, key, &how, NULL);
-        if (status != VARVE_OK)
-            return cli_fail_store(cli, status, &key);
-    }
-    return CLI_OK;
-}
-
-const struct cli_command command_del = {
-    .name = "del",
-    .operands = "[KEY...]",
-    .summary = "delete keys, or all keys with a prefix",
-    .options = WITH(if_revision) | WITH(no_sync) | WITH(prefix) | WITH(all) | WITH(yes),
-    .operands_max = OPERANDS_MANY,
-    .destroys_data = true,
-    .needs = NEEDS_STORE,
-    .run = del,
 };
