@@ -4,15 +4,18 @@ import csv
 import io
 import json
 import random
+import subprocess
 
 import pytest
 
 import harness
-from cli_case import json_lines, start_daemon
+from cli_case import json_lines, program_path, start_daemon
 from exit_status import VarveExit
 from import_case import ImportCase
 
 DOCUMENTS = 300
+SPOOL_CHUNK_BYTES = 1 << 20  # as in csv_spool.c
+FOUND_COLUMNS_MAX = 16384  # as in export_values.c
 # Random strings consist of what has a meaning to CSV, JSON, the import, or a spreadsheet.
 PIECES = [*"\"',;|\t\r\n =+-@{}[]\\#.1aAé😀\u2028\ufeff\uff1d", "\r\n", "=1+1", "-5", "sep=;", "id"]
 
@@ -104,7 +107,7 @@ class Formats(ExportCase):
 
         self.assertEqual(self.varve("export", "--format", "jsonl"), b'{"n":1.50}\n[1]\n7\n')
 
-    def test_csv_takes_columns_from_first_record(self):
+    def test_csv_writes_each_type_of_value(self):
         self.store({"1": b'{"a":"x\\"y","b":-1.50,"c":[1,"z"]}', "2": b'{"c":null,"a":true}'})
 
         text = self.varve("export", "--format", "csv")
@@ -130,8 +133,7 @@ class Formats(ExportCase):
 
     def test_value_that_does_not_fit_fails_with_its_key(self):
         for value, options, cause in (
-            (b'{"a":1,"b":2}', ["csv"], 'the field "b" has no column'),
-            (b'{"a":1,"b":2}', ["csv", "--columns", "a"], 'the field "b" has no column'),
+            (b"[1]", ["csv", "--columns", "a"], "the value is not a JSON object"),
             (b"[1]", ["csv"], "the value is not a JSON object"),
             (rb'{"a":"\ud83d"}', ["csv"], "a string has a lone surrogate"),
             (b'{"a":1,"a":2}', ["csv"], "the value is not JSON"),
@@ -152,7 +154,118 @@ class Formats(ExportCase):
         for options in (
             ["--columns", "a"],
             ["--columns", "a,a", "--format", "csv"],
+            ["--columns", "#key,#key", "--format", "csv"],
             ["--columns", '"a', "--format", "csv"],
             ["--encoding", "utf8", "--format", "csv"],
         ):
             self.assertIn(options[0], self.varve_stderr("export", *options, code=VarveExit.USAGE))
+
+
+@pytest.mark.quick
+class Columns(ExportCase):
+    def csv_of(self, *options, **more):
+        """Returns the rows and the messages."""
+        done = self.varve_result("export", "--format", "csv", *options, **more)
+        rows = csv.reader(io.StringIO(done.stdout.decode(), newline=""))
+        return list(rows), done.stderr.decode()
+
+    def store_large_table(self):
+        """Stores rows that fill several chunks of the spool, and returns them. Only the last record
+        has the field "late"."""
+        texts = [f"{number}\n" + "x" * (SPOOL_CHUNK_BYTES // 10) for number in range(35)]
+        values = {f"{number:02}": compact({"text": text}) for number, text in enumerate(texts)}
+        self.store(values | {"last": b'{"late":1}'})
+        return [["text", "late"], *([text, ""] for text in texts), ["", "1"]]
+
+    def test_all_fields_get_columns_in_order_of_appearance(self):
+        self.store({"1": b"{}", "2": b'{"b":2}', "3": rb'{"a":3,"\u0062":4}', "4": b'{"=c":5}'})
+
+        rows, messages = self.csv_of()
+
+        self.assertEqual(
+            rows, [["b", "a", "'=c"], ["", "", ""], ["2", "", ""], ["4", "3", ""], ["", "", "5"]]
+        )
+        self.assertEqual(messages, "")
+
+    def test_large_table_gets_column_of_last_record(self):
+        expected = self.store_large_table()
+
+        self.assertEqual(self.csv_of()[0], expected)
+
+    def test_only_large_table_without_columns_needs_temporary_file(self):
+        expected = self.store_large_table()
+        env = {"TMPDIR": self.dir + "/missing"}
+
+        rows, messages = self.csv_of(env=env, code=VarveExit.OTHER_FAILURE)
+
+        self.assertEqual(rows, [])
+        self.assertIn("set TMPDIR, or pass --columns", messages)
+        self.assertEqual(self.csv_of("--columns", "text,late", env=env)[0], expected)
+        self.assertEqual(self.csv_of("last", env=env)[0], [["late"], ["1"]])
+
+    def test_write_after_header_is_not_exported(self):
+        """The table is larger than a pipe, so the export is still running during the write."""
+        self.url = start_daemon(self).url
+        expected = self.store_large_table()
+        command = [program_path("varve"), "--url", self.url, "export", "--format", "csv"]
+
+        with subprocess.Popen(command, stdout=subprocess.PIPE, env=harness.clean_env()) as export:
+            header = export.stdout.readline()
+            self.varve("put", "last", '{"new":1}')
+            text = (header + export.stdout.read()).decode()
+
+        self.assertEqual(export.returncode, VarveExit.OK)
+        self.assertEqual(list(csv.reader(io.StringIO(text, newline=""))), expected)
+
+    def test_rows_before_bad_value_are_printed(self):
+        self.store({"1": b'{"a":1}', "2": b'{"b":2}', "3": b"Ada"})
+
+        rows, _ = self.csv_of(code=VarveExit.OTHER_FAILURE)
+
+        self.assertEqual(rows, [["a", "b"], ["1", ""], ["", "2"]])
+
+    def test_later_records_cannot_add_columns_without_limit(self):
+        wide = compact(dict.fromkeys(range(FOUND_COLUMNS_MAX), 0))
+        self.store({"1": wide, "2": b'{"one more":1}'})
+
+        self.assertIn("select some with --columns", self.failure_of("--format", "csv"))
+
+    def test_columns_select_fields_and_key(self):
+        self.store({'=k"': rb'{"a":1,"key":2,"other":"\ud83d","\ud83d":3}'})
+
+        rows, messages = self.csv_of("--columns", "key,#key,a")
+
+        self.assertEqual(rows, [["key", "#key", "a"], ["2", "'=k\"", "1"]])
+        self.assertEqual(messages, "")
+
+    def test_field_named_like_key_is_not_lost(self):
+        self.store({"k": b'{"#key":1,"##key":2}'})
+
+        self.assertEqual(self.csv_of(), ([["#key", "##key"], ["1", "2"]], ""))
+        self.assertEqual(
+            self.csv_of("--columns", "#key,##key,###key"),
+            ([["#key", "##key", "###key"], ["k", "1", "2"]], ""),
+        )
+        self.assertIn("use ##key", self.csv_of("--columns", "#key")[1])
+
+    def test_key_that_is_not_utf8_fails_only_in_its_column(self):
+        self.varve("put", b"\xff", '{"a":1}')
+
+        self.assertEqual(self.csv_of()[0], [["a"], ["1"]])
+        self.assertIn("not UTF-8", self.failure_of("--format", "csv", "--columns", "#key"))
+
+    def test_each_column_that_no_record_has_is_named(self):
+        self.store({"1": b'{"null":null}', "2": b'{"late":1}'})
+
+        rows, messages = self.csv_of("--columns", "typo,null,late,key")
+
+        self.assertEqual(rows[1:], [["", "", "", ""], ["", "", "1", ""]])
+        typo, key = messages.splitlines()
+        self.assertIn('no record has the field "typo"', typo)
+        self.assertIn("for the key, use #key", key)
+
+    def test_empty_cell_of_only_column_keeps_its_row(self):
+        self.store({"1": b"{}", "2": b'{"a":1}', "3": b'{"a":null}'})
+
+        for options in [], ["--columns", "a"]:
+            self.assertEqual(self.csv_of(*options)[0], [["a"], [""], ["1"], [""]])

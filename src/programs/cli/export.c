@@ -8,9 +8,11 @@
 #include "base/text/shell_quote.h"
 #include "client/items/item_json.h"
 #include "programs/cli/command.h"
+#include "programs/cli/csv_spool.h"
 #include "programs/cli/export_values.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_successor.h"
+#include "programs/common/scratch_dir.h"
 
 #define OUTPUT_BYTES ((size_t)1 << 18)
 
@@ -19,6 +21,7 @@ struct export_state {
     bool is_encoded; /* true if the values arrive as base64 text */
     bool has_only_values;
     struct value_lines values; /* for --format */
+    struct csv_spool spool;    /* for CSV without --columns */
     bool has_bad_value;        /* true if one didn't fit that format, which has been reported */
     struct buf line;
     uint64_t count;
@@ -38,18 +41,32 @@ static enum varve_status print_item(struct export_state *export,
 static enum varve_status print_value(struct export_state *export,
                                      const struct varve_client_item *item)
 {
+    struct value_lines *values = &export->values;
     buf_clear(&export->line);
-    const enum varve_status status =
-        value_lines_append(&export->values, item->value, &export->line);
+    const enum varve_status status = value_lines_append(values, item, &export->line);
     if (status == VARVE_INVALID) {
         progress_erase(&export->progress);
-        cli_note_key(item->key, export->values.problem);
+        cli_note_key(item->key, values->problem);
         export->has_bad_value = true;
     }
     RETURN_UNLESS_OK(status);
-    if (export->values.is_csv)
-        return output_value(buf_slice(&export->line), /* raw */ false);
-    return output_json(buf_slice(&export->line));
+    if (!values->is_csv)
+        return output_json_line(buf_slice(&export->line));
+
+    if (!values->has_fixed_columns) /* Ctrl-C must stop the export although nothing is printed */
+        return output_has_failed()
+                   ? VARVE_IO
+                   : csv_spool_add(&export->spool, buf_slice(&export->line), values->column_count);
+    RETURN_UNLESS_OK(csv_end_row(&export->line, values->column_count, values->column_count));
+    return output_value(buf_slice(&export->line), /* raw */ false);
+}
+
+/* Prints the header of a table, and the rows that were waiting for it. */
+static enum varve_status print_header(struct export_state *export)
+{
+    struct value_lines *values = &export->values;
+    RETURN_UNLESS_OK(buf_append_byte(&values->header, '\n'));
+    return csv_spool_print(&export->spool, buf_slice(&values->header), values->column_count);
 }
 
 static enum varve_status export_item(void *context, const struct varve_client_item *item)
@@ -112,8 +129,7 @@ static enum varve_status print_last_line(struct buf *line, const struct item_end
     return output_written_line(&writer);
 }
 
-/* Checks --format and the options that depend on it. Leaves the header line of --columns in
- * export->line. */
+/* Checks --format and the options that depend on it. */
 static enum cli_exit read_format(const struct cli *cli, struct export_state *export)
 {
     export->has_only_values = GIVEN(cli, format);
@@ -126,10 +142,32 @@ static enum cli_exit read_format(const struct cli *cli, struct export_state *exp
         return cli_fail(CLI_USAGE, "--columns needs --format csv");
 
     const enum varve_status status =
-        value_lines_set_columns(&export->values, TEXT_OF(cli, columns), &export->line);
+        value_lines_set_columns(&export->values, TEXT_OF(cli, columns));
     if (status == VARVE_INVALID)
         return cli_fail(CLI_USAGE, "--columns: %s", export->values.problem);
     return status == VARVE_OK ? CLI_OK : cli_fail(CLI_OTHER, "out of memory");
+}
+
+/* Prints the rows that are still spooled, and the warnings, after a scan that ended with `scanned`.
+ * The caller reports a failure of the scan itself, unless the spool caused it. */
+static enum cli_exit finish_table(struct export_state *export, enum varve_status scanned)
+{
+    enum varve_status status = VARVE_OK;
+    const bool has_rows = export->count > (export->has_bad_value ? 1 : 0);
+    if (export->values.has_fixed_columns && scanned == VARVE_OK && has_rows)
+        value_lines_warn_of_columns(&export->values);
+    if (!export->values.has_fixed_columns && (scanned == VARVE_OK || export->has_bad_value) &&
+        has_rows)
+        status = print_header(export);
+
+    if (export->spool.error != 0)
+        return cli_fail(CLI_OTHER,
+                        "cannot keep the rows in %s: %s; set TMPDIR, or pass --columns to export "
+                        "without a temporary file",
+                        scratch_folder(), strerror(export->spool.error));
+    if (status == VARVE_NO_MEMORY)
+        return cli_fail(CLI_OTHER, "out of memory");
+    return output_exit_status(status);
 }
 
 /* Prints each key of the range with its value, and then a last line with their number. */
@@ -156,11 +194,17 @@ static enum cli_exit print_export(struct cli *cli, int count, char **operands,
     store_set_keeps_base64(cli->store,
                            export->encoding == VALUE_BASE64 && !export->has_only_values);
     export->is_encoded = store_keeps_base64(cli->store);
-    status = output_value(buf_slice(&export->line), /* raw */ false);
+    if (export->values.has_fixed_columns)
+        status = print_header(export);
     if (status == VARVE_OK)
         status = export_range(cli->store, range, export, &end.revision);
     store_set_keeps_base64(cli->store, false);
     progress_end(&export->progress);
+    if (export->values.is_csv) {
+        const enum cli_exit result = finish_table(export, status);
+        if (result != CLI_OK)
+            return result;
+    }
     if (export->has_bad_value)
         return cli_fail(CLI_OTHER, "the output is incomplete: it ends before that key");
 
@@ -200,16 +244,18 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     if (result == CLI_OK)
         result = print_export(cli, count, operands, &export);
     value_lines_deinit(&export.values);
+    csv_spool_deinit(&export.spool);
     buf_deinit(&export.line);
     return result;
 }
 
 static void print_formats(void)
 {
-    printf("--format prints only the values, which must be JSON, without their keys or expiry\n"
-           "times. In CSV, a cell that a spreadsheet would evaluate gets a leading apostrophe,\n"
-           "which import --unescape removes. Every CSV cell comes back as a string.\n"
-           "  varve export example/user/ --format csv --columns id,name\n");
+    printf("--format prints only the values, which must be JSON, without their expiry times.\n"
+           "CSV has a column for every field, unless --columns selects some or adds the key.\n"
+           "A cell that a spreadsheet would evaluate gets a leading apostrophe, which\n"
+           "import --unescape removes. Every CSV cell comes back as a string.\n"
+           "  varve export example/user/ --format csv --columns '#key,name'\n");
 }
 
 const struct cli_command command_export = {
