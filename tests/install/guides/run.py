@@ -58,6 +58,7 @@ BUILD = os.path.join(os.environ.get("BUILD_DIR", TOP), "build")
 PAGES = (
     "README.md",
     "api/guides/tour.md",
+    "api/guides/keys.md",
     "api/guides/files.md",
     "api/guides/library.md",
     "config/guides/access.md",
