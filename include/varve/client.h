@@ -146,6 +146,16 @@ VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_delete(struct varve_client *client, struct varve_slice key,
                     const struct varve_client_write *how, uint64_t *ret_revision);
 
+/* Applies `patch`, a JSON Merge Patch (RFC 7396), to the key's JSON value atomically. Whatever the
+ * patch doesn't name keeps its exact bytes, and the key keeps its expiry. `how` and `ret_revision`
+ * may be NULL. `how` must not have `ttl_ms` or `if_absent`.
+ * VARVE_NOT_FOUND: there is no such key.
+ * VARVE_CONFLICT: the condition does not hold.
+ * VARVE_INVALID: the patch is not JSON or, with the failure's code "not_json", the value isn't. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_client_patch(struct varve_client *client, struct varve_slice key, struct varve_slice patch,
+                   const struct varve_client_write *how, uint64_t *ret_revision);
+
 /*
  * Batches: all of the operations happen in one commit, or none of them.
  */

@@ -69,7 +69,7 @@ enum varve_status varve_client_get(struct varve_client *client, struct varve_sli
     return VARVE_OK;
 }
 
-/* Performs `request`, a put or delete of one key, with the expiry, sync mode and condition in
+/* Performs `request`, a write of one key, with the expiry, sync mode and condition in
  * `how`. `how` and `ret_revision` may be NULL. */
 static enum varve_status write_key(struct varve_client *client, struct varve_slice key,
                                    const struct varve_client_write *how,
@@ -98,21 +98,41 @@ static enum varve_status write_key(struct varve_client *client, struct varve_sli
     return request_read_revision(client, ret_revision);
 }
 
+/* Like write_key, for a request with `body`. `type` is its Content-Type line. */
+static enum varve_status write_body(struct varve_client *client, const char *method,
+                                    const char *type, struct varve_slice key,
+                                    struct varve_slice body, const struct varve_client_write *how,
+                                    uint64_t *ret_revision)
+{
+    /* The body may be the result of a get. A response that leads to a retry overwrites that. */
+    if (buf_assign(&client->body, body) != VARVE_OK)
+        return request_no_memory(client);
+    struct http_request request = {
+        .method = method,
+        .writes = true,
+        .has_body = true,
+        .body = buf_slice(&client->body),
+        .headers = {type},
+    };
+    return write_key(client, key, how, &request, ret_revision);
+}
+
 enum varve_status varve_client_put(struct varve_client *client, struct varve_slice key,
                                    struct varve_slice value, const struct varve_client_write *how,
                                    uint64_t *ret_revision)
 {
-    /* The value may be the result of a get. A response that leads to a retry overwrites that. */
-    if (buf_assign(&client->body, value) != VARVE_OK)
-        return request_no_memory(client);
-    struct http_request request = {
-        .method = "PUT",
-        .writes = true,
-        .has_body = true,
-        .body = buf_slice(&client->body),
-        .headers = {"Content-Type: application/octet-stream"},
-    };
-    return write_key(client, key, how, &request, ret_revision);
+    return write_body(client, "PUT", "Content-Type: application/octet-stream", key, value, how,
+                      ret_revision);
+}
+
+enum varve_status varve_client_patch(struct varve_client *client, struct varve_slice key,
+                                     struct varve_slice patch, const struct varve_client_write *how,
+                                     uint64_t *ret_revision)
+{
+    if (how != NULL && (how->ttl_ms != 0 || how->if_absent))
+        return request_fail(client, VARVE_INVALID, "a patch cannot have ttl_ms or if_absent");
+    return write_body(client, "PATCH", "Content-Type: application/merge-patch+json", key, patch,
+                      how, ret_revision);
 }
 
 enum varve_status varve_client_delete(struct varve_client *client, struct varve_slice key,

@@ -1,4 +1,4 @@
-/* The commands for one key: get, ttl, and put. */
+/* The commands for one key: get, ttl, put, and patch. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -13,6 +13,7 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_successor.h"
+#include "json/value_envelope.h"
 
 #define READ_BYTES ((size_t)1 << 16)
 
@@ -178,6 +179,27 @@ static enum cli_exit read_value(const char *path, struct buf *value)
     return result;
 }
 
+static enum cli_exit report_write(struct cli *cli, enum varve_status status, struct varve_slice key,
+                                  uint64_t revision)
+{
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &key);
+    if (!GIVEN(cli, json))
+        return CLI_OK;
+    return output_exit_status(output_tree(json_pack("{s:o}", "revision", tree_uint(revision))));
+}
+
+/* Checks that the value, which messages call `what`, has exactly one source. */
+static enum cli_exit check_value_source(const struct cli *cli, int count, const char *what)
+{
+    if (count == 2 && GIVEN(cli, file))
+        return cli_fail(CLI_USAGE, "use a %s on the command line or --file, but not both", what);
+    /* Standard input carries the shell's script, so it cannot supply the value. */
+    if (count == 1 && !GIVEN(cli, file) && cli->in_shell && isatty(STDIN_FILENO) != 1)
+        return cli_fail(CLI_USAGE, "the %s is missing", what);
+    return CLI_OK;
+}
+
 /* Puts the value with the time to live and the conditions that the options give. */
 static enum cli_exit write_value(struct cli *cli, struct varve_slice key, struct varve_slice value)
 {
@@ -191,11 +213,7 @@ static enum cli_exit write_value(struct cli *cli, struct varve_slice key, struct
     };
     uint64_t revision = 0;
     const enum varve_status status = STORE_CALL(cli->store, put, key, value, &how, &revision);
-    if (status != VARVE_OK)
-        return cli_fail_store(cli, status, &key);
-    if (!GIVEN(cli, json))
-        return CLI_OK;
-    return output_exit_status(output_tree(json_pack("{s:o}", "revision", tree_uint(revision))));
+    return report_write(cli, status, key, revision);
 }
 
 /* Puts a value from the command line. Other programs read standard input for -, and a file for
@@ -217,14 +235,8 @@ static enum cli_exit put_operand(struct cli *cli, struct varve_slice key, const 
 /* Runs `varve put`. The value is the second operand, or comes from --file or standard input. */
 static enum cli_exit put(struct cli *cli, int count, char **operands)
 {
-    if (count == 2 && GIVEN(cli, file))
-        return cli_fail(CLI_USAGE, "use a value on the command line or --file, but not both");
-    /* Standard input carries the shell's script, so it cannot supply the value. */
-    if (count == 1 && !GIVEN(cli, file) && cli->in_shell && isatty(STDIN_FILENO) != 1)
-        return cli_fail(CLI_USAGE, "the value is missing");
-
     struct varve_slice key = {0};
-    if (!cli_read_key(cli, operands[0], &key))
+    if (check_value_source(cli, count, "value") != CLI_OK || !cli_read_key(cli, operands[0], &key))
         return CLI_USAGE;
     if (count == 2)
         return put_operand(cli, key, operands[1]);
@@ -254,4 +266,40 @@ const struct cli_command command_put = {
     .destroys_data = true,
     .needs = NEEDS_WRITER,
     .run = put,
+};
+
+/* Runs `varve patch`. The patch is the second operand, or comes from --file or standard input. */
+static enum cli_exit patch(struct cli *cli, int count, char **operands)
+{
+    const struct varve_client_write how = {.if_revision = NUMBER_OF(cli, if_revision),
+                                           .sync = cli_sync(cli)};
+    if (GIVEN(cli, if_revision) && how.if_revision == 0)
+        return cli_fail(CLI_USAGE, "--if-revision needs a revision of at least 1");
+    struct varve_slice key = {0};
+    if (check_value_source(cli, count, "patch") != CLI_OK || !cli_read_key(cli, operands[0], &key))
+        return CLI_USAGE;
+
+    [[gnu::cleanup(buf_deinit)]] struct buf input = {0};
+    const enum cli_exit result = count == 1 ? read_value(TEXT_OF(cli, file), &input) : CLI_OK;
+    if (result != CLI_OK)
+        return result;
+    const struct varve_slice json = count == 1 ? buf_slice(&input) : varve_slice_str(operands[1]);
+    if (document_check(json) == VARVE_INVALID)
+        return cli_fail(CLI_USAGE, "the patch is not valid JSON; quote it, as in '{\"age\":37}'");
+
+    uint64_t revision = 0;
+    const enum varve_status status = STORE_CALL(cli->store, patch, key, json, &how, &revision);
+    return report_write(cli, status, key, revision);
+}
+
+const struct cli_command command_patch = {
+    .name = "patch",
+    .operands = "KEY [JSON]",
+    .summary = "change fields of a JSON value by a merge patch; null removes a field",
+    .options = WITH(file) | WITH(if_revision) | WITH(no_sync),
+    .operands_min = 1,
+    .operands_max = 2,
+    .destroys_data = true,
+    .needs = NEEDS_STORE,
+    .run = patch,
 };

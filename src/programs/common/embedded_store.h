@@ -41,6 +41,10 @@ MUST_CHECK enum varve_status embedded_store_put(struct embedded_store *store,
                                                 struct varve_slice key, struct varve_slice value,
                                                 const struct varve_client_write *how,
                                                 uint64_t *ret_revision);
+MUST_CHECK enum varve_status embedded_store_patch(struct embedded_store *store,
+                                                  struct varve_slice key, struct varve_slice patch,
+                                                  const struct varve_client_write *how,
+                                                  uint64_t *ret_revision);
 MUST_CHECK enum varve_status embedded_store_delete(struct embedded_store *store,
                                                    struct varve_slice key,
                                                    const struct varve_client_write *how,

@@ -5,7 +5,7 @@
 
 /* Nothing listens at the client's address, so a batch that it tries to send is VARVE_UNREACHABLE.
  */
-static enum varve_status send_with_expiry_time(enum varve_client_op_kind kind)
+static enum varve_status send_op(struct varve_client_op op)
 {
     struct varve_client_options options;
     struct varve_client *client = NULL;
@@ -15,12 +15,16 @@ static enum varve_status send_with_expiry_time(enum varve_client_op_kind kind)
     options.retry = false;
     ck_assert_int_eq(varve_client_open(&options, &client, &error), VARVE_OK);
 
-    const uint64_t in_2096_ms = 4000000000000;
-    struct varve_client_op op = {
-        .kind = kind, .key = varve_slice_str("k"), .attributes.expires_at_ms = in_2096_ms};
+    op.key = varve_slice_str("k");
     enum varve_status status = varve_client_batch(client, &op, 1, VARVE_CLIENT_SYNC_DEFAULT, NULL);
     varve_client_close(client);
     return status;
+}
+
+static enum varve_status send_with_expiry_time(enum varve_client_op_kind kind)
+{
+    const uint64_t in_2096_ms = 4000000000000;
+    return send_op((struct varve_client_op){.kind = kind, .attributes.expires_at_ms = in_2096_ms});
 }
 
 /* A touch takes only a time to live. If the time were left out, it would remove the expiry. */
@@ -36,4 +40,24 @@ TEST(a_get_or_an_add_with_an_expiry_time_is_sent)
 
     ck_status(send_with_expiry_time(VARVE_CLIENT_GET), tried_to_send);
     ck_status(send_with_expiry_time(VARVE_CLIENT_ADD), tried_to_send);
+}
+
+static const struct {
+    const char *name, *patch;
+    uint64_t ttl_ms;
+    enum varve_status expected;
+} patches[] = {
+    {"valid", "{\n}", 0, VARVE_UNREACHABLE}, /* the client tries to send it */
+    {"empty", "", 0, VARVE_INVALID},
+    {"second operation", "{}}\n{\"op\":\"delete\",\"key\":\"other\"", 0, VARVE_INVALID},
+    {"time to live", "{}", 1000, VARVE_INVALID},
+};
+
+/* A patch goes into its line as it is, so other text could add operations to the batch. */
+TEST_EACH(only_plain_json_patch_is_sent, row, patches)
+{
+    const struct varve_client_op op = {
+        .kind = VARVE_CLIENT_PATCH, .value = varve_slice_str(row->patch), .ttl_ms = row->ttl_ms};
+
+    ck_status(send_op(op), row->expected);
 }
