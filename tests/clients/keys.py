@@ -30,6 +30,58 @@ class KeyScenarios(Scenario):
         self.assertGreater(self.call("delete", key), revision)
         self.assertIsNone(self.call("get", key))
 
+    def test_patch_changes_only_named_fields_and_keeps_expiry(self):
+        key = self.prefix + "k"
+        self.call("put", key, '{"price":1.10,"id":9007199254740993,"old":1}', ttl=LONG_TTL_S)
+
+        revision = self.call("patch", key, {"old": None, "new": {"a": "é"}})
+
+        item = self.call("get", key)
+        self.assertTrue(item["value"].startswith('{"price":1.10,"id":9007199254740993,"new":'))
+        self.assertEqual(json.loads(item["value"].encode("latin-1"))["new"], {"a": "é"})
+        self.assertEqual(item["revision"], revision)
+        self.assert_expires_in(item, LONG_TTL_S)
+
+    def test_batch_patches_its_own_put(self):
+        """The patch contains what separates operations: "},{" in an array, and a line feed."""
+        key, patch = self.prefix + "k", {"list": [{"op": "patch"}, {}], "text": "},{\n"}
+        ops = [op("put", key, '{"a":1}'), op("patch", key, patch), op("add", self.prefix + "n")]
+
+        result = self.call("batch", ops)
+
+        self.assertEqual(json.loads(self.value_of(key)), {"a": 1} | patch)
+        self.assertEqual(result["sums"], ["1"])
+
+    def test_patch_of_absent_key_is_conflict(self):
+        key, other = self.prefix + "absent", self.prefix + "other"
+
+        for call in ("patch", key, {}), ("batch", [op("put", other, ""), op("patch", key, {})]):
+            failure = self.assert_fails("Conflict", *call)
+
+            self.assertEqual((failure.key, failure.revision), (key, 0))
+        self.assertEqual(self.list_names(), [])
+
+    def test_patch_honors_revision(self):
+        key = self.prefix + "k"
+        first = self.call("put", key, "{}")
+
+        second = self.call("patch", key, {"a": 1}, if_revision=first)
+
+        for stale in first, 0:
+            failure = self.assert_fails("Conflict", "patch", key, {"a": 2}, if_revision=stale)
+            self.assertEqual(failure.revision, second)
+        self.assertEqual(self.value_of(key), '{"a":1}')
+
+    def test_patch_needs_object_and_stored_json(self):
+        key = self.prefix + "k"
+        self.call("put", key, "Ada")
+
+        for patch in '{"a":1}', None, [{"op": "add", "path": "/a", "value": 1}]:
+            self.assert_fails("UsageError", "patch", key, patch)
+            self.assert_fails("UsageError", "batch", [op("patch", key, patch)])
+        self.assertEqual(self.assert_fails("Refused", "patch", key, {}).code, "not_json")
+        self.assertEqual(self.value_of(key), "Ada")
+
     def test_key_may_end_in_slash(self):
         """The server rejects such a PUT under /raw/, so a client must not use that route."""
         key = self.prefix + "directory/"

@@ -49,6 +49,18 @@ class Resends(Scenario):
         yield op("batch", [op("check", key, value="old"), op("put", key, "new")]), "new"
         yield op("batch", [op("touch", key, ttl=LONG_TTL_S), op("delete", key)]), None
 
+    def patches(self):
+        """Yields a batch that patches the key, and the value that it leaves. A second copy would
+        succeed, or find no key, or find a value that isn't JSON."""
+        patch = op("patch", self.key, {"a": 1})
+        for more, value in (
+            ([], '{"a":1}'),
+            ([op("delete", self.key)], None),
+            ([op("put", self.key, "text")], "text"),
+        ):
+            self.call("put", self.key, "{}")
+            yield [patch, *more], value
+
     def test_condition_that_fails_is_still_a_conflict(self):
         absent, revision = self.prefix + "absent", self.call("put", self.key, "1")
 
@@ -111,6 +123,14 @@ class WithoutReceipts(Resends, unittest.TestCase):
 
             self.assertEqual(self.value_of(self.key), value)
 
+    def test_resent_patch_has_unknown_outcome(self):
+        for ops, value in self.patches():
+            self.lose_response(b'"patch"')
+
+            self.assert_fails("OutcomeUnknown", "batch", ops)
+
+            self.assertEqual(self.value_of(self.key), value)
+
     def test_overflow_of_resent_add_is_not_reported_as_refusal(self):
         self.call("put", self.key, str(LARGEST_COUNTER - 1))
         self.lose_response(b'"add"')
@@ -140,6 +160,14 @@ class WithReceipts(Resends, unittest.TestCase):
         total = self.call("add", self.key, 100)
 
         self.assertEqual((self.proxy.lost, total, self.value_of(self.key)), (1, 100, "100"))
+
+    def test_resent_patch_succeeds(self):
+        for count, (ops, value) in enumerate(self.patches(), start=1):
+            self.lose_response(b'"patch"')
+
+            self.call("batch", ops)
+
+            self.assertEqual((self.proxy.lost, self.value_of(self.key)), (count, value))
 
     def test_resent_add_does_not_return_a_later_sum(self):
         self.lose_response(b'"add"')

@@ -64,6 +64,19 @@ class Scenarios(KeyScenarios, TransactionScenarios, FeedScenarios, LockScenarios
         if self.Driver is not ChromiumDriver:  # it sends again by itself
             self.assertEqual(proxy.lost, 1)
 
+    def test_patch_without_response_is_not_repeated(self):
+        key, is_browser = self.prefix + "k", self.Driver is ChromiumDriver
+        self.call("put", key, "{}")
+        proxy = self.connect_through_proxy()
+        self.connect([proxy.url, self.owner_url])
+        proxy.lose_next(b'"patch"' if is_browser else b"PATCH /kv", count=EVERY_TRY)
+
+        self.assert_fails("OutcomeUnknown", "patch", key, {"a": 1})
+
+        self.assertEqual(self.value_of(key), '{"a":1}')
+        if not is_browser:  # it sends again by itself
+            self.assertEqual(proxy.lost, 1)
+
     def test_a_read_without_a_response_is_repeated(self):
         proxy = self.connect_through_proxy()
         self.connect([proxy.url, self.owner_url])

@@ -7,7 +7,7 @@ import {
   keyField,
   valueFields,
 } from "./encoding.js";
-import { stringifyJson } from "./json.js";
+import { stringifyJson, stringifyPatch } from "./json.js";
 
 /** @import { Bounds, Data, KeyField } from "./encoding.js" */
 /** @import { Reply, Request, Transport } from "./transport.js" */
@@ -62,6 +62,16 @@ export class Batch {
    */
   putJson(key, value, options) {
     return this.put(key, stringifyJson(value), options);
+  }
+
+  /**
+   * Merges `patch` into a JSON value, like `Client.patch`. An absent key fails like a check.
+   * @param {Data} key
+   * @param {object} patch
+   */
+  patch(key, patch) {
+    if (arguments.length > 2) throw new TypeError("patch() takes no options; use check()");
+    return this.#append("patch", key, { value: stringifyPatch(patch) });
   }
 
   /**
@@ -174,6 +184,10 @@ function decodeSum(digits) {
 
 /** @param {Op} op */
 function encodeOp(op) {
+  if (op.op === "patch") {
+    // Its value is JSON text already.
+    return `${JSON.stringify({ ...op, value: undefined }).slice(0, -1)},"value":${op.value}}`;
+  }
   if (typeof op.by !== "bigint") return JSON.stringify(op);
 
   // JSON.stringify cannot write a bigint.

@@ -26,6 +26,17 @@ export function stringifyJson(value) {
 }
 
 /**
+ * Like `stringifyJson`, but rejects all except an object, because any other merge patch would
+ * replace the whole value.
+ * @param {object} patch
+ */
+export function stringifyPatch(patch) {
+  const text = stringifyJson(patch);
+  if (text.startsWith("{")) return text;
+  throw new TypeError("A patch must be an object; to replace the whole value, use putJson()");
+}
+
+/**
  * @param {any} original
  * @param {string | number} name Of the property or element.
  */

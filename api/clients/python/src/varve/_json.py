@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any
 
@@ -32,6 +33,14 @@ def to_json(value: object) -> str:
             if isinstance(child, _CONTAINERS):
                 containers.append(child)
     return text
+
+
+def to_json_patch(patch: Mapping[str, object]) -> str:
+    """Like `to_json`, but rejects all except an object, because any other merge patch would replace
+    the whole value."""
+    if not isinstance(patch, Mapping):
+        raise TypeError("a patch must be a dict; to replace the whole value, use put_json()")
+    return to_json(dict(patch))
 
 
 def parse_json(data: bytes) -> Any:
