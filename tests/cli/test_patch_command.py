@@ -1,5 +1,6 @@
 """`varve patch`, and patches in `varve batch` and `varve shell`, on a directory and on a server."""
 
+import json
 import pathlib
 
 import pytest
@@ -65,6 +66,56 @@ class OnDirectory(FolderCase):
             with self.subTest(arguments):
                 self.assertIn(says, self.varve_stderr("patch", *arguments, code=code))
         self.assertEqual(self.stored_values(), {"json": b"{}", "text": b"Ada"})
+
+    def test_patch_must_be_object(self):
+        """By RFC 7396, each of these would replace the whole document."""
+        self.varve("put", "k", '{"a":1}')
+
+        for patch in "null", "7", ' [{"op":"remove","path":"/a"}]', json.dumps('{"a":2}'):
+            line = json_lines({"op": "patch", "key": "k", "value": json.loads(patch)})
+            for arguments, given in (
+                (["patch", "k", patch], b""),
+                (["patch", "k"], patch.encode()),
+                (["shell"], f"patch k '{patch}'\n".encode()),
+                (["batch"], line),
+            ):
+                with self.subTest(arguments=arguments, given=given):
+                    message = self.varve_stderr(*arguments, given=given, code=VarveExit.USAGE)
+
+                    self.assertRegex(message, "must be a JSON object; .* use put")
+        self.assertEqual(self.varve("get", "k"), b'{"a":1}')
+
+    def test_patch_file_may_have_byte_order_mark(self):
+        self.varve("put", "k", "{}")
+        pathlib.Path(self.dir, "patch.json").write_text('{"a":1}\r\n', encoding="utf-8-sig")
+
+        self.varve("patch", "k", "--file", "patch.json")
+
+        self.assertEqual(self.varve("get", "k"), b'{"a":1}')
+
+    def test_invalid_patch_names_cause(self):
+        self.varve("put", "k", "{}")
+
+        for given, says in (
+            ('{"a":1}'.encode("utf-16"), "UTF-16"),
+            ('{"a":1}'.encode("utf-16-be"), "UTF-16"),
+            (b'{"a":1,\n}', "line 2, column 1"),
+            (b'{"a":1,"a":2}', "duplicate"),
+            (b"\n", "empty"),
+            (b'{"a":' * 1000 + b"1" + b"}" * 1000, "nest"),
+        ):
+            with self.subTest(says):
+                message = self.varve_stderr("patch", "k", given=given, code=VarveExit.USAGE)
+
+                self.assertIn(says, message)
+                self.assertNotIn("quote it", message)
+
+    def test_invalid_argument_gets_advice_on_quoting(self):
+        self.varve("put", "k", "{}")
+
+        message = self.varve_stderr("patch", "k", "{a:1}", code=VarveExit.USAGE)
+
+        self.assertRegex(message, "line 1, column 2: .*; quote it")
 
     def test_batch_names_patch_of_absent_key(self):
         ops = {"op": "put", "key": "a", "value": ""}, {"op": "patch", "key": "b", "value": {}}

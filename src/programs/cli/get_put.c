@@ -11,9 +11,10 @@
 #include "client/items/item_json.h"
 #include "client/server_clock.h"
 #include "programs/cli/command.h"
+#include "programs/cli/import/input.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_successor.h"
-#include "json/value_envelope.h"
+#include "json/body_validator.h"
 
 #define READ_BYTES ((size_t)1 << 16)
 
@@ -268,6 +269,35 @@ const struct cli_command command_put = {
     .run = put,
 };
 
+enum cli_exit cli_check_patch(struct varve_slice key, struct varve_slice json)
+{
+    struct scanner scanner = scanner_of(json);
+    if (scanner_is_next(&scanner, '{'))
+        return CLI_OK;
+    return cli_fail_key(CLI_USAGE, key,
+                        "the patch must be a JSON object; to replace the whole value, use put");
+}
+
+/* Prints why document_check has rejected the patch. */
+static enum cli_exit fail_invalid_patch(struct varve_slice json, bool is_argument)
+{
+    struct validator validator = {.body = json};
+    json_t *tree = NULL;
+    const char *cause = validator.refusal.detail;
+    if (text_is_blank(json))
+        cause = "the input is empty";
+    else if (text_has_nul(json))
+        cause = "the input has NUL bytes, as UTF-16 does; convert it to UTF-8";
+    else if (validator_parse(&validator, json, &tree) == VARVE_OK) /* jansson's limits are higher */
+        cause = "the input is nested too deeply or has too many fields";
+
+    cli_note("the patch is not valid JSON: %s%s", cause,
+             is_argument ? "; quote it, as in '{\"age\":37}'" : "");
+    json_decref(tree);
+    body_refusal_deinit(&validator.refusal);
+    return CLI_USAGE;
+}
+
 /* Runs `varve patch`. The patch is the second operand, or comes from --file or standard input. */
 static enum cli_exit patch(struct cli *cli, int count, char **operands)
 {
@@ -283,9 +313,12 @@ static enum cli_exit patch(struct cli *cli, int count, char **operands)
     const enum cli_exit result = count == 1 ? read_value(TEXT_OF(cli, file), &input) : CLI_OK;
     if (result != CLI_OK)
         return result;
-    const struct varve_slice json = count == 1 ? buf_slice(&input) : varve_slice_str(operands[1]);
+    const struct varve_slice json =
+        skip_byte_order_mark(count == 1 ? buf_slice(&input) : varve_slice_str(operands[1]));
     if (document_check(json) == VARVE_INVALID)
-        return cli_fail(CLI_USAGE, "the patch is not valid JSON; quote it, as in '{\"age\":37}'");
+        return fail_invalid_patch(json, /* is_argument */ count == 2);
+    if (cli_check_patch(key, json) != CLI_OK)
+        return CLI_USAGE;
 
     uint64_t revision = 0;
     const enum varve_status status = STORE_CALL(cli->store, patch, key, json, &how, &revision);
