@@ -78,6 +78,23 @@ class JavaScript(Case):
             for call in calls:
                 self.assert_throws_and_writes_nothing(call % value)
 
+    def test_bytes_are_not_taken_for_json(self):
+        """A Buffer has a toJSON method, which returns {"type":"Buffer","data":[...]}."""
+        for value in (
+            "Buffer.from('{}')",
+            "new Uint8Array(2)",
+            "new ArrayBuffer(2)",
+            "new DataView(new ArrayBuffer(2))",
+            "new Blob(['{}'])",
+        ):
+            for call in (
+                "await db.patch(key, %s)",
+                "await db.patch(key, { field: %s })",
+                "await db.batch().patch(key, %s).commit()",
+                "await db.putJson(key, %s)",
+            ):
+                self.assert_throws_and_writes_nothing(call % value)
+
     def test_put_json_takes_records_dates_and_optional_properties(self):
         stored = self.evaluate("""
             class User { name = "Ada"; greet() {} }

@@ -49,7 +49,9 @@ function requireJson(original, name) {
   const isPlainDate = original instanceof Date && original.toJSON === Date.prototype.toJSON;
   if (isPlainDate && Number.isFinite(original.getTime())) return;
 
-  const value = typeof original?.toJSON === "function" ? original.toJSON(String(name)) : original;
+  // A Buffer's `toJSON` returns an object that doesn't read back as bytes.
+  const isConverted = typeof original?.toJSON === "function" && !ArrayBuffer.isView(original);
+  const value = isConverted ? original.toJSON(String(name)) : original;
   if (Array.isArray(value)) {
     for (let at = 0; at < value.length; at++) requireJson(value[at], at);
   } else if (typeof value === "object" && value !== null && isRecord(value)) {
