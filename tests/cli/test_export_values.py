@@ -58,6 +58,12 @@ class ExportCase(ImportCase):
 class RoundTrips(ExportCase):
     """Each document has its key in the field "id"."""
 
+    def test_value_may_have_byte_order_mark(self):
+        self.store({"a": '{"id": "a"}'.encode("utf-8-sig")})
+
+        self.assertEqual(self.varve("export", "--format=jsonl"), b'{"id":"a"}\n')
+        self.assertEqual(self.varve("export", "--format=csv"), b'"id"\n"a"\n')
+
     def setUp(self):
         super().setUp()
         self.rng = random.Random(harness.SEED)

@@ -8,6 +8,7 @@
 #include "base/text/utf8.h"
 #include "programs/cli/import/csv.h"
 #include "programs/cli/import/formula_escape.h"
+#include "programs/cli/import/input.h"
 #include "programs/cli/output.h"
 #include "json/scanner.h"
 
@@ -196,18 +197,18 @@ static enum varve_status fill_cells(struct value_lines *lines, struct varve_slic
     return VARVE_OK;
 }
 
-static enum varve_status append_row(struct value_lines *lines, const struct varve_client_item *item,
-                                    struct buf *out)
+static enum varve_status append_row(struct value_lines *lines, struct varve_slice key,
+                                    struct varve_slice value, struct buf *out)
 {
-    if (lines->key_column > 0 && !utf8_is_valid(item->key))
+    if (lines->key_column > 0 && !utf8_is_valid(key))
         return FAIL(lines, "the key is not UTF-8; export it without --format");
-    RETURN_UNLESS_OK(fill_cells(lines, item->value));
+    RETURN_UNLESS_OK(fill_cells(lines, value));
 
     struct column_cell *cells = cells_of(lines);
     for (size_t i = 0; i < lines->column_count; i++) {
         if (i > 0)
             RETURN_UNLESS_OK(buf_append_byte(out, ','));
-        RETURN_UNLESS_OK(i + 1 == lines->key_column ? append_quoted(out, item->key)
+        RETURN_UNLESS_OK(i + 1 == lines->key_column ? append_quoted(out, key)
                                                     : append_cell(lines, cells[i].json, out));
         cells[i].json = (struct varve_slice){0};
     }
@@ -226,7 +227,7 @@ enum varve_status csv_end_row(struct buf *row, size_t cells, size_t columns)
 enum varve_status value_lines_append(struct value_lines *lines,
                                      const struct varve_client_item *item, struct buf *out)
 {
-    const struct varve_slice value = item->value;
+    const struct varve_slice value = skip_byte_order_mark(item->value);
     const uint8_t *at;
     const enum varve_status status =
         value.size > 0 ? scanner_check_grammar(value, &at) : VARVE_INVALID;
@@ -235,7 +236,7 @@ enum varve_status value_lines_append(struct value_lines *lines,
                     "the value is not JSON, or has a duplicate field; export it without --format");
     RETURN_UNLESS_OK(status);
     if (lines->is_csv)
-        return append_row(lines, item, out);
+        return append_row(lines, item->key, value, out);
 
     RETURN_UNLESS_OK(buf_reserve(out, value.size));
     out->size += scanner_compact(value, out->data + out->size);
