@@ -87,6 +87,8 @@ class OnDirectory(DelCase):
             (["--start", "a", "--end", "z" * (KEY_BYTES_MAX + 1)], "too long"),
             (["--all", "--end", "b"], "expected keys"),
             (["a", "--start", "a", "--end", "b"], "expected keys"),
+            (["log/", "--end", "log/2026"], "put --prefix before it"),
+            (["log/", "--start", "log/2026"], "put --prefix before it"),
             (["a", "--if-revision", "1", "--dry-run"], "not both"),
         ):
             with self.subTest(says):
@@ -102,6 +104,19 @@ class OnDirectory(DelCase):
 
         self.assertIn("4 keys match:\n  a\n", message)
         self.assertEqual(self.keys_left(), KEYS)
+
+    def test_preview_ends_with_last_key(self):
+        """Otherwise, a wrong --end would look like the right one."""
+        for number in range(1, 9):
+            self.varve("put", f"k{number}", "v")
+
+        for end, last_lines in ("k6", []), ("k7", ["k6"]), ("k8", ["...", "k7"]):
+            for mode, code in (["--dry-run"], VarveExit.OK), ([], VarveExit.USAGE):
+                with self.subTest(end=end, mode=mode):
+                    message = self.varve_stderr("del", "--prefix=k", "--end", end, *mode, code=code)
+
+                    shown = [line[2:] for line in message.splitlines() if line.startswith("  ")]
+                    self.assertEqual(shown, ["k1", "k2", "k3", "k4", "k5", *last_lines])
 
     def test_dry_run_counts_and_writes_nothing(self):
         before = self.fill()

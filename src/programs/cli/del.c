@@ -85,8 +85,24 @@ static enum varve_status print_example_key(void *context, const struct varve_cli
     return VARVE_OK;
 }
 
-/* Counts the keys of the range and shows the first ones. Unless this is a dry run, then asks
- * whether to delete them. Fails if the user doesn't agree. */
+/* Shows the first of the range's `count` keys, and the last one, which reveals a wrong --end. */
+static enum varve_status print_example_keys(struct cli *cli, struct varve_client_range range,
+                                            uint64_t count)
+{
+    range.limit = SHOWN_KEYS;
+    RETURN_UNLESS_OK(STORE_CALL(cli->store, range, &range, print_example_key, NULL, NULL));
+    if (count <= SHOWN_KEYS)
+        return VARVE_OK;
+
+    if (count > SHOWN_KEYS + 1)
+        fprintf(stderr, "  ...\n");
+    range.limit = 1;
+    range.reverse = true;
+    return STORE_CALL(cli->store, range, &range, print_example_key, NULL, NULL);
+}
+
+/* Counts the keys of the range and shows some. Unless this is a dry run, then asks whether to
+ * delete them. Fails if the user doesn't agree. */
 static enum cli_exit preview_range(struct cli *cli, struct varve_client_range range,
                                    struct deletion_summary *summary)
 {
@@ -103,13 +119,9 @@ static enum cli_exit preview_range(struct cli *cli, struct varve_client_range ra
         fprintf(stderr, "%" PRIu64 " %s with \"%s\":\n", summary->count,
                 summary->count == 1 ? "key begins" : "keys begin",
                 escape_short(range.prefix, text));
-    range.limit = SHOWN_KEYS;
-    const enum varve_status shown =
-        STORE_CALL(cli->store, range, &range, print_example_key, NULL, NULL);
+    const enum varve_status shown = print_example_keys(cli, range, summary->count);
     if (shown != VARVE_OK)
         return cli_report(cli, shown);
-    if (summary->count > SHOWN_KEYS)
-        fprintf(stderr, "  ...\n");
 
     if (GIVEN(cli, dry_run))
         return CLI_OK;
@@ -288,6 +300,10 @@ static enum cli_exit del(struct cli *cli, int count, char **operands)
     const bool has_range = has_prefix || GIVEN(cli, start) || GIVEN(cli, end);
     if (GIVEN(cli, prefix) && !has_prefix && !GIVEN(cli, all))
         return cli_fail(CLI_USAGE, "--prefix: it is empty; deleting all keys needs --all");
+    if (count == 1 && has_range && !has_prefix) /* ls and count take the prefix as an operand */
+        return cli_fail_key(CLI_USAGE, varve_slice_str(operands[0]),
+                            "expected keys or a range, but not both; if this is a prefix, put "
+                            "--prefix before it");
     if ((count > 0) + has_range + GIVEN(cli, all) != 1) /* exactly one of the three */
         return cli_fail(CLI_USAGE,
                         "expected keys, or a range (--prefix, --start, --end), or --all");
