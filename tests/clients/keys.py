@@ -61,6 +61,19 @@ class KeyScenarios(Scenario):
             self.assertEqual((failure.key, failure.revision), (key, 0))
         self.assertEqual(self.list_names(), [])
 
+    def test_conflict_tells_absent_key_from_condition(self):
+        key = self.prefix + "absent"
+
+        for call, says in (
+            (op("patch", key, {}), "does not exist"),
+            (op("touch", key, ttl=LONG_TTL_S), "does not exist"),
+            (op("batch", [op("patch", key, {})]), "does not exist"),
+            (op("put", key, "", if_revision=1), "does not hold"),
+        ):
+            name, args, options = call
+
+            self.assertIn(says, str(self.assert_fails("Conflict", name, *args, **options)))
+
     def test_patch_honors_revision(self):
         key = self.prefix + "k"
         first = self.call("put", key, "{}")
