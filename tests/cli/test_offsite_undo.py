@@ -309,6 +309,15 @@ class OneNode(UndoCase):
     def test_del_reports_revision_that_undoes_it(self):
         self.check_that_del_reports_revision_that_undoes_it()
 
+    def test_revision_beyond_bucket_suggests_waiting(self):
+        self.put(["user/a"], b"sent")
+        last_sent = self.back_up()
+        self.put(["user/a"], b"not sent")
+
+        self.undo("user/", "--until", str(last_sent + 1), "--yes", code=VarveExit.NO_SUCH_KEY)
+
+        self.assertRegex(self.undo_stderr(), "may not have uploaded it yet.* try again shortly")
+
     def test_undo_reads_a_single_backup_from_its_directory(self):
         self.put(["user/a", "user/b"], b"good")
         good = self.content()
