@@ -232,8 +232,10 @@ static void search_store_and_backup(void)
     struct crash_env *image = crash_env_copy_after_power_cut(host.disk, random_below(NEVER), loss);
     crash_env_each_file(host.disk, search_file,
                         &(struct search){STORE_PATH, "after the erasure", uses_feed});
+    host.checked_disk = image;
     crash_env_each_file(image, search_file,
                         &(struct search){STORE_PATH, "after a power outage", uses_feed});
+    host.checked_disk = NULL;
     crash_env_free(image);
 
     char path[32];
