@@ -254,7 +254,7 @@ TEST(iterator_of_a_run_is_freed_without_the_fetcher_of_its_seeks)
     const struct run *run = &f.db->versions.manifest.mu.state.version->levels[0].runs[0];
     struct cache_fetcher fetcher = block_cache_own_fetcher(f.db->blocks);
     must_ok(run_iterator_new(f.db->tables, run, /* fill */ true, &it));
-    run_iterator_use_fetcher(it, &fetcher);
+    run_iterator_use_fetcher(it, &fetcher, /* is_small */ false);
     it->ops->seek_first(it);
     ck_assert(it->valid);
 

@@ -227,3 +227,35 @@ TEST(long_scan_keeps_the_working_set_in_a_full_cache)
     ck_assert_uint_eq(rig_stats(f.db).block_reads, reads_before);
     store_close(&f);
 }
+
+/* Seeks to every 40th of 4,000 keys, and returns how many blocks that has read from files. */
+static uint64_t seek_all_over(struct fixture *f)
+{
+    const uint64_t reads_before = rig_stats(f->db).block_reads;
+    struct varve_iterator *it = NULL;
+    must_ok(varve_iterator_new(f->db, NULL, &it));
+    for (unsigned key = 0; key < 4000; key += 40)
+        must_ok(varve_iterator_seek(it, rig_key_slice(key)));
+    varve_iterator_free(it);
+    return rig_stats(f->db).block_reads - reads_before;
+}
+
+/* The large run takes four times the cache. The small one has 50 blocks of two keys each. */
+TEST(full_cache_admits_the_blocks_that_seeks_read_in_a_small_run)
+{
+    struct fixture f;
+    store_open(&f, /* table_bytes */ MIB(16));
+    flush_keys(&f, /* count */ 4000, /* step */ 1, /* value_bytes */ 1000);
+    flush_keys(&f, /* count */ 100, /* step */ 40, /* value_bytes */ 2100);
+    for (unsigned key = 1; key < 4000; key += 2) { /* these are only in the large run */
+        struct varve_value value;
+        must_ok(varve_get(f.db, rig_key_slice(key), NULL, &value));
+        varve_value_release(&value);
+    }
+
+    const uint64_t first_reads = seek_all_over(&f);
+
+    /* Otherwise, only one in eight of all these blocks would be cached now. */
+    ck_assert_uint_le(seek_all_over(&f), first_reads - 50);
+    store_close(&f);
+}
