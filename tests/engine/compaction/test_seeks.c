@@ -152,8 +152,8 @@ TEST(disjoint_runs_of_level_0_merge)
     fixture_prepare(&f);
     f.options.level0_trigger = 4;
     fixture_open(&f);
-    for (char letter = 'x'; letter <= 'z'; letter++)
-        rig_put_and_flush(f.db, (struct rig_keys){letter, 20, /* step */ 1, VALUE_BYTES});
+    for (const char *letter = "xyz"; *letter != '\0'; letter++)
+        rig_put_and_flush(f.db, (struct rig_keys){*letter, 20, /* step */ 1, VALUE_BYTES});
 
     seek_and_settle(f.db, seeks_worth_a_rewrite(f.db));
 
