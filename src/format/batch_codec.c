@@ -64,7 +64,7 @@ static bool op_is_valid(const struct batch_op *op)
 
 /* Decodes the next operation of the batch and advances the reader's input past it. VARVE_CORRUPT,
  * or VARVE_UNSUPPORTED for what a newer version has written. */
-static enum varve_status op_take(struct batch_reader *reader, struct batch_op *ret_op)
+static enum varve_status op_take(struct batch_reader *reader, struct batch_op *op)
 {
     struct varve_slice *in = &reader->rest;
     uint8_t kind = 0;
@@ -73,23 +73,22 @@ static enum varve_status op_take(struct batch_reader *reader, struct batch_op *r
     if (kind > ENTRY_DELETE_RANGE)
         return status_raise(VARVE_UNSUPPORTED);
 
-    struct batch_op op = {.kind = (enum entry_kind)kind};
-    if (!slice_take_prefixed(in, &op.key) ||
-        (op.kind != ENTRY_DELETE && !slice_take_prefixed(in, &op.value)) || !op_is_valid(&op))
+    *op = (struct batch_op){.kind = (enum entry_kind)kind};
+    if (!slice_take_prefixed(in, &op->key) ||
+        (op->kind != ENTRY_DELETE && !slice_take_prefixed(in, &op->value)) || !op_is_valid(op))
         return status_raise(VARVE_CORRUPT);
 
     /* The stored value of a put begins with its attributes; split them off. */
-    if (op.kind == ENTRY_PUT) {
+    if (op->kind == ENTRY_PUT) {
         struct put put;
-        RETURN_UNLESS_OK(put_decode(op.value, &put));
+        RETURN_UNLESS_OK(put_decode(op->value, &put));
         if (put_has_value_block(&put))
             return status_raise(VARVE_CORRUPT); /* only a table has such blocks */
-        op.value = put.value;
-        op.attributes = put.attributes;
-        if (op.attributes.modified_at_ms == 0) /* the writer gave no time of change */
-            op.attributes.modified_at_ms = reader->commit_wall_ms;
+        op->value = put.value;
+        op->attributes = put.attributes;
+        if (op->attributes.modified_at_ms == 0) /* the writer gave no time of change */
+            op->attributes.modified_at_ms = reader->commit_wall_ms;
     }
-    *ret_op = op;
     return VARVE_OK;
 }
 

@@ -62,7 +62,8 @@ MUST_CHECK enum varve_status batch_reader_init(struct batch_reader *reader,
                                                struct varve_slice batch);
 /* Decodes the next operation. VARVE_END after the last one; VARVE_UNSUPPORTED for an unknown kind;
  * VARVE_CORRUPT for trailing bytes, sizes out of bounds, key lengths of 0 or over
- * VARVE_KEY_BYTES_MAX, and ranges that fail range_is_valid; the errors of put_decode. */
+ * VARVE_KEY_BYTES_MAX, and ranges that fail range_is_valid; the errors of put_decode. After a
+ * failure, `ret_op` is unspecified. */
 MUST_CHECK enum varve_status batch_reader_next(struct batch_reader *reader,
                                                struct batch_op *ret_op);
 
