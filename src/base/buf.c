@@ -9,6 +9,7 @@
 #include "base/minmax.h"
 
 #define BUF_CAPACITY_MIN 64u
+#define DOUBLING_BYTES_MAX (16u << 10)
 #define BUF_CAPACITY_MAX ((size_t)PTRDIFF_MAX) /* so that pointers can be subtracted */
 
 void buf_deinit(struct buf *buf)
@@ -24,9 +25,11 @@ enum varve_status buf_grow(struct buf *buf, size_t more)
     if (more > BUF_CAPACITY_MAX - buf->size)
         return status_raise(VARVE_NO_MEMORY);
 
-    /* Grow by at least half, so that many small appends cause few copies. */
+    /* Grow by at least half, so that many small appends cause few copies. A small buffer doubles,
+     * because the calls of realloc cost more than the memory that it may waste. */
+    const size_t step = buf->capacity < DOUBLING_BYTES_MAX ? buf->capacity : buf->capacity / 2;
     const size_t grown =
-        buf->capacity < BUF_CAPACITY_MAX / 2 ? buf->capacity + buf->capacity / 2 : BUF_CAPACITY_MAX;
+        buf->capacity < BUF_CAPACITY_MAX / 2 ? buf->capacity + step : BUF_CAPACITY_MAX;
     const size_t capacity = max_u64(max_u64(buf->size + more, grown), BUF_CAPACITY_MIN);
     uint8_t *data = realloc(buf->data, capacity);
     if (data == NULL)

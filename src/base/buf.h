@@ -31,14 +31,16 @@ static inline void buf_clear(struct buf *buf)
  * content stays, but may move. */
 void buf_shrink(struct buf *buf, size_t small_bytes);
 
-/* Enlarges the buf so that `more` bytes fit after `size`. This is the slow path of buf_reserve. */
-MUST_CHECK __attribute__((cold, noinline)) enum varve_status buf_grow(struct buf *buf, size_t more);
+/* Enlarges the buf so that `more` bytes fit after `size`. This is the slow path of buf_reserve.
+ * It isn't marked as cold, or GCC would treat every function that fills a new buf as rarely run. */
+MUST_CHECK __attribute__((noinline)) enum varve_status buf_grow(struct buf *buf, size_t more);
 
 /* Makes room for `more` bytes after `size`; if the capacity must grow, it grows at least by half.
  * VARVE_NO_MEMORY leaves the buf unchanged. */
 MUST_CHECK static inline enum varve_status buf_reserve(struct buf *buf, size_t more)
 {
-    return more <= buf->capacity - buf->size ? VARVE_OK : buf_grow(buf, more);
+    const bool fits = more <= buf->capacity - buf->size;
+    return __builtin_expect(fits, true) ? VARVE_OK : buf_grow(buf, more);
 }
 MUST_CHECK static inline enum varve_status buf_append(struct buf *buf, const void *data,
                                                       size_t size)
