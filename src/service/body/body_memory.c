@@ -2,8 +2,6 @@
  * which only raises the estimate, and is much cheaper than finding the strings. */
 #include "service/body/body_memory.h"
 
-#include <string.h>
-
 #include "base/minmax.h"
 #include "service/config/limits.h"
 
@@ -13,11 +11,13 @@
 /* Adds the occurrences of `byte` to `*count`, until that reaches `most`. */
 static void count_byte(struct varve_slice text, uint8_t byte, uint64_t most, uint64_t *count)
 {
-    const uint8_t *at = text.data, *end = at + text.size;
-    for (; *count < most; ++*count, at++) {
-        at = memchr(at, byte, (size_t)(end - at));
-        if (at == NULL)
-            return;
+    /* A run's count fits into a byte, so the compiler can compare and add whole vectors. */
+    enum { RUN_BYTES = 240 };
+    for (size_t at = 0; at < text.size && *count < most;) {
+        uint8_t found = 0;
+        for (const size_t end = min_u64(at + RUN_BYTES, text.size); at < end; at++)
+            found += text.data[at] == byte;
+        *count = min_u64(*count + found, most);
     }
 }
 
