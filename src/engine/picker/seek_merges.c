@@ -92,6 +92,7 @@ static enum varve_status plan_step(const struct version *version,
      * down to the next one that has tables. */
     struct compaction_policy whole = *policy;
     whole.mode = COMPACTION_ON_REQUEST;
+    whole.must_use_tiers |= target + 1 < policy->max_levels; /* the last level isn't paid for */
     if (policy->style == VARVE_COMPACTION_LEVELED)
         return compaction_plan_leveled(version, &whole, plan);
     return compaction_plan_tiered(version, &whole, plan);

@@ -292,3 +292,33 @@ TEST(idle_store_on_a_full_disk_sweeps_by_using_its_reserve)
     rig_expect_value(f.db, "a", "v");
     fixture_deinit(&f);
 }
+
+/* All keys are live, so no sweep could make room for a merge with the last level. */
+TEST(level0_is_compacted_if_only_merge_into_tier_fits)
+{
+    enum { RUN_KEYS = 2000, VALUE_BYTES = 100 };
+    struct fixture f;
+    fixture_prepare(&f);
+    f.options.compression_bottom = VARVE_COMPRESSION_NONE;
+    f.options.memtable_bytes = MIB(1);
+    f.options.memtable_entries = 10 * RUN_KEYS;
+    f.options.wal_segments_spare = 0;
+    f.options.level0_trigger = 2;
+    fixture_open(&f);
+    rig_put_and_flush(f.db, (struct rig_keys){'k', 3 * RUN_KEYS, /* step */ 2, VALUE_BYTES});
+    rig_compact_fully(f.db);
+    rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 7, VALUE_BYTES});
+    rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 11, VALUE_BYTES});
+    ck_assert_uint_eq(rig_stats(f.db).levels[0].runs, 2);
+
+    /* A compaction needs about twice its inputs: 4 runs' worth for level 0, and 10 for everything. */
+    uint64_t free_bytes = 0, total_bytes = 0;
+    const uint64_t run_bytes = rig_stats(f.db).levels[0].bytes / 2;
+    crash_env_set_capacity(f.crash, MIB(100)); /* only a limited disk reports what is in use */
+    must_ok(env_space(f.env, RIG_STORE, &free_bytes, &total_bytes));
+    crash_env_set_capacity(f.crash, total_bytes - free_bytes + 6 * run_bytes);
+    rig_run_jobs(f.db);
+
+    ck_assert_uint_eq(rig_stats(f.db).levels[0].runs, 0);
+    fixture_close_and_deinit(&f);
+}
