@@ -19,7 +19,7 @@ static uint64_t inputs_drop(struct table_cache *tables, const struct compaction_
             struct sstable_reader *reader = table_handle_reader(handle);
             const uint64_t blocks = sstable_reader_properties(reader)->data_block_count;
             used_bytes +=
-                table_cache_drop_blocks(tables, reader) * (table->meta.file_bytes / blocks);
+                table_cache_drop_data_blocks(tables, reader) * (table->meta.file_bytes / blocks);
             table_cache_release(tables, handle);
         }
     }
@@ -68,7 +68,7 @@ void compaction_warm_outputs(struct running_compactions *all, const struct compa
     version_ref(version);
     read_state_unref(state); /* it would keep flushed memtables in memory */
 
-    for (size_t i = 0; i < edit->added_count; i++) {
+    for (size_t i = 0; i < edit->added_count && !core_is_closing(all->core); i++) {
         const struct table *table = version_find(version, edit->added[i].file_id);
         if (table == nullptr) /* another compaction has already replaced it */
             continue;

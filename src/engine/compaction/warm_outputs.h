@@ -9,7 +9,7 @@
 #include "engine/compaction/running_compactions.h"
 
 /* Drops the plan's inputs from the block cache. If readers were using much of them, loads the
- * tables that `edit` added, as far as they fit without evicting anything. Call it after the edit is
+ * tables that `edit` added, as far as the cache has room for them. Call it after the edit is
  * installed, while the inputs are still pinned. A table that cannot be read is reported as suspect,
  * as after any other read. */
 void compaction_warm_outputs(struct running_compactions *all, const struct compaction_plan *plan,
