@@ -22,6 +22,7 @@ import re
 import resource
 import statistics
 import subprocess
+import sys
 import time
 import typing
 
@@ -213,6 +214,14 @@ class Server:
         response = connection.response()
         assert response.status in (200, 204), response
 
+    def has_method_of(self, request):
+        """Returns whether this build knows the request's method, which an older one may not."""
+        if not request.startswith(b"PATCH "):
+            return True
+        with self.daemon.connect() as connection:
+            connection.send(request)
+            return connection.response().status != 405
+
     def drop_page_cache(self):
         for path in pathlib.Path(self.daemon.data_dir).glob("*.sst"):
             with open(path, "rb") as file:
@@ -331,7 +340,11 @@ def main():
         names = [name for name in names if any(word in name + setup for word in options.words)]
         servers = [Server(program, setup, options) for program in programs if names]
         for name in names:
-            print_row([name + setup, *format_cells(measure(servers, KINDS[name], options.time))])
+            kind = KINDS[name]
+            if not all(server.has_method_of(kind.make(0)) for server in servers[1:]):
+                print(f"skipping {name}: the other build doesn't support it", file=sys.stderr)
+                continue
+            print_row([name + setup, *format_cells(measure(servers, kind, options.time))])
         for server in servers:
             server.daemon.remove()
 
