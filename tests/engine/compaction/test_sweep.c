@@ -300,7 +300,7 @@ TEST(level0_is_compacted_if_only_merge_into_tier_fits)
     struct fixture f;
     fixture_prepare(&f);
     f.options.compression_bottom = VARVE_COMPRESSION_NONE;
-    f.options.memtable_bytes = MIB(1);
+    f.options.memtable_bytes = f.options.table_bytes = MIB(1);
     f.options.memtable_entries = 10 * RUN_KEYS;
     f.options.wal_segments_spare = 0;
     f.options.level0_trigger = 2;
