@@ -9,6 +9,7 @@
 #include "engine/compaction/garbage_probe.h"
 #include "engine/compaction/merge.h"
 #include "engine/compaction/small_range_deletes.h"
+#include "engine/compaction/warm_outputs.h"
 #include "engine/manifest/version_set.h"
 #include "engine/read/iterators.h"
 #include "engine/table/merge_iterator.h"
@@ -120,6 +121,16 @@ static void flush_account(struct core *core, const struct manifest_edit *edit, u
         seek_debt_repay(core, edit->added[i].file_bytes);
     }
     histogram_record(&core->latencies[VARVE_LATENCY_FLUSH], env_mono_us(core->env) - began_us);
+}
+
+/* Returns the number of gets and seeks since the last call. */
+static uint64_t reads_take(struct flush *flush)
+{
+    const uint64_t before = flush->reads_before;
+    flush->reads_before = core_seeks(flush->core);
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
+        flush->reads_before += atomic_load(&flush->core->counters.reads[i].gets);
+    return flush->reads_before - before;
 }
 
 /* Returns an iterator over all entries of the memtables newer than `memtable`. It has its own
@@ -297,6 +308,7 @@ static enum varve_status flush_memtable(struct flush *flush, struct memtable *me
     iterators_reclaim(flush->iterators, /* all */ false);
     flush_account(flush->core, &edit, began_us);
     wal_keep(wal, segment_id); /* keeps it for the change feed, or retires it */
+    flush_warm_outputs(versions, reads_take(flush), &edit);
 out:
     entry_iterator_free(input.entries);
     manifest_edit_deinit(&edit);

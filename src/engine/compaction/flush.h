@@ -20,6 +20,7 @@ struct flush {
     /* The range tombstones of recent flushes, also those that became point tombstones. Later
      * flushes do not read what these hide. The owner of the struct releases the list. */
     struct tombstone_list *flushed_ranges;
+    uint64_t reads_before; /* the store's gets and seeks when the last flush ended */
 };
 
 /* Flushes the oldest waiting memtable, if there is one, and sets *ret_flushed if it did.

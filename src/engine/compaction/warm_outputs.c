@@ -5,6 +5,11 @@
 #include "engine/compaction/warm_outputs.h"
 
 #include "engine/core/core.h"
+#include "engine/table/table_cache.h"
+
+/* A flush's tables are loaded if there was a read for this many of their bytes. That's several
+ * reads for each block, so loading them adds little to what the reads cost. */
+#define FLUSHED_BYTES_PER_READ 512u
 
 /* Drops the inputs' blocks, and returns the size in the files of those that readers were using. */
 static uint64_t inputs_drop(struct table_cache *tables, const struct compaction_plan *plan)
@@ -27,11 +32,11 @@ static uint64_t inputs_drop(struct table_cache *tables, const struct compaction_
 }
 
 /* Reads those data blocks of a table into the cache for which it has room. */
-static enum varve_status table_load(struct running_compactions *all, const struct table *table)
+static enum varve_status table_load(struct version_set *versions, const struct table *table)
 {
     struct table_handle *handle = nullptr;
-    RETURN_UNLESS_OK(table_cache_acquire(all->tables, table, &handle, nullptr));
-    struct block_fetcher *fetcher = table_cache_fetcher(all->tables);
+    RETURN_UNLESS_OK(table_cache_acquire(versions->tables, table, &handle, nullptr));
+    struct block_fetcher *fetcher = table_cache_fetcher(versions->tables);
     struct sstable_reader *reader = table_handle_reader(handle);
 
     /* A table has no resident index if memory is too short even for that. */
@@ -39,7 +44,8 @@ static enum varve_status table_load(struct running_compactions *all, const struc
     const size_t count = index != nullptr ? index->count : 0;
 
     enum varve_status status = VARVE_OK;
-    for (size_t at = 0; at < count && status == VARVE_OK && !core_is_closing(all->core); at++) {
+    for (size_t at = 0; at < count && status == VARVE_OK && !core_is_closing(versions->core);
+         at++) {
         const struct block_handle block = sstable_index_handle(index, at);
         if (!fetcher->has_room(fetcher, reader, block))
             continue;
@@ -47,34 +53,48 @@ static enum varve_status table_load(struct running_compactions *all, const struc
         status = fetcher->fetch(fetcher, reader, block, /* fill */ true, &ref);
         fetcher->release(fetcher, &ref);
     }
-    table_cache_release(all->tables, handle);
+    table_cache_release(versions->tables, handle);
     return status;
 }
 
-void compaction_warm_outputs(struct running_compactions *all, const struct compaction_plan *plan,
-                             const struct manifest_edit *edit)
+static uint64_t output_bytes(const struct manifest_edit *edit)
 {
-    uint64_t output_bytes = 0;
+    uint64_t bytes = 0;
     for (size_t i = 0; i < edit->added_count; i++)
-        output_bytes += edit->added[i].file_bytes;
+        bytes += edit->added[i].file_bytes;
+    return bytes;
+}
 
-    /* If readers use only a small part, they bring it back faster than all of it could be loaded. */
-    if (inputs_drop(all->tables, plan) < output_bytes / 2)
-        return;
-
+static void outputs_load(struct version_set *versions, const struct manifest_edit *edit)
+{
     uint64_t sequence = 0;
-    struct read_state *state = read_state_slot_acquire(&all->versions->read_state, &sequence);
+    struct read_state *state = read_state_slot_acquire(&versions->read_state, &sequence);
     struct version *version = state->version;
     version_ref(version);
     read_state_unref(state); /* it would keep flushed memtables in memory */
 
-    for (size_t i = 0; i < edit->added_count && !core_is_closing(all->core); i++) {
+    for (size_t i = 0; i < edit->added_count && !core_is_closing(versions->core); i++) {
         const struct table *table = version_find(version, edit->added[i].file_id);
         if (table == nullptr) /* another compaction has already replaced it */
             continue;
-        const enum varve_status status = table_load(all, table);
+        const enum varve_status status = table_load(versions, table);
         if (status != VARVE_OK)
-            table_cache_suspect(all->tables, table, status);
+            table_cache_suspect(versions->tables, table, status);
     }
     version_unref(version);
+}
+
+void compaction_warm_outputs(struct version_set *versions, const struct compaction_plan *plan,
+                             const struct manifest_edit *edit)
+{
+    /* If readers use only a small part, they bring it back faster than all of it could be loaded. */
+    if (inputs_drop(versions->tables, plan) >= output_bytes(edit) / 2)
+        outputs_load(versions, edit);
+}
+
+void flush_warm_outputs(struct version_set *versions, uint64_t reads,
+                        const struct manifest_edit *edit)
+{
+    if (reads > output_bytes(edit) / FLUSHED_BYTES_PER_READ)
+        outputs_load(versions, edit);
 }

@@ -305,10 +305,10 @@ TEST(level0_is_compacted_if_only_merge_into_tier_fits)
     f.options.wal_segments_spare = 0;
     f.options.level0_trigger = 2;
     fixture_open(&f);
-    rig_put_and_flush(f.db, (struct rig_keys){'k', 3 * RUN_KEYS, /* step */ 2, VALUE_BYTES});
+    rig_put_and_flush(f.db, (struct rig_keys){'k', 3 * RUN_KEYS, /* step */ 3, VALUE_BYTES});
     rig_compact_fully(f.db);
+    rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 5, VALUE_BYTES});
     rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 7, VALUE_BYTES});
-    rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 11, VALUE_BYTES});
     ck_assert_uint_eq(rig_stats(f.db).levels[0].runs, 2);
 
     /* A compaction needs about twice its inputs: 4 runs' worth for level 0, and 10 for everything. */

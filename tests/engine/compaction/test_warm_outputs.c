@@ -1,4 +1,4 @@
-/* A compaction's outputs take the place of its inputs in the block cache, if those were in use. */
+/* Data that is being read stays in memory when a flush or a compaction writes it to new tables. */
 #include <stdio.h>
 
 #include "fixture.h"
@@ -94,5 +94,23 @@ TEST(outputs_are_loaded_only_while_cache_has_room)
     const uint64_t loaded_bytes = (rig_stats(f.db).cache_lookups - lookups) * f.options.block_bytes;
     ck_assert_uint_gt(loaded_bytes, cache_bytes / 2);
     ck_assert_uint_lt(loaded_bytes, cache_bytes);
+    fixture_close_and_deinit(&f);
+}
+
+TEST(flushed_data_stays_in_memory_only_while_store_is_read)
+{
+    struct fixture f;
+    open_with_keys(&f, MIB(16));
+    const struct rig_keys first_keys = {'k', KEYS / 20, /* step */ 1, VALUE_BYTES};
+    get_all_keys(f.db);
+
+    rig_put_and_flush(f.db, first_keys);
+    const uint64_t block_reads = rig_stats(f.db).block_reads;
+    rig_put_and_flush(f.db, first_keys); /* nobody has read since the last flush */
+    ck_assert_uint_eq(rig_stats(f.db).block_reads, block_reads);
+    ck_assert_uint_gt(get_all_keys(f.db), 0);
+
+    rig_put_and_flush(f.db, first_keys);
+    ck_assert_uint_eq(get_all_keys(f.db), 0);
     fixture_close_and_deinit(&f);
 }
