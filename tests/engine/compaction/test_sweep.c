@@ -293,7 +293,7 @@ TEST(idle_store_on_a_full_disk_sweeps_by_using_its_reserve)
     fixture_deinit(&f);
 }
 
-/* All keys are live, so no sweep could make room for a merge with the last level. */
+/* The prime steps keep nearly all keys live, so no sweep can make room for the larger merge. */
 TEST(level0_is_compacted_if_only_merge_into_tier_fits)
 {
     enum { RUN_KEYS = 2000, VALUE_BYTES = 100 };
@@ -305,10 +305,10 @@ TEST(level0_is_compacted_if_only_merge_into_tier_fits)
     f.options.wal_segments_spare = 0;
     f.options.level0_trigger = 2;
     fixture_open(&f);
-    rig_put_and_flush(f.db, (struct rig_keys){'k', 3 * RUN_KEYS, /* step */ 3, VALUE_BYTES});
+    rig_put_and_flush(f.db, (struct rig_keys){'k', 3 * RUN_KEYS, /* step */ 97, VALUE_BYTES});
     rig_compact_fully(f.db);
-    rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 5, VALUE_BYTES});
-    rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 7, VALUE_BYTES});
+    rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 101, VALUE_BYTES});
+    rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 103, VALUE_BYTES});
     ck_assert_uint_eq(rig_stats(f.db).levels[0].runs, 2);
 
     /* A compaction needs about twice its inputs: 4 runs' worth for level 0, and 10 for everything. */
