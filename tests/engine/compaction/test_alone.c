@@ -48,7 +48,7 @@ static void parts_init(struct parts *p)
     running_compactions_init(&p->compactions, &p->core, &p->versions);
     must_ok(block_cache_new(MIB(1), MIB(1), &p->core.memory, &p->blocks));
     must_ok(table_cache_new(p->core.env, p->core.dir, /* open_max */ 16, p->blocks, &p->tables));
-    p->removal.tables = p->compactions.tables = p->tables;
+    p->versions.tables = p->removal.tables = p->compactions.tables = p->tables;
 
     struct manifest *manifest = &p->versions.manifest;
     must_ok(manifest_state_init(&manifest->mu.state));
