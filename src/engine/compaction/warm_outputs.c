@@ -10,6 +10,8 @@
 /* A flush's tables are loaded if there was a read for this many of their bytes. That's several
  * reads for each block, so loading them adds little to what the reads cost. */
 #define FLUSHED_BYTES_PER_READ 512u
+/* Fewer reads than this between two flushes lose too little time by missing the cache. */
+#define READS_MIN 1000u
 
 /* Drops the inputs' blocks, and returns the size in the files of those that readers were using. */
 static uint64_t inputs_drop(struct table_cache *tables, const struct compaction_plan *plan)
@@ -95,6 +97,6 @@ void compaction_warm_outputs(struct version_set *versions, const struct compacti
 void flush_warm_outputs(struct version_set *versions, uint64_t reads,
                         const struct manifest_edit *edit)
 {
-    if (reads > output_bytes(edit) / FLUSHED_BYTES_PER_READ)
+    if (reads >= READS_MIN && reads > output_bytes(edit) / FLUSHED_BYTES_PER_READ)
         outputs_load(versions, edit);
 }
