@@ -89,7 +89,7 @@ static void outputs_load(struct version_set *versions, const struct manifest_edi
 void compaction_warm_outputs(struct version_set *versions, const struct compaction_plan *plan,
                              const struct manifest_edit *edit)
 {
-    /* If readers use only a small part, they bring it back faster than all of it could be loaded. */
+    /* If readers use only a small part, they bring it back faster than all could be loaded. */
     if (inputs_drop(versions->tables, plan) >= output_bytes(edit) / 2)
         outputs_load(versions, edit);
 }

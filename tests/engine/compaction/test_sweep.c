@@ -311,7 +311,7 @@ TEST(level0_is_compacted_if_only_merge_into_tier_fits)
     rig_put_and_flush(f.db, (struct rig_keys){'k', RUN_KEYS, /* step */ 103, VALUE_BYTES});
     ck_assert_uint_eq(rig_stats(f.db).levels[0].runs, 2);
 
-    /* A compaction needs about twice its inputs: 4 runs' worth for level 0, and 10 for everything. */
+    /* A compaction needs about twice its inputs: 4 runs' worth for level 0, and 10 for all. */
     uint64_t free_bytes = 0, total_bytes = 0;
     const uint64_t run_bytes = rig_stats(f.db).levels[0].bytes / 2;
     crash_env_set_capacity(f.crash, MIB(100)); /* only a limited disk reports what is in use */
